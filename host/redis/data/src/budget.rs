@@ -323,6 +323,7 @@ impl Budget {
         let mut pairs = |pairs: &[(Reply, Reply)]| {
             pairs.iter().try_for_each(|(key, value)| self.measure(key).and_then(|()| self.measure(value)))
         };
+
         let bytes = match reply {
             Reply::Bulk(bytes) | Reply::VerbatimBytes(_, bytes) => bytes.len(),
             Reply::Value(value) => value.len(),
@@ -343,6 +344,7 @@ impl Budget {
             | Reply::NilArray
             | Reply::None => 0,
         };
+
         self.reply_item(bytes)
     }
 

@@ -81,6 +81,7 @@ fn decide(pattern: &[u8], text: &[u8], ignores_case: bool, steps_left: &mut usiz
     let mut p = 0;
     let mut t = 0;
     let mut star: Option<(usize, usize)> = None;
+
     while *steps_left > 0 {
         *steps_left -= 1;
         if p < pattern.len() && pattern[p] == b'*' {
@@ -91,6 +92,7 @@ fn decide(pattern: &[u8], text: &[u8], ignores_case: bool, steps_left: &mut usiz
             }
             continue;
         }
+
         if t == text.len() && p == pattern.len() {
             return Some(true);
         }
@@ -121,6 +123,7 @@ fn one(pattern: &[u8], byte: u8, ignores_case: bool, steps_left: &mut usize) -> 
         [b'[', set @ ..] => {
             let (is_not, mut at) = if set.first() == Some(&b'^') { (true, 1) } else { (false, 0) };
             let mut is_in = false;
+
             loop {
                 match set[at.min(set.len())..] {
                     // An unterminated character class extends to the end of the pattern.
@@ -144,6 +147,7 @@ fn one(pattern: &[u8], byte: u8, ignores_case: bool, steps_left: &mut usize) -> 
                     }
                 }
             }
+
             *steps_left = steps_left.saturating_sub(at);
             (is_in != is_not).then_some(1 + at)
         }

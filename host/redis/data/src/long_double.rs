@@ -66,10 +66,12 @@ impl LongDouble {
         if text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity") {
             return Some(Self { is_negative, is_infinite: true, ..Self::ZERO });
         }
+
         let (digits, exponent) = match text.iter().position(|b| matches!(b, b'e' | b'E')) {
             Some(at) => (&text[..at], exponent_of(&text[at + 1..])?),
             None => (text, 0),
         };
+
         let mut number = Big::default();
         let mut seen = 0i64;
         let mut point = None;
@@ -86,6 +88,7 @@ impl LongDouble {
         if seen == 0 {
             return None;
         }
+
         let exponent = (exponent - (seen - point.unwrap_or(seen))).max(-2 * EXPONENT_10_MAX);
         if number.is_zero() {
             return Some(Self { is_negative, ..Self::ZERO });
@@ -93,6 +96,7 @@ impl LongDouble {
         if exponent > EXPONENT_10_MAX {
             return None;
         }
+
         let rounded = if exponent >= 0 {
             for _ in 0..exponent {
                 number.mul_add(10, 0);
@@ -120,6 +124,7 @@ impl LongDouble {
         if self.mantissa == 0 || other.mantissa == 0 {
             return Some(if self.mantissa == 0 { *other } else { *self });
         }
+
         let low = self.exponent.min(other.exponent);
         let wide = |of: &Self| {
             let mut big = Big::from(of.mantissa);
@@ -127,6 +132,7 @@ impl LongDouble {
             big
         };
         let (mut a, mut b) = (wide(self), wide(other));
+
         let is_negative = if self.is_negative == other.is_negative {
             a.add(&b);
             self.is_negative

@@ -83,6 +83,7 @@ impl Rest {
                 if let Some(shape) = head.take() {
                     shape.write(*left, protocol, out);
                 }
+
                 let end = out.len() + STEP_BYTES;
                 for _ in 0..AT_ONCE.min(*left) {
                     if !cursor.advance()? {

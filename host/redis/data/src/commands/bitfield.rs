@@ -156,6 +156,7 @@ fn steps(mut rest: &[&[u8]], only_reads: bool) -> Answer<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;
     let mut writes = false;
+
     loop {
         let (name, arguments, after) = match rest {
             [] => break,
@@ -177,6 +178,7 @@ fn steps(mut rest: &[&[u8]], only_reads: bool) -> Answer<Vec<Step>> {
             [word, of, at, by, after @ ..] if is(word, "incrby") => ("incrby", [*of, *at, *by], after),
             _ => return Err(Fail::SYNTAX),
         };
+
         rest = after;
         let of = Type::parse(arguments[0])?;
         let at = offset(arguments[1], Some(of.bits))?;
@@ -188,6 +190,7 @@ fn steps(mut rest: &[&[u8]], only_reads: bool) -> Answer<Vec<Step>> {
         writes |= !matches!(action, Action::Get);
         steps.push(Step { of, at, action, overflow });
     }
+
     if only_reads && writes {
         return Err(Fail::of("ERR BITFIELD_RO only supports the GET subcommand"));
     }
@@ -218,15 +221,18 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(last) = ends.map(|step| step.at + u64::from(step.of.bits) - 1).max() else {
         return read(call, &steps);
     };
+
     let key = call.args[1];
     let mut string = call.keys.parts(call.db, key)?;
     let grows = grow(call, &mut string, last)?;
+
     let mut replies = Vec::with_capacity(steps.len());
     let mut changes = 0;
     for step in steps {
         let Step { of, at, action, overflow } = step;
         let mut bytes = string.read(call.keys, step.bytes())?;
         let old = of.read(&bytes, at % 8);
+
         let (wanted, gives_old) = match action {
             Action::Get => {
                 replies.push(number(old));
@@ -239,6 +245,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
             replies.push(Reply::Nil);
             continue;
         };
+
         changes += u64::from(grows || new != old);
         if new != old {
             of.write(&mut bytes, at % 8, new);
@@ -246,6 +253,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
         }
         replies.push(number(if gives_old { old } else { new }));
     }
+
     // The string keeps its new length even if no field was written.
     if changes > 0 || grows {
         string.save(call.keys)?;

@@ -220,6 +220,7 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
         [start, end, unit] => (integer(start)?, Some(integer(end)?), in_bits(unit)?),
         _ => return Err(Fail::SYNTAX),
     };
+
     let string = call.read_parts(call.args[1])?;
     if !string.exists() {
         return Ok(Reply::Int(if bit { -1 } else { 0 }));
@@ -227,6 +228,7 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
     let Some((first, last)) = span(string.len(), start, end.unwrap_or(-1), unit) else {
         return Ok(Reply::Int(-1));
     };
+
     // Fill the bits outside the range with the opposite value, so that they never match.
     let outside = if bit { 0 } else { 0xff };
     let mut found = None;
@@ -237,6 +239,7 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
             break;
         }
     }
+
     Ok(match found {
         Some((at, byte)) => {
             let within = if bit { byte.leading_zeros() } else { byte.leading_ones() };
@@ -256,6 +259,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     if op == "not" && from.len() != 1 {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }
+
     // These operations combine the first source with the OR of the others, so the first source is processed
     // last.
     let is_first_apart = matches!(op, "diff" | "diff1" | "andor");
@@ -265,6 +269,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let (last, others) = from.split_at(usize::from(is_first_apart));
     check_name(to)?;
+
     // Sources are loaded one at a time to bound memory: a command may name the same large key many times.
     let mut result = Vec::new();
     // From this offset on, the result of AND is already zero.
@@ -278,6 +283,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
         if at == 0 {
             live = source.len();
         }
+
         let (shared, behind) = result.split_at_mut(source.len());
         let pairs = shared.iter_mut().zip(source);
         match op {
@@ -307,6 +313,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
             _ => pairs.for_each(|(to, from)| *to |= from),
         }
     }
+
     let len = result.len();
     let slot = call.keys.metadata_slot(call.db, to)?;
     if result.is_empty() {

@@ -144,6 +144,7 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
     if capacity <= 0 {
         return Err(Fail::of("ERR (capacity should be larger than 0)"));
     }
+
     let mut growth = None;
     let mut is_fixed = false;
     let mut rest = &args[4..];
@@ -161,9 +162,11 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
             _ => return Err(Fail::SYNTAX),
         };
     }
+
     if is_fixed && growth.is_some_and(|growth| growth > 0) {
         return Err(Fail::of("ERR Nonscaling filters cannot expand"));
     }
+
     if open(call, args[1])?.is_some() {
         return Err(Fail::of("ERR item exists"));
     }
@@ -186,6 +189,7 @@ fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answ
         (None, Some(wanted)) => create(call, key, wanted)?,
         (None, None) => return Err(NOT_FOUND),
     };
+
     let mut replies = Vec::with_capacity(items.len());
     for item in items {
         match bloom.add(call.keys, item) {
@@ -197,6 +201,7 @@ fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answ
             Err(fail) => return Err(fail),
         }
     }
+
     // If the filter was full at the first item, nothing was added. Skipping the save keeps the command from
     // being replicated.
     if !replies.first().is_some_and(Reply::is_error) {
@@ -219,6 +224,7 @@ fn insert(call: &mut Call<'_>) -> Answer<Reply> {
     let mut creates = true;
     let mut is_fixed = false;
     let mut rest = &call.args[2..];
+
     let items = loop {
         rest = match rest {
             [word, items @ ..] if is(word, "items") && !items.is_empty() => break items,
@@ -251,6 +257,7 @@ fn insert(call: &mut Call<'_>) -> Answer<Reply> {
             _ => return Err(Fail::of("ERR Unknown argument received")),
         };
     };
+
     if wanted.capacity == 0 || !(wanted.error > 0.0 && wanted.error < 1.0) {
         return Err(Fail::of("ERR Bad argument received"));
     }
@@ -292,6 +299,7 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
         ("items", "Number of items inserted", Reply::count(filter.items)),
         ("expansion", "Expansion rate", growth),
     ];
+
     match call.args[2..] {
         [] => {
             let pairs = figures.into_iter().map(|(_, name, figure)| (Reply::Status(name.into()), figure));

@@ -47,6 +47,7 @@ fn dump(call: &mut Call<'_>) -> Answer<Reply> {
 /// A storage operation failed, or the payload is too large.
 pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
+
     // The payload counts as one value. Only `DUMP` sends it to the client.
     let is_reply = call.command.name == "dump";
     let grown = |budget: &mut Budget, total: usize, more: usize| {
@@ -58,6 +59,7 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         budget.note_value(total);
         if is_reply { budget.reply_bytes(more, more) } else { Ok(()) }
     };
+
     if matches!(found.kind, Kind::Json | Kind::Bloom) {
         let mut elements = None;
         if found.kind == Kind::Bloom {
@@ -65,6 +67,7 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
             elements =
                 Some(call.keys.txn().scan(Table::Elements, &of.element(b""), Some(&of.end()), false)?);
         }
+
         let mut value = vec![rdb::TYPE_MODULE];
         let budget = call.keys.budget();
         let out = &mut |bytes: &[u8]| {
@@ -77,11 +80,13 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         }
         return Ok(Some(rdb::payload(value)));
     }
+
     let mut payload = Writer::new(found.kind);
     if found.kind == Kind::String {
         payload.single(&found.value);
         return Ok(Some(payload.finish()));
     }
+
     let collection = call.keys.collection_of(call.db, key, &found)?;
     if found.kind == Kind::Stream {
         let mut value = vec![rdb::TYPE_OF_STREAMS];
@@ -97,6 +102,7 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         })?;
         return Ok(Some(rdb::payload(value)));
     }
+
     let target = call.session.settings.rdb_target;
     if let Some(of) = hash_expiry::written_type(&collection.head, target) {
         let offset_ms = call.keys.clock_offset_ms();
@@ -111,6 +117,7 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         })?;
         return Ok(Some(rdb::payload(value)));
     }
+
     let mut cursor = call.keys.all_elements(&collection)?;
     while cursor.advance()? {
         let before = payload.bytes();
@@ -170,10 +177,12 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let payload = call.args[3];
     let options = Options::parse(&call.args[4..])?;
+
     let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_some() && !options.replaces {
         return Err(Fail::of("BUSYKEY Target key name already exists."));
     }
+
     let time =
         u64::try_from(integer(call.args[2])?).map_err(|_| Fail::of("ERR Invalid TTL value, must be >= 0"))?;
     let body = rdb::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
@@ -181,6 +190,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         let key = rdb::unsupported::shown(key);
         return Err(Fail::text(format!("ERR key {key} has the unsupported type {name}")));
     }
+
     // Validate the whole payload before changing anything.
     let kind = rdb::check(body, check_name)?;
     if body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type) {
@@ -192,6 +202,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
             _ => Ok(()),
         })?;
     }
+
     let now = call.keys.now();
     let expires_at =
         if time == 0 || options.is_absolute { call.keys.store_time(time) } else { time.saturating_add(now) };
@@ -202,6 +213,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         }
         return Ok(Reply::Ok);
     }
+
     store(call, key, kind, body, expires_at)?;
     let space = call.keys.space(call.db);
     if let Some(seconds) = options.idle_seconds {
@@ -210,6 +222,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     if let Some(frequency) = options.frequency {
         call.keys.uses().set_counter(space, key, frequency, now);
     }
+
     call.event(Class::GENERIC, "restore", key);
     Ok(Reply::Ok)
 }

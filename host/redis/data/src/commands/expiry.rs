@@ -159,11 +159,14 @@ fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
         .checked_mul(unit_ms)
         .and_then(|at| at.checked_add(base))
         .ok_or_else(|| Fail::text(format!("ERR invalid expire time in '{}' command", call.command.name)))?;
+    // An absolute time is converted to the backend's clock.
     let at = if is_relative { at } else { at.saturating_sub(call.keys.clock_offset_ms()) };
+
     let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_none() || !condition.holds(slot.expires_at(), at) {
         return Ok(Reply::Int(0));
     }
+
     match u64::try_from(at).ok().filter(|at| *at > now) {
         None => {
             call.keys.remove(&slot)?;

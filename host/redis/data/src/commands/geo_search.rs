@@ -188,6 +188,7 @@ impl<'c> Query<'c> {
         let searches = !matches!(form, Form::Radius { .. });
         let mut from_member = false;
         let mut from_place = false;
+
         while !rest.is_empty() {
             rest = match rest {
                 [word, after @ ..] if is(word, "withdist") => {
@@ -258,6 +259,7 @@ impl<'c> Query<'c> {
                 _ => return Err(Fail::SYNTAX),
             };
         }
+
         if self.polygon.is_some() && (self.middle.is_some() || self.shape.is_some()) {
             return Err(Fail::SYNTAX);
         }
@@ -367,6 +369,7 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
         Some(of) => find(call, of, &area, query)?,
         None => Vec::new(),
     };
+
     // `COUNT` without `ANY` implies ascending order.
     let is_ascending = query.is_ascending.or((query.count > 0 && !query.is_any).then_some(true));
     match is_ascending {
@@ -377,12 +380,14 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
     if query.count > 0 {
         hits.truncate(query.count);
     }
+
     let Some(to) = query.store else {
         // Release the memory charged for the hits: they are charged again as reply elements.
         call.keys.budget().release(before);
         let shown = hits.into_iter().map(|hit| call.keys.budget().reply(shown(hit, query)));
         return shown.collect::<Answer<_>>().map(Reply::Array);
     };
+
     let mut build = call.keys.build(call.db, to, Kind::SortedSet);
     for hit in hits {
         let score = if query.stores_distance { hit.distance / query.unit } else { hit.score };
@@ -418,6 +423,7 @@ fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, query: &Query<'_>
         let min = ScoreBound { score: first, is_open: false };
         let max = ScoreBound { score: behind, is_open: true };
         let mut walk = Members::of(call.keys, of, Which::Scores(min, max), false, (0, u64::MAX))?;
+
         while hits.len() < limit && walk.advance()? {
             let (member, score) = walk.member()?;
             let place = GeoPoint::from_score(score);

@@ -144,6 +144,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
         }
         return Ok(Reply::count(count));
     }
+
     let mut all = [0; REGISTERS];
     call.keys.budget().spend(call.args.len() * REGISTERS)?;
     for key in &call.args[1..] {
@@ -160,6 +161,7 @@ fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
     let mut slot = call.keys.string(call.db, to)?;
     call.note_read(to, slot.found.is_some());
     let mut hll = taken(&mut slot)?.unwrap_or_default();
+
     let mut all = [0; REGISTERS];
     hll.merge_into(&mut all)?;
     let mut is_sparse = hll.is_sparse();
@@ -171,6 +173,7 @@ fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
             is_sparse &= source.is_sparse();
         }
     }
+
     if !is_sparse {
         hll.make_dense()?;
     }

@@ -112,6 +112,7 @@ impl<'a> Options<'a> {
     /// Parses the options. Each may appear only once.
     fn parse(mut args: &[&'a [u8]]) -> Answer<Self> {
         let mut of = Self::default();
+
         while let [word, rest @ ..] = args {
             args = rest;
             let flags = [
@@ -132,6 +133,7 @@ impl<'a> Options<'a> {
                     _ => of.expiry.replace(Expiry::named(word, value).ok_or(Fail::SYNTAX)?).is_some(),
                 }
             };
+
             if is_repeated || (of.persists && (of.expiry.is_some() || of.keeps_expiry)) {
                 return Err(Fail::SYNTAX);
             }
@@ -153,6 +155,7 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
     if !by.is_finite() {
         return Err(Fail::of("ERR BYFLOAT increment cannot be Infinity"));
     }
+
     let deadline = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
     let lower = options.lower.map_or(Ok(N::RANGE.0), |text| read(text, "LBOUND"))?;
     let upper = options.upper.map_or(Ok(N::RANGE.1), |text| read(text, "UBOUND"))?;
@@ -162,12 +165,14 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
     if options.keeps_expiry && deadline.is_none() {
         return Err(Fail::of("ERR ENX flag requires an expiration"));
     }
+
     let key = call.args[1];
     let slot = call.keys.string(call.db, key)?;
     let old = slot.found.as_ref().map_or(Ok(N::ZERO), |found| read(&found.value, "value"))?;
     if !old.is_finite() {
         return Err(Fail::of("ERR value cannot be Infinity"));
     }
+
     let new = match old.sum(by) {
         Some(sum) if !sum.is_below(lower) && !upper.is_below(sum) => sum,
         _ if !options.saturates => return Ok(Reply::Array(vec![old.reply(), N::ZERO.reply()])),
@@ -175,9 +180,11 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
         None if by.is_below(N::ZERO) => lower,
         _ => upper,
     };
+
     let excess = if options.is_float { "be Infinity" } else { "overflow" };
     let too_large = || Fail::text(format!("ERR applied increment would {excess}"));
     let applied = new.difference(old).ok_or_else(too_large)?;
+
     let had_expiry = slot.expires_at() != 0;
     let deadline = if options.keeps_expiry && had_expiry { None } else { deadline };
     if deadline.is_some_and(|at| at <= call.keys.now()) {
@@ -194,5 +201,6 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
             call.event(Class::GENERIC, "persist", key);
         }
     }
+
     Ok(Reply::Array(vec![new.reply(), applied.reply()]))
 }

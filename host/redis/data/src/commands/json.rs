@@ -248,6 +248,7 @@ fn put(
         if !replaces {
             return Ok(false);
         }
+
         charge_copies(new, places.len(), work)?;
         for place in &places {
             // `JSON.MSET` checks the depth only after all its updates, so bound the nesting that builds up
@@ -261,6 +262,7 @@ fn put(
         }
         return Ok(true);
     }
+
     let places = if adds { path.places_to_add(root)? } else { Vec::new() };
     for (place, name) in &places {
         if place.len() > DEPTH_MAX {
@@ -296,6 +298,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::SYNTAX);
         }
     }
+
     let path = json::parse(args[2])?;
     let mut new = value(call, args[3])?;
     if let Some(precision) = precision {
@@ -303,6 +306,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         call.keys.budget().spend(8 * args[3].len() * PARSE_EFFORT)?;
         precision.apply(&mut new.value)?;
     }
+
     let (slot, root) = to_change(call, args[1])?;
     let root = match root {
         None if !adds => return Ok(Reply::Nil),
@@ -324,11 +328,13 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::arity(call.command.name));
     }
+
     let mut by_key: BTreeMap<&[u8], Vec<(usize, Path, Given)>> = BTreeMap::new();
     for (nth, [key, path, text]) in threes.iter().enumerate() {
         super::args::check_name(key)?;
         by_key.entry(key).or_default().push((nth, charged_path(call, path)?, value(call, text)?));
     }
+
     // Each document is parsed once, and all are finished before the first is stored: an error changes
     // nothing.
     let mut texts = BTreeMap::new();
@@ -344,12 +350,14 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
         for (nth, path, new) in &changes {
             has_changed[*nth] = put(&mut root, path, new, PutMode { adds: true, replaces: true }, &mut work)?;
         }
+
         if changes.iter().any(|(nth, ..)| has_changed[*nth]) {
             let text = text_to_store(call, &slot, &root)?;
             call.keys.budget().work_item(text.len().saturating_sub(sent))?;
             texts.insert(key, text);
         }
     }
+
     for ([key, ..], _) in threes.iter().zip(has_changed).filter(|(_, has_changed)| *has_changed) {
         if let Some(text) = texts.remove(key) {
             let slot = call.keys.slot(call.db, key)?;
@@ -374,6 +382,7 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
         save(call, slot, &patch.value, "json.merge")?;
         return Ok(Reply::Ok);
     };
+
     let mut work = work_on(call, &slot);
     let places = path.locate_within(&root, &mut work)?;
     charge_copies(&patch, places.len(), &mut work)?;
@@ -382,11 +391,13 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
             json::merge(old, patch.value.clone());
         }
     }
+
     if places.is_empty()
         && !put(&mut root, &path, &patch, PutMode { adds: true, replaces: false }, &mut work)?
     {
         return Ok(Reply::Nil);
     }
+
     save(call, slot, &root, "json.merge")?;
     Ok(Reply::Ok)
 }
@@ -452,6 +463,7 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
         };
         *option = args.next().ok_or_else(|| Fail::arity(call.command.name))?;
     }
+
     let Some(document) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
     if paths.len() <= 1 {
         let path = paths.pop().map_or_else(|| path(None), Ok)?;
@@ -459,11 +471,13 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
             .map(Reply::Bulk)
             .ok_or_else(|| missing(&path));
     }
+
     // If any path uses JSONPath syntax, none is treated as legacy.
     let are_old = paths.iter().all(|path| path.is_old);
     for path in &mut paths {
         path.is_old = are_old;
     }
+
     let mut printer = Printer::new(style);
     let mut work = Work::new(call.keys.budget(), document.1);
     let mut seen = BTreeSet::new();

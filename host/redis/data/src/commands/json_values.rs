@@ -147,6 +147,7 @@ pub(super) fn each(
     let mut root = root.ok_or(NO_KEY)?;
     let mut work = work_on(call, &slot);
     let places = path.locate_within(&root, &mut work)?;
+
     let mut replies = Vec::with_capacity(places.len());
     let mut has_changed = false;
     for place in &places {
@@ -154,6 +155,7 @@ pub(super) fn each(
         has_changed |= changed.as_ref().is_some_and(|(_, changed)| *changed);
         replies.push(changed.map(|(reply, _)| work.budget.reply(reply)).transpose()?);
     }
+
     let reply = if path.is_old {
         let found = places.first().and_then(|place| at_mut(&mut root, place));
         replies
@@ -164,6 +166,7 @@ pub(super) fn each(
     } else {
         Reply::Array(replies.into_iter().map(|reply| reply.unwrap_or(Reply::Nil)).collect())
     };
+
     if has_changed {
         save(call, slot, &root, event)?;
     }
@@ -201,6 +204,7 @@ pub(super) fn read_each(
         let [old, new] = absent.key;
         return if path.is_old { old } else { new }.ok_or(NO_KEY);
     };
+
     let mut work = Work::new(call.keys.budget(), len);
     let found = path.select_within(&root, &mut work)?;
     if path.is_old {
@@ -208,6 +212,7 @@ pub(super) fn read_each(
         let reply = found.map_or(Ok(absent.path), |value| look(value, &mut work))?;
         return reply.ok_or_else(|| unexpected(path, found, expected));
     }
+
     let replies = found.values().map(|value| {
         let reply = look(value, &mut work)?.unwrap_or(Reply::Nil);
         work.budget.reply(reply)
@@ -228,6 +233,7 @@ fn calculate(
     let Value::Number(by) = value(call, call.args[3])?.value else {
         return Err(Fail::of("ERR expected a number"));
     };
+
     let mut results = Vec::new();
     let reply = each(call, &path, "a number", event, |value, work| {
         work.budget.work(size_of::<Value>())?;
@@ -235,6 +241,7 @@ fn calculate(
             results.push(Value::Null);
             return Ok(None);
         };
+
         let result = number.as_i64().zip(by.as_i64()).and_then(|(a, b)| whole(a, b));
         let result = match result {
             Some(result) => Some(Number::from(result)),
@@ -244,6 +251,7 @@ fn calculate(
         results.push(Value::Number(number.clone()));
         Ok(Some((if is_resp3 { number_reply(number) } else { Reply::bulk(number.to_string()) }, true)))
     })?;
+
     // RESP2 returns the results as JSON text, not as a RESP array.
     Ok(if path.is_old || is_resp3 { reply } else { Reply::bulk(Value::Array(results).to_string()) })
 }

@@ -81,6 +81,7 @@ impl Keys {
                         _ => 1,
                     };
                 }
+
                 let is_one = !args.get(3)?.is_empty();
                 match args.len().checked_sub(at + 1) {
                     None => Some(vec![3]),
@@ -133,6 +134,7 @@ impl Keys {
                         _ => return None,
                     };
                 }
+
                 let rest = args.len() - at - 1;
                 (rest > 0 && rest.is_multiple_of(2)).then(|| (at + 1..at + 1 + rest / 2).collect())
             }

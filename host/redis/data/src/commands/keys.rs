@@ -209,9 +209,11 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::SYNTAX);
         }
     }
+
     if db == call.db && from == to {
         return Err(SAME);
     }
+
     let slot = call.keys.slot(call.db, from)?;
     call.note_read(from, slot.found.is_some());
     let Some(found) = slot.found else { return Ok(Reply::Int(0)) };
@@ -222,6 +224,7 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
         }
         call.keys.remove(&target)?;
     }
+
     transfer::copy(call.keys, (call.db, from), found, (db, to))?;
     call.keys.event(Class::GENERIC, "copy_to", db, to);
     Ok(Reply::Int(1))

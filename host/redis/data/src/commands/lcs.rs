@@ -31,6 +31,7 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
             found => *text = found.map_or_else(Vec::new, |found| found.value.into_vec()),
         }
     }
+
     let mut only_len = false;
     let mut with_indexes = false;
     let mut with_lens = false;
@@ -56,23 +57,27 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
     if only_len && with_indexes {
         return Err(Fail::of("ERR If you want both the length and indexes, please just use IDX."));
     }
+
     let [a, b] = &texts;
     if (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>())
         > call.session.settings.bulk_bytes_max
     {
         return Err(Fail::of("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"));
     }
+
     call.keys.budget().spend(2 * a.len() * b.len())?;
     let table = Table::new(a, b);
     if only_len {
         return Ok(Reply::count(table.len));
     }
+
     let runs = table.runs(a, b);
     if !with_indexes {
         return Ok(Reply::Bulk(
             runs.iter().rev().flat_map(|run| &a[run.a..run.a + run.len]).copied().collect(),
         ));
     }
+
     let range =
         |from: usize, len: usize| Reply::Array(vec![Reply::count(from), Reply::count(from + len - 1)]);
     let matches = runs.iter().filter(|run| run.len as i64 >= shortest).map(|run| {
@@ -133,6 +138,7 @@ impl Table {
         let mut i = a.len();
         let mut j = b.len();
         let mut len = 0;
+
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
                 i -= 1;
@@ -140,6 +146,7 @@ impl Table {
                 len += 1;
                 continue;
             }
+
             if len > 0 {
                 runs.push(Run { a: i, b: j, len });
                 len = 0;
@@ -151,6 +158,7 @@ impl Table {
                 j -= 1;
             }
         }
+
         if len > 0 {
             runs.push(Run { a: i, b: j, len });
         }

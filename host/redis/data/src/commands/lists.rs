@@ -414,6 +414,7 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
         }
         rest = after;
     }
+
     let mut found = Vec::new();
     if let Some(of) = read(call, call.args[1], Kind::List)? {
         let side = if rank < 0 { Side::Right } else { Side::Left };
@@ -422,6 +423,7 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
             Some(0) => u64::MAX,
             Some(count) => count,
         };
+
         let mut skips = rank.unsigned_abs() - 1;
         let mut cursor = list::walk_from(call.keys, &of, side)?;
         let mut looked = 0;
@@ -442,6 +444,7 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
             }));
         }
     }
+
     Ok(if count.is_some() { Reply::Array(found) } else { found.pop().unwrap_or(Reply::Nil) })
 }
 
@@ -473,6 +476,7 @@ pub fn move_to(
     let other = call.keys.collection(call.db, target, Kind::List)?;
     let taken = list::take(call.keys, &mut source, from, 1)?;
     let Some(element) = taken.into_iter().next() else { return Ok(Reply::Nil) };
+
     if source.key == target {
         list::push(call.keys, &mut source, to, &element)?;
         call.keys.save(&source)?;
@@ -480,6 +484,7 @@ pub fn move_to(
         call.event(Class::LIST, pop_event(from), target);
         return Ok(Reply::Value(element));
     }
+
     let mut other = match other {
         Some(other) => other,
         None => call.keys.new_collection(call.db, target, Kind::List),

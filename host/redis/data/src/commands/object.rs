@@ -100,6 +100,7 @@ pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
     if matches!(found.kind, Kind::Bloom | Kind::Json) {
         return Ok("raw");
     }
+
     let head = Head::decode(&found.value)?;
     let is = |small: &Small| head.count <= small.count && u64::from(head.longest) <= small.bytes;
     Ok(match found.kind {

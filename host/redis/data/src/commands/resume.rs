@@ -51,15 +51,18 @@ impl Call<'_> {
         if !self.keys.is_shared() {
             return Ok(cursors.hold(scope, from, position));
         }
+
         // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a
         // worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
+
         // A scan that started over gets a short cursor: its client may have rounded the long one.
         let form = match Form::of(from) {
             Some(form) if !start.is_empty() => form,
             _ => Form::Short,
         };
         let cursor = cursors.hold_as(form, &scope, from, position.clone());
+
         // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
         if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)
         {
@@ -85,6 +88,7 @@ impl Call<'_> {
         walk: impl FnOnce(&mut Keyspace, &[u8]) -> nokv_core::Result<Box<dyn Cursor>>,
     ) -> Answer<Option<Vec<u8>>> {
         let Some(form) = Form::of(cursor) else { return Ok(Some(Vec::new())) };
+
         let cursors = self.host.cursors()?;
         if let Some(position) = cursors.position(scope, cursor) {
             return Ok(Some(position));
@@ -92,6 +96,8 @@ impl Call<'_> {
         if let Some(position) = self.keys.read_note(&name(scope, cursor))? {
             return Ok(Some(position));
         }
+
+        // No position is stored, so search for the name that has this cursor.
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
         let cursor_of = scope.cursor_of(form);
         let mut searched = 0;
@@ -107,6 +113,8 @@ impl Call<'_> {
             }
             searched += 1;
         }
+
+        // That name was deleted, so the scan starts over.
         Ok(Some(Vec::new()))
     }
 }

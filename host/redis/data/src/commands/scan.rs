@@ -107,6 +107,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let count = if call.keys.is_shared() { SHARED_COUNT } else { COUNT };
     let wanted = Wanted::with_default_count(&call.args[2..], true, count)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
+
     // Scan only the keys that start with the pattern's literal prefix.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let db = call.db;
@@ -115,6 +116,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     else {
         return Ok(Reply::Array(vec![Reply::bulk(number.to_string()), Reply::Array(Vec::new())]));
     };
+
     let mut cursor = call.keys.all_keys_with(call.db, prefix, &from, wanted.kind.is_some())?;
     let mut given = Vec::new();
     let mut bytes = 0;
@@ -128,6 +130,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         if looked_at == wanted.count || bytes > REPLY_BYTES_MAX {
             break call.hold_cursor(scope, number, &from, cursor.key().to_vec())?;
         }
+
         looked_at += 1;
         let key = cursor.key();
         let is_wanted = wanted.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, key, false))?
@@ -146,6 +149,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
             given.push(call.keys.budget().reply(Reply::bulk(key))?);
         }
     };
+
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(given)]))
 }
 
@@ -159,6 +163,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     let pattern = call.args[1];
     let mut cursor = call.keys.keys_with(call.db, literal(pattern))?;
     let mut matcher = Matcher::within(call.keys.budget());
+
     // The number of keys is unknown, so reply incrementally whenever that is allowed.
     if call.may_step(steps::FROM) {
         let pattern = pattern.to_vec();
@@ -173,6 +178,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
             Ok(Some(u64::from(is_meant)))
         })));
     }
+
     let mut given = Vec::new();
     while cursor.advance()? {
         if matcher.matches(pattern, cursor.key(), false)? {

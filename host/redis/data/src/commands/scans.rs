@@ -26,10 +26,12 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
         return Ok(reply(0, Vec::new()));
     };
     let options = Options::read(&call.args[3..], kind)?;
+
     let is_whole = of.is_packed() || is_compact(kind, &of.head);
     if is_whole && kind == Kind::SortedSet {
         return Ok(reply(0, whole_by_score(call, &of, &options)?));
     }
+
     // Scope by key, not by collection number: positions are names, which stay valid if the collection is
     // replaced.
     let scope = Scope::Elements { db: call.db, key: call.args[1].to_vec() };
@@ -37,6 +39,7 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     let Some(from) = call.resume_cursor(&scope, resumed, |keys, from| walk(keys, &of, from))? else {
         return Ok(reply(cursor, Vec::new()));
     };
+
     let limit = if is_whole { u64::MAX } else { options.count };
     let (found, next) = piece(call, &of, &from, limit, &options)?;
     let next = match next {
@@ -98,12 +101,14 @@ fn piece(
     let mut matcher = Matcher::within(call.keys.budget());
     let mut cursor = walk(call.keys, of, from)?;
     let mut looked = 0;
+
     while cursor.advance()? {
         let part = part_of(cursor.key());
         if looked == limit {
             return Ok((found, Some(part.to_vec())));
         }
         looked += 1;
+
         if options.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, part, false))? {
             let budget = call.keys.budget();
             found.push(budget.reply(Reply::bulk(part))?);

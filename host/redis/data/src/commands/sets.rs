@@ -343,11 +343,13 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
         Some(count) if call.args.len() == 3 => Some(positive(count)?),
         Some(_) => return Err(Fail::SYNTAX),
     };
+
     let nothing = if count.is_some() { Reply::Set(Vec::new()) } else { Reply::Nil };
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Set)? else { return Ok(nothing) };
     if count == Some(0) {
         return Ok(nothing);
     }
+
     let picked = elements::pick_distinct(call.keys, &of, count.unwrap_or(1))?;
     of.head.count = of.head.count.saturating_sub(picked.len() as u64);
     // Saving an empty set deletes all its rows anyway.
@@ -356,6 +358,7 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
             call.keys.delete_element(&mut of, member);
         }
     }
+
     call.count_changes(picked.len() as u64);
     save_smaller(call, &of, "spop")?;
     let mut members = bulks(picked);

@@ -65,6 +65,7 @@ impl<'a> Options<'a> {
             is_alpha: false,
             store: None,
         };
+
         loop {
             rest = match rest {
                 [] => return Ok(of),
@@ -129,6 +130,7 @@ fn check_patterns(call: &Call<'_>, options: &Options<'_>) -> Answer<()> {
 fn sort(call: &mut Call<'_>) -> Answer<Reply> {
     let mut options = Options::parse(&call.args[2..], call.command.name == "sort")?;
     check_patterns(call, &options)?;
+
     let found = call.read(call.args[1])?;
     let kind = match &found {
         Some(found) if !matches!(found.kind, Kind::List | Kind::Set | Kind::SortedSet) => {
@@ -137,6 +139,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         Some(found) => found.kind,
         None => Kind::List,
     };
+
     // A `BY` pattern without `*` gives all elements the same weight, so sorting is skipped.
     let mut is_sorted = options.by.is_none_or(|by| by.contains(&b'*'));
     if !is_sorted && kind == Kind::Set && options.store.is_some() {
@@ -145,6 +148,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         options.is_alpha = true;
         options.by = None;
     }
+
     let mut elements = Vec::new();
     if let Some(found) = found {
         let collection = call.keys.collection_of(call.db, call.args[1], &found)?;
@@ -156,6 +160,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
             true => call.keys.scan_elements(&collection, table, (&lower, &upper), reverse)?,
             false => call.keys.all_elements(&collection)?,
         };
+
         let len = usize::try_from(collection.head.count).unwrap_or(usize::MAX);
         let wanted = if is_sorted { len } else { options.part(len).end };
         while elements.len() < wanted && cursor.advance()? {
@@ -171,10 +176,12 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
             elements.push(element);
         }
     }
+
     let part = options.part(elements.len());
     if is_sorted {
         elements = in_order(call, elements, &options)?;
     }
+
     let mut given = Vec::new();
     for element in elements.drain(part) {
         if options.get.is_empty() {
@@ -193,6 +200,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
             given.push(found);
         }
     }
+
     match options.store {
         None => Ok(Reply::Array(given.into_iter().map(Reply::bulk_or_nil).collect())),
         Some(to) => store(call, to, given),
@@ -238,6 +246,7 @@ fn in_order(call: &mut Call<'_>, elements: Vec<Vec<u8>>, options: &Options<'_>) 
         };
         weighted.push((weight, element));
     }
+
     let compare = |(a, of_a): &(Weight, Vec<u8>), (b, of_b): &(Weight, Vec<u8>)| match (a, b) {
         (Weight::Number(a), Weight::Number(b)) => {
             a.partial_cmp(b).unwrap_or(Ordering::Equal).then_with(|| of_a.cmp(of_b))
@@ -270,6 +279,7 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
         return Ok(Some(element.to_vec()));
     }
     call.keys.budget().read_again(pattern.len())?;
+
     let Some(star) = pattern.iter().position(|b| *b == b'*') else { return Ok(None) };
     let before = &pattern[..star];
     let behind = &pattern[star + 1..];
@@ -279,6 +289,7 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
         None => (behind, None),
     };
     let key = [before, element, behind].concat();
+
     // Each key read adds a commit precondition, whose memory must be charged.
     call.keys.charge_pending()?;
     let Some(found) = call.read(&key)? else { return Ok(None) };

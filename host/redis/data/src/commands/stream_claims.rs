@@ -65,6 +65,7 @@ impl Options {
         let mut of = Self::default();
         // A future or negative time is replaced by the current time.
         let time = |ms: i64| u64::try_from(ms).ok().filter(|ms| *ms <= last);
+
         while let [word, rest @ ..] = args {
             args = if is(word, "force") {
                 of.forces = true;
@@ -110,6 +111,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let offset_ms = call.keys.clock_offset_ms();
     let options = Options::read(&args[5 + wanted.len()..], now, offset_ms, last)?;
     super::args::check_name(args[3])?;
+
     group.row.last = group.row.last.max(options.last);
     let mut consumer = consumer_of(call, &of, &mut group, args[3])?;
     let mut claimed = Vec::new();
@@ -122,6 +124,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
             }
             continue;
         }
+
         let deliveries = match &before {
             Some(before) if now.saturating_sub(before.delivered) < idle => continue,
             Some(before) if options.only_ids => before.deliveries,
@@ -131,6 +134,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
         };
         let deliveries = options.deliveries.unwrap_or(deliveries);
         let delivered = options.delivered.unwrap_or(now);
+
         groups::give(
             call.keys,
             &of,
@@ -141,6 +145,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
         consumer.row.active = Some(now);
         claimed.push(shown(call, &of, id, options.only_ids)?);
     }
+
     save(call, &of, &mut group, &consumer)?;
     Ok(Reply::Array(claimed))
 }
@@ -167,6 +172,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let name = args[2];
     let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let first = ids::range_start(args[5])?;
+
     let mut count = COUNT;
     let mut only_ids = false;
     let mut rest = &args[6..];
@@ -184,10 +190,12 @@ fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
             after
         };
     }
+
     let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
     super::args::check_name(args[3])?;
     let now = call.keys.now();
     let mut consumer = consumer_of(call, &of, &mut group, args[3])?;
+
     let mut claimed = Vec::new();
     let mut deleted = Vec::new();
     let mut looks = count * LOOKS;
@@ -207,11 +215,13 @@ fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
         if now.saturating_sub(before.delivered) < idle {
             continue;
         }
+
         let given = (before.id, now, if only_ids { before.deliveries } else { before.next_delivery() });
         groups::give(call.keys, &of, &mut group, (Some(&before), &mut consumer), given)?;
         consumer.row.active = Some(now);
         claimed.push(shown(call, &of, before.id, only_ids)?);
     }
+
     save(call, &of, &mut group, &consumer)?;
     let next = next.map_or(Id::MIN, |next| next.id);
     Ok(Reply::Array(vec![ids::shown(next), Reply::Array(claimed), Reply::Array(deleted)]))

@@ -99,10 +99,12 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
     let (policy, wanted) = policy_and_ids(&args[3..])?;
     let none_found = || Ok(Reply::Array(vec![NOT_FOUND; wanted.len()]));
     let Some(mut of) = of else { return none_found() };
+
     let mut removal = Removal::new(call.keys, &of, policy)?;
     let Some(group) = removal.groups.iter().position(|(group, _)| group.name == args[2]) else {
         return none_found();
     };
+
     let mut replies = Vec::with_capacity(wanted.len());
     for id in ids::ids(wanted)? {
         replies.push(if !removal.acknowledge(call.keys, &of, group, id)? {
@@ -114,6 +116,7 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
             STILL_REFERENCED
         });
     }
+
     finish(call, &of, removal)?;
     Ok(Reply::Array(replies))
 }
@@ -150,6 +153,7 @@ impl Release {
             b"fatal" => |_| DELIVERIES_MAX,
             _ => return Err(Fail::of("ERR mode must be SILENT, FAIL, or FATAL")),
         };
+
         let mut wanted = None;
         let mut deliveries = None;
         let mut forces = false;
@@ -171,6 +175,7 @@ impl Release {
                 return Err(Fail::text(format!("ERR Unrecognized XNACK option '{word}'")));
             };
         }
+
         let ids = ids::ids(wanted.ok_or(Fail::of("ERR syntax error, expected IDS keyword"))?)?;
         Ok(Self { ids, by_mode, deliveries, forces })
     }
@@ -182,10 +187,12 @@ fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
     let name = args[2];
     let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
     let release = Release::read(args[3], &args[4..])?;
+
     let mut holder = match groups::consumer(call.keys, &of, &group, RELEASED)? {
         Some(holder) => holder,
         None => groups::create_consumer(&mut group, RELEASED, call.wall_ms())?,
     };
+
     let mut released = 0;
     for &id in &release.ids {
         let before = groups::pending(call.keys, &of, &group, id)?;
@@ -193,6 +200,7 @@ fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
         if before.is_none() && !(release.forces && exists) {
             continue;
         }
+
         let deliveries = before.as_ref().map_or(0, |before| before.deliveries);
         let delivery = (id, 0, release.deliveries.unwrap_or((release.by_mode)(deliveries)));
         groups::give(call.keys, &of, &mut group, (before.as_ref(), &mut holder), delivery)?;
@@ -201,6 +209,7 @@ fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
         call.replicate_as(|| vec![stream_effects::given(key, &group, RELEASED, delivery)]);
         released += 1;
     }
+
     if released > 0 {
         groups::save_consumer(call.keys, &of, &group, &holder);
         groups::save(call.keys, &of, &mut group)?;

@@ -135,11 +135,13 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     if found.is_none() && !makes_stream {
         return Err(NO_STREAM);
     }
+
     let last = match call.args[4] {
         b"$" => found.as_ref().map_or(Id::MIN, |of| of.stream.last),
         id => ids::id(id)?,
     };
     super::args::check_name(name)?;
+
     let mut of = match found {
         Some(of) => of,
         None => call.keys.new_collection(call.db, key, Kind::Stream),
@@ -147,6 +149,7 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     if groups::find(call.keys, &of, name)?.is_some() {
         return Err(Fail::of("BUSYGROUP Consumer Group name already exists"));
     }
+
     let read = read.map(|read| read.min(of.stream.added));
     let mut group = groups::create(&mut of, name, last, read)?;
     groups::save(call.keys, &of, &mut group)?;
@@ -155,6 +158,7 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     } else {
         call.keys.save(&of)?;
     }
+
     call.event(Class::STREAM, "xgroup-create", key);
     Ok(Reply::Ok)
 }
@@ -273,6 +277,7 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
         [] => None,
         range => Some(Range::read(range)?),
     };
+
     let of = super::collections::read(call, key, Kind::Stream)?;
     let group = match &of {
         Some(of) => groups::find(call.keys, of, name)?,
@@ -280,6 +285,7 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let (Some(of), Some(group)) = (of, group) else { return Err(no_group(key, name, "")) };
     let Some(range) = range else { return summary(call, &of, &group) };
+
     let now = call.keys.now();
     let mut found = Vec::new();
     let mut take = |budget: &mut Budget, pending: Pending| -> Answer<bool> {
@@ -296,6 +302,7 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
         }
         Ok((found.len() as u64) < range.count)
     };
+
     if range.count == 0 {
         return Ok(Reply::Array(Vec::new()));
     }

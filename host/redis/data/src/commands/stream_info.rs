@@ -110,6 +110,7 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
         }
         _ => return Err(wrong_arguments(call, "XINFO")),
     };
+
     // Estimate the number of nodes that Redis would use.
     let nodes = of.head.count.div_ceil(call.session.settings.stream_node_entries.max(1));
     let producers = Producers::load(call.keys, &of)?;
@@ -129,6 +130,7 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("iids-added"), Reply::count(producers.recorded)),
         (Reply::Text("iids-duplicates"), Reply::count(producers.duplicates)),
     ];
+
     let all = (Id::MIN, Id::MAX);
     if let Some(count) = full {
         let mut walk = Entries::of(call.keys, &of, all, false)?;
@@ -143,6 +145,7 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
         pairs.push((Reply::Text("groups"), Reply::Array(shown)));
         return Ok(Reply::Map(pairs));
     }
+
     pairs.push((Reply::Text("groups"), Reply::count(of.stream.groups)));
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
         let mut walk = Entries::of(call.keys, &of, all, reverse)?;
@@ -170,6 +173,7 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
             Reply::count(deliveries),
         ]))?);
     }
+
     let mut consumers = Vec::new();
     for consumer in groups::consumers(call.keys, of, &group)? {
         let mut owned = Vec::new();
@@ -187,6 +191,7 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
                 );
             }
         }
+
         consumers.push(Reply::Map(vec![
             (Reply::Text("name"), Reply::Bulk(consumer.name)),
             (Reply::Text("seen-time"), Reply::count(call.keys.wall_time(consumer.row.seen))),
@@ -198,6 +203,7 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
             (Reply::Text("pending"), Reply::Array(owned)),
         ]));
     }
+
     let released = groups::consumer(call.keys, of, &group, groups::RELEASED)?;
     Ok(Reply::Map(vec![
         (Reply::Text("name"), Reply::Bulk(group.name)),

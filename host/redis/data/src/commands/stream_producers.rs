@@ -69,6 +69,7 @@ impl Idempotency {
 fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = call.keys.collection(call.db, args[1], Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
+
     let mut duration_s = None;
     let mut window = None;
     for option in args[2..].chunks(2) {
@@ -87,6 +88,7 @@ fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
     if duration_s.or(window).is_none() {
         return Err(Fail::of("ERR At least one parameter must be specified"));
     }
+
     let old = Producers::load(call.keys, &of)?;
     let new = Producers {
         duration_s: duration_s.unwrap_or(old.duration_s),
@@ -94,6 +96,7 @@ fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
         ..old
     };
     if new != old {
+        // A changed setting discards the recorded IDs.
         Producers::clear(call.keys, &of)?;
         new.save(call.keys, &of);
         call.keys.save_unseen(&of)?;
@@ -113,6 +116,7 @@ fn xidmprecord(call: &mut Call<'_>) -> Answer<Reply> {
     if !stream::has(call.keys, &of, id)? {
         return Err(Fail::of("ERR No such message in stream"));
     }
+
     let mut producers = Producers::load(call.keys, &of)?;
     let names = (name_of(args[2]), name_of(args[3]));
     match producers.find(call.keys, &of, names)? {

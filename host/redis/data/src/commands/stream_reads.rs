@@ -92,6 +92,7 @@ impl<'a, 'b> Request<'a, 'b> {
     fn read(mut args: &'b [&'a [u8]], in_group: bool) -> Answer<Self> {
         let mut of =
             Self { wait: None, count: 0, group: None, is_done: false, claim: None, streams: &[], ids: &[] };
+
         loop {
             args = match args {
                 [word, rest @ ..] if is(word, "streams") && !rest.is_empty() => {
@@ -138,6 +139,7 @@ impl<'a, 'b> Request<'a, 'b> {
                 }
             };
         }
+
         if in_group && of.group.is_none() {
             return Err(Fail::of("ERR Missing GROUP option for XREADGROUP"));
         }
@@ -157,6 +159,7 @@ fn reply(call: &Call<'_>, found: Vec<(&[u8], Vec<Reply>)>) -> Reply {
 fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let request = Request::read(&args[1..], false)?;
+
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {
         let of = read(call, key, Kind::Stream)?;
@@ -170,6 +173,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
         };
         streams.push((*key, of, after));
     }
+
     let mut found = Vec::new();
     for (key, of, after) in &streams {
         if let (Some(of), Some(first)) = (of, after.next()) {
@@ -183,6 +187,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     if !found.is_empty() {
         return Ok(reply(call, found));
     }
+
     let Some(seconds) = request.wait else { return Ok(Reply::NilArray) };
     // Resolve `$` now, so that the rerun sees the entries added while the client was blocked.
     let after: Vec<Vec<u8>> =
@@ -201,6 +206,7 @@ fn before_last_entry(call: &mut Call<'_>, of: &Collection<'_>) -> Answer<Id> {
 fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let request = Request::read(&call.args[1..], true)?;
     let Some((group, consumer)) = request.group else { return Err(Fail::SYNTAX) };
+
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {
         let of = read(call, key, Kind::Stream)?;
@@ -213,6 +219,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
         let (Some(of), Some(found)) = (of, found) else {
             return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
         };
+
         let after = match *id {
             b"$" => return Err(meaningless_in_group("$")),
             b"+" => return Err(meaningless_in_group("+")),
@@ -223,6 +230,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
         streams.push((of, found, after));
     }
     super::args::check_name(consumer)?;
+
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
     // Milliseconds until a pending entry can be claimed.
@@ -249,9 +257,11 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
             found.push((of.key, entries));
         }
     }
+
     if !found.is_empty() {
         return Ok(reply(call, found));
     }
+
     let Some(mut seconds) = request.wait else { return Ok(Reply::NilArray) };
     // Only a write wakes a client, and an entry becomes claimable without one. So shorten the timeout to the
     // moment when the next call could claim an entry.
@@ -310,6 +320,7 @@ fn history(
     let consumer = consumer_of(call, of, group, name)?;
     let mut found = Vec::new();
     let Some(first) = after.next() else { return Ok(found) };
+
     let mut walk = Walk::owned(call.keys, of, group, &consumer, first)?;
     while (count == 0 || (found.len() as u64) < count)
         && let Some(id) = walk.next_id()?
@@ -318,6 +329,7 @@ fn history(
             found.push(call.keys.budget().reply(Reply::Array(vec![ids::shown(id), Reply::NilArray]))?);
             continue;
         };
+
         if let Some(pending) = groups::pending(call.keys, of, group, id)? {
             groups::give_again(call.keys, of, group, &pending, now);
             call.replicate_as(|| {
@@ -327,6 +339,7 @@ fn history(
         found.push(call.keys.budget().reply(ids::entry(id, fields))?);
         call.keys.charge_pending()?;
     }
+
     save(call, of, group, &consumer)?;
     Ok(found)
 }
@@ -344,6 +357,7 @@ fn idle_entries(
     let now = call.keys.now();
     let mut oldest = BTreeSet::new();
     let mut walk = Walk::all(call.keys, of, group, Id::MIN)?;
+
     while let Some(pending) = walk.next()? {
         let place = (pending.delivered, pending.id);
         let is_full = count != 0 && oldest.len() as u64 >= count;
@@ -382,6 +396,7 @@ fn deliver_new_entries(
         ]),
         None => ids::entry(id, fields),
     };
+
     let mut found = Vec::new();
     // Entries to add to the group's pending list, with their delivery counts.
     let mut given = Vec::new();
@@ -394,6 +409,7 @@ fn deliver_new_entries(
             given.push((id, pending.next_delivery()));
         }
     }
+
     let last = group.row.last;
     if let Some(first) = last.next() {
         let mut walk = Entries::of(call.keys, of, (first, Id::MAX), false)?;
@@ -407,6 +423,7 @@ fn deliver_new_entries(
             }
         }
     }
+
     // A woken client that finds nothing blocks again without updating its consumer.
     if found.is_empty() && call.ready.is_some() {
         return Ok(None);
@@ -421,6 +438,7 @@ fn deliver_new_entries(
         // Charge the pending writes for each entry, because each stores a copy of the consumer's name.
         call.keys.charge_pending()?;
     }
+
     if group.row.last != last {
         call.replicate_as(|| vec![effects::position(of.key, group)]);
     }

@@ -114,6 +114,7 @@ impl Options {
     /// Parses the leading options and returns the remaining arguments.
     fn read<'a, 'b>(mut args: &'b [&'a [u8]], adds: bool) -> Answer<(Self, &'b [&'a [u8]])> {
         let mut of = Self::default();
+
         loop {
             args = if let Some((value, rest)) = option(args, "maxlen").or_else(|| option(args, "minid")) {
                 if of.leave.is_some() {
@@ -218,11 +219,13 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     if asked == NewId::Exact(Id::MIN) {
         return Err(Fail::of("ERR The ID specified in XADD must be greater than 0-0"));
     }
+
     let mut of = match call.keys.collection(call.db, key, Kind::Stream)? {
         Some(of) => of,
         None if options.must_exist => return Ok(Reply::Nil),
         None => call.keys.new_collection(call.db, key, Kind::Stream),
     };
+
     let mut request = None;
     if let Some(idempotency) = options.idempotency {
         let mut producers = Producers::load(call.keys, &of)?;
@@ -242,6 +245,7 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
         }
         request = Some((producers, names));
     }
+
     let id = next_id(asked, of.stream.last, call.keys.wall_time(call.keys.now()))?;
     stream::add(call.keys, &mut of, id, fields);
     if let Some((mut producers, names)) = request {
@@ -249,10 +253,12 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
         producers.save(call.keys, &of);
     }
     call.replicate_as(|| vec![[words(&[b"XADD", key, &effects::text(id)]), words(fields)].concat()]);
+
     let trimmed = match trim {
         Some(trim) => apply_trim(call, &mut of, trim, options.policy.unwrap_or_default())?,
         None => 0,
     };
+
     call.keys.save(&of)?;
     call.event(Class::STREAM, "xadd", key);
     if trimmed > 0 {
@@ -349,6 +355,7 @@ fn range(call: &mut Call<'_>, first: &[u8], last: &[u8], reverse: bool) -> Answe
 fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let id = ids::id(call.args[2])?;
+
     let mut added = None;
     let mut deleted = Id::MIN;
     let mut rest = &call.args[3..];
@@ -369,6 +376,7 @@ fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::SYNTAX);
         };
     }
+
     let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
     // Redis before 7.2 allows an ID below the highest deleted one, so accept that from a master.
     if id < of.stream.highest_deleted && !call.session.is_master {
@@ -387,6 +395,7 @@ fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
             ));
         }
     }
+
     of.stream.last = id;
     of.stream.added = added.unwrap_or(of.stream.added);
     if deleted != Id::MIN {

@@ -257,6 +257,7 @@ impl<'a> Options<'a> {
     fn parse(mut rest: &[&'a [u8]], form: Form) -> Answer<Self> {
         let mut of = Self::default();
         let sets = form != Form::Getex;
+
         while let [word, after @ ..] = rest {
             rest = after;
             if sets && is(word, "nx") {
@@ -287,6 +288,7 @@ impl<'a> Options<'a> {
                 }
             }
         }
+
         if (of.nx && (of.xx || of.condition.is_some())) || ((of.keep || of.persist) && of.expiry.is_some()) {
             return Err(Fail::SYNTAX);
         }
@@ -401,6 +403,7 @@ fn getex(call: &mut Call<'_>) -> Answer<Reply> {
     if slot.found.is_none() {
         return Ok(old);
     }
+
     let now = call.keys.now();
     match options.expiry {
         Some(option) => {

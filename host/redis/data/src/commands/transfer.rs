@@ -33,12 +33,14 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
         let slot = keys.slot(to.0, to.1)?;
         return keys.put_as(slot, found.kind, found.value.into_vec(), expires_at);
     }
+
     let source = keys.collection_of(from.0, from.1, &found)?;
     let mut target = Filling::new(keys, to.0, to.1, found.kind);
     target.0.collection.head.flags = source.head.flags & (Head::EXPIRING_FIELDS | Head::NOT_INTEGERS);
     if source.head.has(Head::EXPIRING_FIELDS) {
         target.0.unpack(keys)?;
     }
+
     let mut cursor = keys.all_elements(&source)?;
     let mut expiries = hash::Expiries::all(keys.txn(), &source)?;
     let stale = source.stale_ranges();
@@ -61,6 +63,7 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
         }
     }
     drop(cursor);
+
     let head = &mut target.0.collection.head;
     head.longest = source.head.longest;
     if found.kind != Kind::Hash {

@@ -198,6 +198,7 @@ fn add(
         zset::set(call.keys, of, member, None, score);
         return Ok(Added::New(score));
     };
+
     if options.nx {
         return Ok(Added::Skipped);
     }
@@ -211,6 +212,7 @@ fn add(
     if new == old {
         return Ok(Added::Same(new));
     }
+
     zset::set(call.keys, of, member, Some(old), new);
     Ok(Added::Changed(new))
 }
@@ -231,6 +233,7 @@ fn zadd(call: &mut Call<'_>) -> Answer<Reply> {
         *option = true;
         rest = after;
     }
+
     if rest.is_empty() || !rest.len().is_multiple_of(2) {
         return Err(Fail::SYNTAX);
     }
@@ -243,6 +246,7 @@ fn zadd(call: &mut Call<'_>) -> Answer<Reply> {
     if options.incr && rest.len() > 2 {
         return Err(Fail::of("ERR INCR option supports a single increment-element pair"));
     }
+
     put(call, options, rest)
 }
 
@@ -268,6 +272,7 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
     if found.is_none() && options.xx {
         return Ok(otherwise);
     }
+
     for (_, member) in &members {
         crate::types::elements::check_name(member)?;
     }
@@ -275,6 +280,7 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
         Some(of) => of,
         None => call.keys.new_collection(call.db, key, Kind::SortedSet),
     };
+
     let mut added = 0_i64;
     let mut changed = 0_i64;
     let mut result = otherwise;
@@ -288,6 +294,7 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
             result = Reply::Double(score);
         }
     }
+
     if added + changed > 0 {
         call.count_changes((added + changed).unsigned_abs());
         call.keys.save(&of)?;

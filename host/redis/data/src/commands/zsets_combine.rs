@@ -118,6 +118,7 @@ impl<'c> Query<'c> {
         }
         let count = usize::try_from(count).map_err(|_| Fail::SYNTAX)?;
         let names = args[1..].get(..count).ok_or(Fail::SYNTAX)?;
+
         let mut sources = Vec::with_capacity(names.len());
         for name in names {
             let found = if purpose == Use::Store { call.keys.find(call.db, name)? } else { call.read(name)? };
@@ -136,6 +137,7 @@ impl<'c> Query<'c> {
             }
             sources.push(Source { set, weight: 1.0 });
         }
+
         let mut query = Self { sources, aggregate: Aggregate::Sum, with_scores: false, limit: u64::MAX };
         query.options(&args[1 + count..], how, purpose)?;
         Ok(query)
@@ -144,6 +146,7 @@ impl<'c> Query<'c> {
     fn options(&mut self, mut rest: &[&[u8]], how: Combine, purpose: Use) -> Answer<()> {
         let has_scores = how != Combine::Diff && purpose != Use::Count;
         let mut counts = false;
+
         while let [word, after @ ..] = rest {
             rest = after;
             if has_scores && is(word, "weights") && rest.len() >= self.sources.len() {
@@ -173,6 +176,7 @@ impl<'c> Query<'c> {
                 return Err(Fail::SYNTAX);
             }
         }
+
         if counts {
             // Implement `AGGREGATE COUNT` as a sum: read each input as a plain set, whose members score 1.
             // This works because sets and sorted sets store members alike.

@@ -105,6 +105,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
     else {
         return Ok(Vec::new());
     };
+
     let reverse = end == End::Max;
     let mut walk = Members::of(call.keys, of, Which::Ranks(0, last), reverse, (0, u64::MAX))?;
     let mut popped = Vec::new();
@@ -113,11 +114,13 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
         call.keys.budget().reply_item(member.len())?;
         popped.push((member.to_vec(), score));
     }
+
     // Close the cursor first: a write would force it to copy the transaction's buffered writes.
     drop(walk);
     if let Some((_, score)) = popped.first() {
         zset::note_end(of, *score, reverse);
     }
+
     let which = if reverse { Which::Ranks(-1 - last, -1) } else { Which::Ranks(0, last) };
     if let [(member, score)] = &popped[..] {
         zset::remove(call.keys, of, member, *score);
@@ -125,6 +128,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
     } else {
         zset::remove_which(call.keys, of, which)?;
     }
+
     call.count_changes(count);
     notify_removed(call, if reverse { "zpopmax" } else { "zpopmin" }, of);
     Ok(popped)
@@ -186,11 +190,13 @@ impl<'c> Many<'c> {
         let (Some(names), Some([end, rest @ ..])) = (rest.get(..keys), rest.get(keys..)) else {
             return Err(Fail::SYNTAX);
         };
+
         let end = match *end {
             word if is(word, "min") => End::Min,
             word if is(word, "max") => End::Max,
             _ => return Err(Fail::SYNTAX),
         };
+
         let count = match rest {
             [] => 1,
             [word, count, rest @ ..] if is(word, "count") => {
@@ -269,6 +275,7 @@ fn zrandmember(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::SYNTAX);
         }
     };
+
     let Some(of) = read(call, args[1], Kind::SortedSet)? else { return Ok(Reply::Array(Vec::new())) };
     let picked = match picks(count)? {
         Picks::Distinct(count) if count >= of.head.count => {
@@ -286,6 +293,7 @@ fn zrandmember(call: &mut Call<'_>) -> Answer<Reply> {
             zset::pick(call.keys, &of, &ranks)?
         }
         Picks::Any(count) => {
+            // `pick` needs ascending ranks, so sort them, and restore the drawn order afterwards.
             let drawn = elements::any_ranks(call.keys, &of, count)?;
             let mut order: Vec<usize> = (0..drawn.len()).collect();
             order.sort_unstable_by_key(|at| drawn[*at]);

@@ -192,6 +192,7 @@ impl<'c> Query<'c> {
         let mut limit = -1;
         let mut with_scores = false;
         let mut rest = rest;
+
         while let [word, after @ ..] = rest {
             rest = after;
             match (*word, after) {
@@ -207,6 +208,7 @@ impl<'c> Query<'c> {
                 _ => return Err(Fail::SYNTAX),
             }
         }
+
         if limit != -1 && by == By::Rank {
             return Err(Fail::of(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -215,6 +217,7 @@ impl<'c> Query<'c> {
         if with_scores && by == By::Name {
             return Err(Fail::of("ERR syntax error, WITHSCORES not supported in combination with BYLEX"));
         }
+
         let (min, max) = if reverse && by != By::Rank { (stop, start) } else { (start, stop) };
         // A negative offset yields an empty result.
         let limit = if skip < 0 { 0 } else { u64::try_from(limit).unwrap_or(u64::MAX) };
@@ -245,6 +248,7 @@ pub(super) fn members(call: &Call<'_>, with_scores: bool, found: Vec<Scored>) ->
 fn range(call: &mut Call<'_>, form: Option<(By, bool)>) -> Answer<Reply> {
     let args = call.args;
     let query = Query::read(&args[2..], form, false)?;
+
     let mut found = Vec::new();
     if let Some(of) = read(call, args[1], Kind::SortedSet)? {
         let mut walk = Members::of(call.keys, &of, query.which, query.reverse, query.window)?;
@@ -267,6 +271,7 @@ fn range(call: &mut Call<'_>, form: Option<(By, bool)>) -> Answer<Reply> {
                 Ok(Some(if with_scores && !is_pair { 2 } else { 1 }))
             })));
         }
+
         while walk.advance()? {
             let (member, score) = walk.member()?;
             call.keys.budget().reply_item(member.len())?;

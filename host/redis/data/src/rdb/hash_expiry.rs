@@ -133,6 +133,7 @@ pub fn write(
     let mut bytes = if target == Target::Redis { base.to_le_bytes().to_vec() } else { Vec::new() };
     push_length(&mut bytes, head.count);
     out(&bytes)?;
+
     let mut expiries = Expiries::new(scan(Table::Scores, &by_field(&[]))?)?;
     let mut fields = scan(Table::Elements, &[])?;
     let mut count = 0;
@@ -140,6 +141,7 @@ pub fn write(
         let field = part_of(fields.key());
         let value = fields.entry()?.value;
         let time = Some(expiries.of(field)?).filter(|time| *time != 0).map(to_unix);
+
         bytes.clear();
         if target == Target::Redis {
             push_length(&mut bytes, time.map_or(0, |time| time.saturating_sub(base) + 1));
@@ -154,6 +156,7 @@ pub fn write(
         }
         count += 1;
     }
+
     if count != head.count {
         return Err(Fail::text(format!(
             "ERR storage: a hash has {count} fields, but its head says {}",

@@ -30,10 +30,12 @@ pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
             let back = ((control & 0x1f) << 8 | usize::from(*low)) + 1;
             let from = out.len().checked_sub(back)?;
             let mut left = (control >> 5) + more + 2;
+
             // Check before copying: one excess byte would double the allocation.
             if out.len() + left > len {
                 return None;
             }
+
             // The source may overlap the output, which repeats the pattern.
             while left > 0 {
                 let there = left.min(out.len() - from);

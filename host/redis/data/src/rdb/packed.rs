@@ -168,6 +168,8 @@ fn listpack_entry<'p>(reader: &mut Reader<'p>, what: u8) -> Option<Item<'p>> {
         0xf4 => (number(reader, 8)?, 9),
         _ => return None,
     };
+
+    // Skip the entry's trailing length, which only a backward walk needs.
     let backwards = match len {
         0..=127 => 1,
         128..=16_382 => 2,

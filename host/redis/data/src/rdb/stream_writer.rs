@@ -65,6 +65,7 @@ fn write_entries(head: &Head, first: Id, scan: &mut Scan<'_>, out: &mut Out<'_>)
     let node_entries = (NODE_BYTES / u64::from(head.longest).max(1)).clamp(1, NODE_ENTRIES_MAX);
     let mut bytes = Vec::new();
     push_length(&mut bytes, head.count.div_ceil(node_entries));
+
     let mut entries = scan(&entry_part(first), &behind(&entry_part(Id::MAX)))?;
     let mut left = head.count;
     while left > 0 {
@@ -80,11 +81,13 @@ fn write_entries(head: &Head, first: Id, scan: &mut Scan<'_>, out: &mut Out<'_>)
             let fields = Fields::of(&entry).collect::<std::result::Result<Vec<_>, _>>()?;
             node.push(here, id, &fields);
         }
+
         push_string(&mut bytes, &node.master.to_sorted());
         push_string(&mut bytes, &node.packed.finish().ok_or(Fail::STRING_TOO_LONG)?);
         out(&bytes)?;
         bytes.clear();
     }
+
     if entries.advance()? {
         return Err(MISCOUNTED);
     }
@@ -105,6 +108,8 @@ impl Node {
     fn push(&mut self, count: u64, id: Id, entry: &[&[u8]]) {
         let names = entry.iter().step_by(2);
         let packed = &mut self.packed;
+
+        // The first entry supplies the node's master ID and field names.
         if packed.is_empty() {
             self.master = id;
             self.fields = names.clone().map(|name| name.to_vec()).collect();
@@ -116,6 +121,7 @@ impl Node {
             }
             packed.number(0);
         }
+
         let is_same = names.eq(self.fields.iter());
         packed.number(if is_same { SAME_FIELDS } else { 0 });
         packed.number(id.ms.wrapping_sub(self.master.ms) as i64);
@@ -142,6 +148,7 @@ fn write_group(name: &[u8], group: &Group, scan: &mut Scan<'_>, out: &mut Out<'_
     push_id(&mut bytes, group.last);
     push_length(&mut bytes, group.read.unwrap_or(u64::MAX));
     push_length(&mut bytes, group.pending);
+
     let mut pending = scan(&pending_part(number, Id::MIN), &behind(&pending_part(number, Id::MAX)))?;
     let mut count = 0;
     while pending.advance()? {
@@ -155,6 +162,7 @@ fn write_group(name: &[u8], group: &Group, scan: &mut Scan<'_>, out: &mut Out<'_
         bytes.clear();
         count += 1;
     }
+
     push_length(&mut bytes, group.consumers);
     let mut consumers = scan(&consumer_part(number, b""), &pending_part(number, Id::MIN))?;
     let mut there = 0;
@@ -165,6 +173,7 @@ fn write_group(name: &[u8], group: &Group, scan: &mut Scan<'_>, out: &mut Out<'_
         push_string(&mut bytes, name);
         bytes.extend_from_slice(&consumer.seen.to_le_bytes());
         push_length(&mut bytes, consumer.pending);
+
         let part = |id| owned_part(number, consumer.number, id);
         let mut owned = scan(&part(Id::MIN), &behind(&part(Id::MAX)))?;
         let mut left = consumer.pending;
@@ -181,6 +190,7 @@ fn write_group(name: &[u8], group: &Group, scan: &mut Scan<'_>, out: &mut Out<'_
         }
         there += 1;
     }
+
     if (count, owned_count, there) != (group.pending, group.pending, group.consumers) {
         return Err(MISCOUNTED);
     }

@@ -98,6 +98,7 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
     let (of, mut reader) = open(body)?;
     let kind = if of == TYPE_MODULE { reader.length().and_then(module::kind_of) } else { kind_of(of) };
     let kind = kind.ok_or(DAMAGED)?;
+
     let mut names = Names::default();
     let mut count = 0;
     each(body, |element| {
@@ -121,6 +122,7 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
             }
         }
     })?;
+
     if count > 0 { Ok(kind) } else { Err(DAMAGED) }
 }
 

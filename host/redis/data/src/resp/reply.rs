@@ -331,12 +331,14 @@ pub fn double(number: f64) -> String {
     if number.trunc() == number && number.abs() <= WHOLE_MAX {
         return (number as i64).to_string();
     }
+
     let (digits, last) = super::digits::digits(number);
     let sign = if number < 0.0 { "-" } else { "" };
     let digits = digits.to_string();
     let power = last + digits.len() as i32 - 1;
     let size = power.unsigned_abs() as usize;
     let decimals = last.unsigned_abs() as usize;
+
     if last >= 0 && size < digits.len() + 7 {
         return format!("{sign}{digits}{}", "0".repeat(decimals));
     }

@@ -84,6 +84,7 @@ impl Numbers {
             self.end = numbers.end;
             return Ok(());
         }
+
         for _ in 0..TRIES {
             let mut unchanged = Conditions::NONE;
             unchanged.push(Table::System, SYSTEM_NEXT, backend.seq());
@@ -92,6 +93,7 @@ impl Numbers {
                     .map_err(|malformed| Error::malformed("the row next", 0, malformed))?,
                 None => 1,
             };
+
             let end = first.saturating_add(BLOCK);
             let mut changes = Changes::default();
             // Allow this small write to use the disk reserve: commands such as `MOVE` need a number even on a
@@ -99,6 +101,7 @@ impl Numbers {
             changes.note_command(false);
             let value = end.to_le_bytes().to_vec();
             changes.put(Table::System, SYSTEM_NEXT, Put { value, kind: 0, expires_at: 0 });
+
             match backend.commit(&changes, &unchanged) {
                 Ok(_) => {
                     self.next = first;

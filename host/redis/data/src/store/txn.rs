@@ -443,6 +443,7 @@ impl Cursor for Merged {
                 }
                 return Ok(stands);
             };
+
             if self.state == State::Stands {
                 let order = own_key.as_slice().cmp(self.stored.key());
                 let order = if self.reverse { order.reverse() } else { order };
@@ -455,6 +456,7 @@ impl Cursor for Merged {
                     self.state = State::Given;
                 }
             }
+
             if let Some((key, Some(put))) = self.own.pop() {
                 self.current = Some((key, put));
                 return Ok(true);

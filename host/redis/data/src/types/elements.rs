@@ -71,6 +71,7 @@ fn pick_with(
         Some(first) if *first > WALK_MAX => (keys.seek_rank(of, Table::Elements, *first, false)?, *first),
         _ => (walk(keys, of, &[])?, 0),
     };
+
     for rank in ranks {
         if *rank + 1 == next
             && let Some(same) = picked.last().cloned()
@@ -79,6 +80,7 @@ fn pick_with(
             picked.push(same);
             continue;
         }
+
         if *rank - next > WALK_MAX {
             cursor = keys.seek_rank(of, Table::Elements, *rank, false)?;
             next = *rank;
@@ -89,6 +91,7 @@ fn pick_with(
             }
             next += 1;
         }
+
         let name = part_of(cursor.key());
         let value = if with_values { cursor.entry()?.value } else { Value::owned(Vec::new()) };
         keys.budget().reply_item(name.len() + value.len())?;

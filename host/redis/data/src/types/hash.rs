@@ -67,6 +67,7 @@ pub(crate) fn set_with(
         of.note_pair(field.len(), value.len());
         return Ok((is_new, 0));
     }
+
     let stored = stored_expiry(keys, of, field)?;
     let old = stored.unwrap_or(0);
     let is_over = old != 0 && old <= keys.now();
@@ -74,11 +75,13 @@ pub(crate) fn set_with(
         // Replicate the expiry of the old field first, so that a replica also treats the field as new.
         keys.report_expired_fields(of, std::iter::once(field.to_vec()));
     }
+
     let new = match expiry {
         Expiry::At(time) => time,
         Expiry::Keep if is_over => 0,
         Expiry::Keep => old,
     };
+
     of.head.count += u64::from(stored.is_none());
     of.note_pair(field.len(), value.len());
     keys.put_element(of, field, value, stored.is_some());

@@ -86,12 +86,14 @@ pub fn combine(
     if is_empty {
         return Ok(());
     }
+
     let mut there: Vec<&Collection<'_>> = sets.iter().flatten().collect();
     if how == Combine::Inter {
         there.sort_by_key(|set| set.head.count);
     }
     keys.charge_walks(there.iter().copied())?;
     let Some((first, others)) = there.split_first() else { return Ok(()) };
+
     let total: u64 = there.iter().map(|set| set.head.count).sum();
     let looks = first.head.count.saturating_mul(others.len() as u64);
     if how == Combine::Union {
@@ -140,6 +142,7 @@ fn side_by_side(
             standing.push((at, cursor));
         }
     }
+
     let mut least = Vec::new();
     loop {
         match standing.iter().map(|(_, cursor)| part_of(cursor.key())).min() {
@@ -149,6 +152,7 @@ fn side_by_side(
                 least.extend_from_slice(member);
             }
         }
+
         let mut having = 0;
         let mut first_has = false;
         let mut at = 0;
@@ -165,6 +169,7 @@ fn side_by_side(
                 standing.swap_remove(at);
             }
         }
+
         let is_in = match how {
             Combine::Inter => having == sets.len(),
             Combine::Union => true,
@@ -173,6 +178,7 @@ fn side_by_side(
         if is_in && !each(keys, &least)? {
             return Ok(());
         }
+
         let is_over = match how {
             Combine::Inter => standing.len() < sets.len(),
             Combine::Union => standing.is_empty(),

@@ -102,18 +102,21 @@ fn spread(
     if distance == 0 {
         return Err(NO_ROOM);
     }
+
     let all = || left.elements.iter().rev().chain(&right.elements);
     // ORDER: delete all old rows before writing any, because an element's new position may be another's old
     // one.
     for (at, _) in all() {
         keys.delete_entry(Table::Elements, &of.element(&at.to_be_bytes()));
     }
+
     let slot = |number: usize| below + (number as u64 + 1) * distance;
     let hole = left.elements.len();
     for (number, (_, value)) in all().enumerate() {
         let number = number + usize::from(number >= hole);
         keys.put_entry(Table::Elements, &of.element(&slot(number).to_be_bytes()), value.to_vec(), false);
     }
+
     if let Some((first, last)) = &mut of.head.ends {
         if left.bound.is_none() {
             *first = slot(0);

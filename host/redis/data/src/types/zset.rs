@@ -257,6 +257,7 @@ impl Members {
         if span.lower >= span.upper {
             return Self::none(keys, of);
         }
+
         let mut cursor = keys.scan_elements(of, span.table, (&span.lower, &span.upper), reverse)?;
         for _ in 0..skip {
             if !cursor.advance()? {
@@ -323,6 +324,7 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
             picked.push(same);
             continue;
         }
+
         let (mut cursor, mut next) = match walk.take() {
             Some((cursor, next)) if rank - next < STEPS_OF_A_SEEK => (cursor, next),
             _ => (keys.seek_rank(of, Table::Scores, *rank, false)?, *rank),
@@ -336,6 +338,7 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
             }
             next += 1;
         }
+
         let (score, member) = split(cursor.key())?;
         keys.budget().reply_item(member.len())?;
         picked.push((member.to_vec(), score));
@@ -362,6 +365,7 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
         listed.push((member.to_vec(), score));
     }
     drop(walk);
+
     let whole = of.head.count;
     let mut removed = listed.len() as u64;
     if listed.len() <= LISTED_MAX {
@@ -374,6 +378,7 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
         if removed == whole {
             of.head.count = 0;
         } else if removed > REMOVED_MAX || removed > whole / 2 {
+            // Copy the members that remain instead of deleting so many.
             keep_others(keys, of, &span)?;
             return Ok(removed);
         } else {
@@ -384,6 +389,7 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
             }
         }
     }
+
     if removed > 0 {
         keys.save(of)?;
     }

@@ -154,6 +154,7 @@ pub fn combine(
     keys.charge_walks(sources.iter().filter_map(|source| source.set.as_ref()))?;
     let Some((first, others)) = sources.split_first() else { return Ok(()) };
     let largest = others.iter().map(Source::count).max().unwrap_or(0);
+
     if how == Combine::Union {
         keys.budget().expect_rows(sources.iter().map(Source::count).sum())?;
         return union(keys, aggregate, &sources, &mut each);
@@ -161,6 +162,7 @@ pub fn combine(
     if how == Combine::Inter && first.count() == 0 {
         return Ok(());
     }
+
     let by_lookups = first.count().saturating_mul(STEPS_OF_A_LOOK) < largest;
     let mut leader = Walk::new(keys, first)?;
     let mut walks = Vec::new();
@@ -169,6 +171,7 @@ pub fn combine(
             walks.push(Walk::new(keys, other)?);
         }
     }
+
     while let Some(member) = leader.member() {
         let member = member.to_vec();
         let mut score = number(leader.take(first, &member)?.unwrap_or_default());
@@ -189,6 +192,7 @@ pub fn combine(
                 score = aggregate.of(score, found);
             }
         }
+
         if is_in && !each(keys, &member, score)? {
             return Ok(());
         }
@@ -206,6 +210,7 @@ fn union(
     for source in sources {
         walks.push(Walk::new(keys, source)?);
     }
+
     while let Some(member) = walks.iter().filter_map(Walk::member).min() {
         let member = member.to_vec();
         let mut score: Option<f64> = None;

@@ -369,10 +369,12 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let expiry = expiry.unwrap_or(Expiry::At(0));
     let fields: Vec<&[u8]> = pairs.iter().step_by(2).copied().collect();
+
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Hash)?;
     if key_exists.is_some_and(|wanted| wanted != of.exists) {
         return Ok(Reply::Int(0));
     }
+
     prefetch(call, &of, &fields);
     if let Some(wanted) = fields_exist {
         for field in &fields {
@@ -381,6 +383,7 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
             }
         }
     }
+
     let time = if let Expiry::At(time) = expiry { time } else { 0 };
     if is_past(call, time) {
         for field in &fields {
@@ -390,6 +393,7 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
         finish_delete(call, &mut of, &fields)?;
         return Ok(Reply::Int(1));
     }
+
     check_storable(call, &of, time)?;
     let mut kept = Vec::new();
     for pair in pairs.chunks_exact(2) {
@@ -398,11 +402,14 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
             kept.push((pair[0], time));
         }
     }
+
     call.keys.save_hash(&mut of)?;
     replicate(call, b"HSET", &[pairs]);
+    // `HSET` clears the expiry of its fields on a replica, so the kept ones are sent again.
     for (field, time) in kept {
         replicate_expiry(call, &[field], time);
     }
+
     call.event(Class::HASH, "hset", key);
     if time != 0 {
         replicate_expiry(call, &fields, time);

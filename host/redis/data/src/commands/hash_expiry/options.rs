@@ -99,6 +99,7 @@ impl Condition {
     pub(super) fn parse(mut rest: Words<'_>) -> Answer<(Self, Words<'_>)> {
         let mut of = Self::default();
         let mut fields = None;
+
         while let [word, after @ ..] = rest {
             rest = after;
             match &word.to_ascii_lowercase()[..] {
@@ -121,6 +122,7 @@ impl Condition {
                 _ => return Err(unknown(word)),
             }
         }
+
         let fields = fields.ok_or(MISSING)?;
         if (of.nx && (of.xx || of.gt || of.lt)) || (of.gt && of.lt) {
             return Err(Fail::of("ERR Multiple condition flags specified"));
@@ -148,6 +150,7 @@ impl<'c> Options<'c> {
         let (plain_word, plain) = if sets { ("KEEPTTL", Expiry::Keep) } else { ("PERSIST", Expiry::At(0)) };
         let only_one =
             |words: &str| Fail::text(format!("ERR Only one of {words} arguments can be specified"));
+
         while let [word, after @ ..] = rest {
             rest = after;
             let unit = Unit::named(word);
@@ -179,6 +182,7 @@ impl<'c> Options<'c> {
                 return Err(unknown(word));
             }
         }
+
         if of.fields.is_empty() { Err(MISSING) } else { Ok(of) }
     }
 }

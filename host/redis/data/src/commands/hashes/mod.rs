@@ -357,6 +357,7 @@ fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
     let Some(of) = read(call, call.args[1], Kind::Hash)? else {
         return Ok(if is_map { Reply::Map(Vec::new()) } else { Reply::Array(Vec::new()) });
     };
+
     let mut cursor = walk(call.keys, &of, &[])?;
     if call.may_step(of.head.count) {
         let both: Write = |cursor, out| steps::name(cursor, out).and_then(|()| steps::value(cursor, out));
@@ -367,6 +368,7 @@ fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
             Parts::Both => call.in_steps(Shape::Map, count, cursor, both),
         });
     }
+
     let budget = call.keys.budget();
     if is_map {
         let mut pairs = Vec::new();
@@ -376,6 +378,7 @@ fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
         }
         return Ok(Reply::Map(pairs));
     }
+
     // The head's figures are only a hint, so bound them.
     let count = of.head.count.min(256);
     let bytes = of.head.bytes.unwrap_or(0).min(4096);
@@ -457,6 +460,7 @@ fn hrandfield(call: &mut Call<'_>) -> Answer<Reply> {
         let picked = picks::pick(call.keys, &of, Picks::Distinct(1), false)?.pop();
         return Ok(Reply::bulk_or_nil(picked.map(|(field, _)| field)));
     };
+
     let count = opposable(count)?;
     let with_values = match call.args.get(3) {
         None => false,
@@ -466,9 +470,11 @@ fn hrandfield(call: &mut Call<'_>) -> Answer<Reply> {
     if with_values && count.unsigned_abs() > i64::MAX as u64 / 2 {
         return Err(Fail::of("ERR value is out of range"));
     }
+
     let picks = picks(count)?;
     let Some(of) = read(call, key, Kind::Hash)? else { return Ok(Reply::Array(Vec::new())) };
     let picked = picks::pick(call.keys, &of, picks, with_values)?;
+
     let in_pairs = takes_pairs(call);
     let mut replies = Vec::with_capacity(picked.len());
     for (field, value) in picked {

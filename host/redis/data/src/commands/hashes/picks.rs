@@ -55,6 +55,7 @@ fn live(keys: &mut Keyspace, of: &Collection<'_>, picks: Picks) -> Answer<Vec<Ve
     let (Picks::Distinct(count) | Picks::Any(count)) = picks;
     let mut drawn = count.saturating_mul(2).saturating_add(SPARE);
     let before = keys.budget().usage();
+
     while drawn < of.head.count {
         let round = if matches!(picks, Picks::Any(_)) { Picks::Any(drawn) } else { Picks::Distinct(drawn) };
         let all = draw(keys, of, round, false)?;
@@ -65,18 +66,22 @@ fn live(keys: &mut Keyspace, of: &Collection<'_>, picks: Picks) -> Answer<Vec<Ve
                 fields.push(field);
             }
         }
+
         if fields.len() as u64 >= count {
             return Ok(some_of(fields, count));
         }
         keys.budget().release(before);
         drawn = drawn.saturating_mul(GROWTH);
     }
+
+    // A further round would draw as many fields as the hash has, so read them all.
     let mut cursor = hash::walk(keys, of, &[])?;
     let mut fields = Vec::new();
     while cursor.advance()? {
         keys.budget().reply_item(part_of(cursor.key()).len())?;
         fields.push(part_of(cursor.key()).to_vec());
     }
+
     if matches!(picks, Picks::Distinct(_)) {
         return Ok(some_of(fields, count));
     }

@@ -29,6 +29,7 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
     if options & Filter::HASHES_64 == 0 {
         return Err(refused("a Bloom filter has the 32-bit hashes of RedisBloom 1"));
     }
+
     let mut layers = Vec::new();
     for at in 0..count {
         // The initializers run in source order, which must match the serialized order.
@@ -43,6 +44,7 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
             items: fields.integer()?,
         });
     }
+
     let description = Filter { items, options, growth, layers, seed: None }.to_bytes();
     bloom::checked(&description).map_err(|_| refused("the description of a Bloom filter is not valid"))?;
     take(Element::Pair(b"", &description))
@@ -60,6 +62,7 @@ fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64
         let name = name((layer, ((end - 1) / BLOCK_BYTES) as u32));
         if block == ZEROS { Ok(()) } else { take(Element::Pair(&name, &block)) }
     };
+
     fields.pieces(&mut |mut piece| {
         while !piece.is_empty() {
             let start = (bytes % BLOCK_BYTES) as usize;
@@ -73,6 +76,7 @@ fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64
         }
         Ok(())
     })?;
+
     if !bytes.is_multiple_of(BLOCK_BYTES) {
         flush(&mut block, bytes)?;
     }
@@ -94,10 +98,12 @@ pub fn write_bloom(key: &[u8], elements: &mut dyn Cursor, out: Sink<'_>) -> Answ
             "ERR the Bloom filter {key} has a custom seed, which a dump cannot hold"
         )));
     }
+
     write_lengths(&[BLOOM | VERSION], out)?;
     for number in [filter.items, filter.layers.len() as u64, filter.options.into(), filter.growth.into()] {
         write_lengths(&[UNSIGNED, number], out)?;
     }
+
     let mut has_block = elements.advance()?;
     for (at, layer) in (0..).zip(&filter.layers) {
         for (number, double) in [(layer.capacity, layer.error), (layer.hashes.into(), layer.bits_per_item)] {
@@ -105,6 +111,8 @@ pub fn write_bloom(key: &[u8], elements: &mut dyn Cursor, out: Sink<'_>) -> Answ
             out(&double.to_le_bytes())?;
         }
         write_lengths(&[UNSIGNED, layer.bits, UNSIGNED, layer.power.into(), STRING, layer.bytes], out)?;
+
+        // A block of zeros is not stored, but the dump needs all bits.
         for block in 0..layer.bytes.div_ceil(BLOCK_BYTES) {
             let len = (layer.bytes - block * BLOCK_BYTES).min(BLOCK_BYTES) as usize;
             if has_block && part_of(elements.key()) == name((at, block as u32)) {
@@ -116,5 +124,6 @@ pub fn write_bloom(key: &[u8], elements: &mut dyn Cursor, out: Sink<'_>) -> Answ
         }
         write_lengths(&[UNSIGNED, layer.items], out)?;
     }
+
     if has_block { Err(bloom::DAMAGED) } else { write_lengths(&[END], out) }
 }

@@ -115,6 +115,7 @@ impl Pieces {
         let node = string(reader)?;
         let bytes = left - reader.left();
         self.bytes_max = self.bytes_max.saturating_add(bytes.saturating_mul(BYTES_PER_BYTE));
+
         let mut packed = Packed::new(&node, Form::Listpack).ok_or(DAMAGED)?;
         read_node(&mut packed, master, &mut |id, entry| {
             if id <= self.last {
@@ -131,6 +132,7 @@ impl Pieces {
             self.count += 1;
             take(Element::Part(&entry_part(id), entry))
         })?;
+
         reader.renew();
         Ok(())
     }
@@ -192,12 +194,14 @@ impl Pieces {
         let mut give = |(part, value): (Vec<u8>, Vec<u8>)| take(Element::Part(&part, &value));
         let duration_s = length(reader)?;
         let window = length(reader)?;
+
         let mut names = Names::default();
         for _ in 0..length(reader)? {
             let producer = producers::name_of(&string(reader)?);
             if !names.is_new(&producer) {
                 return Err(DAMAGED);
             }
+
             let count = length(reader)?;
             let mut requests = Names::default();
             let mut newest_ms = 0;
@@ -214,6 +218,7 @@ impl Pieces {
             }
             give(producers::producer_part(producer, count, newest_ms))?;
         }
+
         if duration_s == 0 || window == 0 {
             return Err(DAMAGED);
         }
@@ -254,11 +259,14 @@ fn read_group(
             return Err(DAMAGED);
         }
     }
+
     group.lowest = pending.first_key_value().map_or(Id::MIN, |(id, _)| *id);
     let consumers = read_consumers(reader, of)?;
     group.consumers = consumers.len() as u64;
     group.next_consumer = group.consumers;
     take(Element::Part(&group_part(name), &group.to_bytes()))?;
+
+    // Each pending entry must belong to exactly one consumer, so it leaves `pending` when it is claimed.
     for (number, Owner { name, seen, active, ids }) in (0..).zip(consumers) {
         let consumer = Consumer { number, seen, active, pending: ids.len() as u64 };
         take(Element::Part(&consumer_part(group.number, &name), &consumer.to_bytes()))?;
@@ -342,10 +350,12 @@ fn read_node(
         push_field(&mut field, name);
         fields.push(field);
     }
+
     // `XTRIM MINID` can leave a node whose entries are all deleted.
     if number(packed)? != 0 || there < 0 || deleted < 0 {
         return Err(DAMAGED);
     }
+
     let mut left = there;
     let mut entry = Vec::new();
     for _ in 0..there.checked_add(deleted).ok_or(DAMAGED)? {
@@ -354,6 +364,7 @@ fn read_node(
         let seq = number(packed)? as u64;
         let id = Id { ms: master.ms.wrapping_add(ms), seq: master.seq.wrapping_add(seq) };
         let is_there = flags & DELETED == 0;
+
         entry.clear();
         let items = if flags & SAME_FIELDS != 0 {
             for field in &fields {
@@ -372,6 +383,7 @@ fn read_node(
             }
             both.checked_add(4).ok_or(DAMAGED)?
         };
+
         if number(packed)? != items {
             return Err(DAMAGED);
         }
@@ -380,6 +392,7 @@ fn read_node(
             take(id, &entry)?;
         }
     }
+
     let is_at_end = packed.next().ok_or(DAMAGED)?.is_none();
     if is_at_end && left == 0 { Ok(()) } else { Err(DAMAGED) }
 }

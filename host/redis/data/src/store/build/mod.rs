@@ -143,6 +143,7 @@ impl Builds {
     fn sweep_some(&mut self, backend: &dyn Backend) -> Result<()> {
         let Some((space, collection)) = self.left.last().copied() else { return Ok(()) };
         let name = record_name(collection);
+
         let since = backend.begin();
         let mut changes = Changes::default();
         let mut room = STEP_BYTES;
@@ -156,6 +157,7 @@ impl Builds {
                     room = room.saturating_sub(cursor.key().len() + WRITE_BYTES as usize);
                 }
             }
+
             if room > 0 {
                 changes.delete(Table::System, &name);
             }
@@ -168,6 +170,7 @@ impl Builds {
                 Err(CommitError::Store(error)) => return Err(error),
             }
         }
+
         if room > 0 {
             self.left.pop();
         }
@@ -303,12 +306,14 @@ impl Build<'_> {
             return Err(nokv_core::Error::WouldBlock);
         }
         keys.check_numbers()?;
+
         let changes = keys.txn().changes();
         let is_first = self.ahead.is_none();
         if is_first && [Table::Elements, Table::Scores].iter().any(|table| changes.hides(*table, key)) {
             self.move_to(keys);
             return Ok(());
         }
+
         if is_first {
             let space = self.collection.space();
             let collection = self.collection.head.collection;
@@ -317,6 +322,7 @@ impl Build<'_> {
             // Register first: a write that reports an error may still have been applied.
             keys.builds().open.push((space, collection));
         }
+
         self.pending.note_command(!keys.txn().changes().uses_reserve());
         // ORDER: the `building` record is written in the same batch as the first piece.
         let seq = keys.txn().write_ahead(&self.pending)?;

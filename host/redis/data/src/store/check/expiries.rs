@@ -57,6 +57,7 @@ impl Index {
         if self.buckets.is_balanced() {
             return Ok(());
         }
+
         for row in source.scan(Table::Expiries)? {
             let row = row?;
             if !self.buckets.differs_at(&row.key) {
@@ -102,10 +103,12 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
             totals[usize::from(space)] += Totals::of_expiry(time);
         }
     }
+
     let mut index = Index { buckets, totals, has_leftovers: [false; SPACES] };
     if index.buckets.is_balanced() {
         return Ok(index);
     }
+
     for_each_key(source, &mut |key| {
         for (row, value) in rows_of(key).filter(|(row, _)| index.buckets.differs_at(row)) {
             let what = match source.get(Table::Expiries, &row)? {
@@ -119,6 +122,7 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
         }
         Ok(())
     })?;
+
     let mut has_leftovers = [false; SPACES];
     index.for_each_leftover(source, &mut |row| {
         let remedy = Remedy::DeleteRow(Table::Expiries, row.key.clone());

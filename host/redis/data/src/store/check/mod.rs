@@ -103,6 +103,7 @@ pub(in crate::store) fn check_after(
         None => {}
     }
     losses.report(&mut findings)?;
+
     let mut expiries = Buckets::new();
     let mut numbers = numbers::Claims::new();
     let mut totals = [Totals::ZERO; SPACES];
@@ -114,8 +115,10 @@ pub(in crate::store) fn check_after(
         numbers.add_head(key);
         rows::check(source, key, losses, &mut findings)
     })?;
+
     let index = expiries::check(source, expiries, &mut findings)?;
     numbers.check(source, &index, &mut findings)?;
+
     if let Some(Counters { totals: counters, are_all_exact }) = source.counters() {
         findings.summary.has_counters = true;
         for (space, (counters, totals)) in (0..).zip(counters.iter().zip(totals)) {

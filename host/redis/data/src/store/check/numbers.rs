@@ -148,6 +148,7 @@ impl Claims {
             rows += 1;
         })?;
         findings.summary.rows = rows;
+
         for_each_doomed(source, index, &mut |id| {
             self.note(id);
             self.buckets.add(id, Table::System);
@@ -161,12 +162,15 @@ impl Claims {
             let what = format!("collection {number} is being built or deleted");
             findings.add(Severity::Garbage, Some(space), None, what, remedy)
         })?;
+
+        // Only the numbers in buckets that differ are examined, a bounded window at a time.
         let mut from = (!self.buckets.is_balanced()).then_some((0, 0));
         while let Some(first) = from {
             let window;
             (window, from) = self.window(source, index, first)?;
             report(source, &window, findings)?;
         }
+
         if source.is_cluster() { Ok(()) } else { self.check_next(source, findings) }
     }
 
@@ -188,6 +192,7 @@ impl Claims {
                 }
             }
         };
+
         for_each_key(source, &mut |key| {
             if let Some(number) = key.number() {
                 update((key.space, number), &|owners| owners.heads = owners.heads.saturating_add(1));
@@ -220,6 +225,8 @@ fn report(source: &dyn Source, window: &BTreeMap<Id, Owners>, findings: &mut Fin
         let remedy = Remedy::DeleteRows { space, rows: OwnedRows { collection, weight: 0 } };
         findings.add(severity, Some(space), None, what, remedy)?;
     }
+
+    // The keys are scanned again only if some number has more than one owner.
     if window.values().all(|owners| owners.heads.saturating_add(owners.is_doomed.into()) <= 1) {
         return Ok(());
     }

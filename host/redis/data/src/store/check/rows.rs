@@ -61,10 +61,12 @@ pub(super) fn check(
             _ => Ok(()),
         };
     };
+
     let verdict = match head.rows() {
         Some(rows) => Collection { source, key, rows }.check(head, losses),
         None => Packed::decode(head.kind(), &key.row.value).map(drop).map_err(Stop::from),
     };
+
     let is_touched = |(lower, upper): (Vec<u8>, Vec<u8>)| {
         [Table::Elements, Table::Scores].into_iter().any(|table| losses.touch(table, &lower, &upper))
     };
@@ -197,6 +199,7 @@ impl Collection<'_> {
         let mut has_all_fields = true;
         let mut balance = Balance::default();
         let by_field = by_field(&[]);
+
         for row in self.parts(Table::Scores, true)? {
             let row = row?;
             if let Some(field) = row.key.strip_prefix(&by_field[..]) {
@@ -218,6 +221,7 @@ impl Collection<'_> {
                 balance.add((time, field), 1);
             }
         }
+
         require_count("elements", fields.try_fold(found, |n, row| row.map(|_| n + 1))?, count)?;
         require_count("field expiries", expiring, expiries.fields)?;
         require(has_all_fields, "has an expiry for a field that it lacks")?;

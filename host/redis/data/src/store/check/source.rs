@@ -101,6 +101,7 @@ impl<'t> Tables<'t> {
         if !(self.exists)(table) {
             return Ok(Box::new(std::iter::empty()));
         }
+
         let mut cursor = self.view.scan(table, lower, upper)?;
         let read = move |cursor: &dyn Cursor| {
             let measure = cursor.measure()?;
@@ -114,6 +115,7 @@ impl<'t> Tables<'t> {
                 home: None,
             })
         };
+
         Ok(Box::new(std::iter::from_fn(move || {
             cursor.advance().and_then(|is_valid| is_valid.then(|| read(&*cursor)).transpose()).transpose()
         })))

@@ -17,6 +17,7 @@ pub(super) fn check(rows: Rows<'_>, count: u64, state: &State, has_stale_rows: b
     let mut first = Id::MIN;
     // Each count in a row adds what the rows that it counts remove.
     let [mut consumers, mut pending, mut owners, mut owned] = [(); 4].map(|()| Balance::default());
+
     for row in rows {
         let row = row?;
         if row.key.first() == Some(&PRODUCERS) {
@@ -53,6 +54,7 @@ pub(super) fn check(rows: Rows<'_>, count: u64, state: &State, has_stale_rows: b
             }
         }
     }
+
     require_count("entries", entries, count)?;
     require(
         first == state.first && (has_stale_rows || stale == 0),

@@ -76,6 +76,7 @@ impl Recount {
         let mut totals = [Totals::ZERO; SPACES];
         // Zero if the expiring keys of space 0 match its index rows, which saves a lookup for each.
         let mut unmatched = 0;
+
         for (space, (sum, mut cursor)) in totals.iter_mut().zip(self.keys).enumerate() {
             while cursor.advance()? {
                 let measure = cursor.measure()?;
@@ -94,6 +95,8 @@ impl Recount {
                 }
             }
         }
+
+        // A key with an expiry is counted by its index row, so the loop above left it out.
         while self.expiries.advance()? {
             if self.expiries.entry()?.value[..] != *INDEX_VALUE {
                 let (time, key) = redis::split_expiry_key(self.expiries.key())?;
@@ -102,6 +105,7 @@ impl Recount {
                 unmatched ^= if space == 0 { fingerprint(time, key) } else { 0 };
             }
         }
+
         Ok(Counted { totals, has_strays: unmatched != 0 && has_strays(&self.backend)? })
     }
 }

@@ -90,6 +90,7 @@ impl ColumnFamilies {
                 (None, None) => batch.delete_range(place.cf, lower, &[0xff; redis::NAME_BYTES_MAX + 1])?,
             }
         }
+
         for (table, writes) in changes.tables() {
             let place = self.of(table);
             for (key, put) in writes.iter() {

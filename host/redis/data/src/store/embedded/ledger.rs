@@ -91,14 +91,17 @@ impl Ledger {
         if !*is_loaded || batch.is_empty() || is_uncounted(changes) {
             return write(batch);
         }
+
         if !changes.deltas.spaces.is_empty() {
             return self.spaces.lock().commit(system, &changes.deltas, batch, write);
         }
+
         let Some(mut lane) = self.lanes.lock().pop() else {
             let mut unchanged = Deltas::default();
             unchanged.of(0);
             return self.spaces.lock().commit(system, &unchanged, batch, write);
         };
+
         let row = Row { writes: lane.writes.wrapping_add(batch.len() as u64 + 1), totals: Totals::ZERO };
         let written =
             append(&mut batch, system, lane.number, &row, &mut lane.buffer).and_then(|()| write(batch));
@@ -134,6 +137,7 @@ impl Spaces {
             append(&mut batch, system, delta.space, &row, &mut self.buffer)?;
             self.staged.push(row);
         }
+        // The rows in memory change only after the write has succeeded.
         let written = write(batch)?;
         for (delta, row) in deltas.spaces.iter().zip(&self.staged) {
             self.rows[usize::from(delta.space)] = *row;
@@ -190,12 +194,14 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         while self.db.write_pace() == WritePace::Stopped {
             self.db.wait_for_write_pace();
         }
+
         let _shared = self.ledger.gate.read();
         let spaces = &mut *self.ledger.spaces.lock();
         let Some(RecountStart { baseline, mut gap }) = spaces.recount.take_if(|_| ticket == spaces.ticket)
         else {
             return Ok(());
         };
+
         let mut rows = spaces.rows;
         let mut batch = WriteBatch::new();
         for (space, row) in rows.iter_mut().enumerate() {
@@ -205,6 +211,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
                 append(&mut batch, self.location_of(Table::System).cf, space as u8, row, &mut spaces.buffer)?;
             }
         }
+
         batch.use_reserve(true);
         self.db.write_paced(batch, &UNSYNCED)?;
         spaces.rows = rows;

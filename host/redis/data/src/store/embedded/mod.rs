@@ -99,6 +99,7 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
         } else if inspect::lacks_system_family(&db)? {
             return Err(Error::corrupt(db.engine().dir(), 0, inspect::NO_SYSTEM_FAMILY));
         }
+
         let places = ColumnFamilies::open(&db)?;
         // Only strings: collections are read in ranges. A user who raises the threshold wants values in
         // tables.
@@ -274,6 +275,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         if matches!(self.reads, Reads::NonBlocking(_)) && self.write_pace() == WritePace::Stopped {
             return Err(CommitError::Store(Error::WouldBlock));
         }
+
         let mut batch = std::mem::take(&mut *self.batch.lock());
         // Kept until the batch is written.
         let mut reuse = None;
@@ -286,12 +288,15 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             error => CommitError::Store(error),
         })?;
         batch.use_reserve(changes.uses_reserve());
+
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {
             let location = self.location_of(table);
             batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
+
         let is_small = batch.bytes() <= KEPT_BYTES_MAX;
+        // A batch with the master's position is a replicated write, which hot-key throttling must not refuse.
         let is_exempt =
             self.db.options().write_hot_key_limit > 0 && changes.has_put(Table::System, SYSTEM_MASTER);
         let write = |batch| {
@@ -301,6 +306,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
                 self.db.write_paced(batch, &UNSYNCED)
             }
         };
+
         match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
             Ok((seq, batch)) => {
                 if is_small {

@@ -46,6 +46,7 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         // Once the family exists, only this file keeps a server from starting without the repair.
         db.engine().require_redis_repair()?;
     }
+
     ColumnFamilies::open(db)?;
     let inspection = Inspection::new(db)?;
     inspection.run(&mut |source, finding| {
@@ -55,8 +56,10 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         saved.add(source, &finding)?;
         report(finding)
     })?;
+
     // ORDER: the rows are saved before they are deleted.
     let path = saved.finish()?;
+
     for round in 1.. {
         let summary = inspection.run(&mut |_, finding| inspection.resolve(&finding))?;
         if summary.faults + summary.garbage == 0 {
@@ -70,11 +73,13 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
             ));
         }
     }
+
     inspection.restore_format()?;
     if db.engine().repair_losses()?.is_some() {
         // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
         db.del_cf(inspection.backend.location_of(Table::System).cf, redis::SYSTEM_MASTER)?;
     }
+
     db.sync()?;
     // ORDER: the repair is durable before its reason is forgotten.
     db.engine().forget_repair_losses()?;
@@ -91,6 +96,7 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
             batch.delete_range(cf(Table::Elements), &lower, &upper)?;
             batch.delete_range(cf(Table::Scores), &lower, &upper)
         };
+
         match &finding.remedy {
             Remedy::Nothing | Remedy::CreateFamily => return Ok(()),
             Remedy::DeleteKey { space, rows } => {

@@ -115,15 +115,18 @@ impl Keyspace {
         self.save_conversion(collection)?;
         // The change is still propagated to replicas.
         self.effects.stream.writes += 1;
+
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
         let weight = head.weight();
         let before = elements.weight.replace(weight);
+
         let first = field_expiry::first(&head);
         self.count_volatile_hash(*space, elements.first_expiry.get(), first);
         let [old, new] = [elements.first_expiry.replace(first), first]
             .map(|first| field_expiry::index_time(first, *expires_at));
         self.move_field_row(*space, key, old, new);
+
         if head.count == 0 && *kind != Kind::Stream {
             if *exists {
                 let value = Value::owned(collection.to_value());
@@ -132,11 +135,13 @@ impl Keyspace {
             }
             return Ok(());
         }
+
         if *exists {
             self.effects.counts.weigh(*space, weight, before);
         } else {
             self.added(*db, key, weight);
         }
+
         let value = collection.to_value();
         let table = Table::Keys(*space);
         if !*exists && *expires_at != 0 {
@@ -155,6 +160,7 @@ impl Keyspace {
         let mut is_large = false;
         let has_ranges = self.txn.backend().has_range_deletes();
         let takes_more = !has_ranges && self.txn.changes().bytes() <= STEP_BYTES_MAX;
+
         for table in tables {
             let mut cursor = self.txn.scan(*table, &lower, Some(&upper), false)?;
             let mut keys = Vec::new();
@@ -169,14 +175,18 @@ impl Keyspace {
                     || takes_more && keys.len() <= STEP_DELETES_MAX && bytes <= STEP_BYTES_MAX;
             }
             drop(cursor);
+
             if keys.len() > SINGLE_DELETES_MAX && !std::mem::replace(&mut is_large, true) {
                 self.effects.freed_lazily += 1;
             }
+
+            // Without range deletes, leave a `building` record, so that a later sweep deletes the rows.
             if !fits && !has_ranges {
                 self.txn.set(Table::System, &record_name(collection), vec![space]);
                 self.builds.dropped(space, collection);
                 return Ok(());
             }
+
             if !fits {
                 self.txn.delete_range(*table, &lower, Some(&upper));
             } else {
@@ -196,6 +206,7 @@ impl Keyspace {
             left.push((cursor.key().to_vec(), cursor.entry()?.value));
         }
         drop(cursor);
+
         let since = self.txn.since();
         for (name, value) in left {
             let (space, collection) = redis::split_building(&name, &value)?;
@@ -209,6 +220,7 @@ impl Keyspace {
                 self.builds.found(space, collection);
             }
         }
+
         match self.txn.commit() {
             Ok(_) => self.txn.begin(),
             Err(CommitError::Store(error)) => return Err(error.into()),

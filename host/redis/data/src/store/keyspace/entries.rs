@@ -107,12 +107,14 @@ impl Keyspace {
         let Some(found) = slot.found else { return Ok(()) };
         let space = self.space(slot.db);
         let found = self.unjoined(space, slot.key, &found)?.unwrap_or(found);
+
         if found.kind.is_single()
             && !self.is_shared
             && self.set_expiry_alone(slot.db, slot.key, &found, expires_at)?
         {
             return Ok(());
         }
+
         let found = self.unpack_oversized(slot.db, slot.key, found)?;
         // Most expiries are set once. One that changes will probably change again.
         if found.kind == Kind::String && found.expires_at != 0 && self.may_split(slot.db, found.value.len()) {
@@ -120,6 +122,7 @@ impl Keyspace {
             let slot = Slot { db: slot.db, key: slot.key, found: Some(old) };
             return self.split(&slot, &found.value, expires_at).map(drop);
         }
+
         if found.kind == Kind::String && found.expires_at != 0 {
             self.note_rewrite(space, found.value.len());
         }

@@ -144,6 +144,7 @@ impl Keyspace {
         let mut tried = Vec::new();
         let mut vain = 0;
         let mut gone = 0;
+
         while gone < limit && self.size().is_some_and(|size| size > bytes) {
             if let Some(candidate) = self.next_victim() {
                 let freed = self.evict_one(candidate.space, &candidate.key, policy);
@@ -160,6 +161,7 @@ impl Keyspace {
                 }
                 continue;
             }
+
             if vain > VAIN_LOOKS_MAX {
                 break;
             }
@@ -188,6 +190,7 @@ impl Keyspace {
         let usual = self.hand.usual;
         let policy = self.hand.policy;
         let is_by_use = policy.is_lru() || policy.is_lfu();
+
         if policy != Policy::VolatileTtl {
             for of in &mut seen {
                 of.coldness = if is_by_use {
@@ -199,12 +202,14 @@ impl Keyspace {
             seen.sort_by_key(|candidate| std::cmp::Reverse(candidate.coldness));
             seen.truncate(seen.len().div_ceil(samples.max(1)));
         }
+
         if let Some(last) = seen.last()
             && is_by_use
         {
             let before = if usual == 0 { last.coldness } else { usual };
             self.hand.usual = before - before / 8 + last.coldness / 8;
         }
+
         // Adjacent keys often have similar access patterns, so whole ranges can be too warm.
         let least = if skips_warm { self.hand.usual / 4 * 3 } else { 0 };
         self.hand.found.extend(seen.into_iter().filter(|candidate| candidate.coldness >= least));
@@ -245,12 +250,14 @@ impl Keyspace {
             let head = stored.filter(has_rows).and_then(|stored| redis::Head::decode(&stored.value).ok());
             head.map_or(Ok(()), |head| read_collection(backend, *space, (key, head.collection)))
         })?;
+
         while bytes > 0
             && !self.is_step_full()
             && let Some(victim) = self.hand.found.pop_front()
         {
             bytes = bytes.saturating_sub(self.evict_one(victim.space, &victim.key, policy)?);
         }
+
         // The keys that expire next are the same in each pass.
         let passes = if policy == Policy::VolatileTtl { 1 } else { PASSES_AHEAD };
         while self.hand.found.is_empty() && self.hand.scanned.len() < passes {
@@ -340,6 +347,7 @@ impl Keyspace {
         } else {
             self.txn.scan(Table::Keys(space), &from, until, false)?
         };
+
         let mut first = None;
         let mut is_through = true;
         while cursor.advance()? {
@@ -349,6 +357,7 @@ impl Keyspace {
                 is_through = false;
                 break;
             }
+
             let key = if is_volatile {
                 let (time, key) = redis::split_expiry_key(row)?;
                 first.get_or_insert_with(|| (time, key.to_vec()));
@@ -362,6 +371,7 @@ impl Keyspace {
             seen.push(Candidate { space, key: key.to_vec(), coldness: 0 });
         }
         drop(cursor);
+
         if is_volatile && from.is_empty() && until.is_none() && (is_through || first.is_some()) {
             self.due.move_to(space, first.unwrap_or((u64::MAX, Vec::new())));
         }

@@ -250,10 +250,12 @@ impl Keyspace {
             due.push((time, key.to_vec(), cursor.entry()?.value));
         }
         drop(cursor);
+
         let mut loaded = self.load_due(space, &due)?;
         // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this
         // position.
         self.due.move_to(space, next);
+
         for (at, (time, key, row)) in due.iter().enumerate() {
             if self.is_step_full() {
                 self.due.add(space, *time, key);
@@ -268,6 +270,8 @@ impl Keyspace {
                 self.take_row(space, *time, key, row)?;
             }
         }
+
+        // If keys are still due, return `limit`, so that the caller comes back.
         Ok(if self.due.next[usize::from(space)].0 <= self.now { limit } else { due.len() })
     }
 
@@ -323,6 +327,7 @@ impl Keyspace {
         let has_scores = kind == Kind::SortedSet
             || (kind == Kind::Hash && self.leave_expired_hash(space, key, time)?)
             || (matches!(kind, Kind::Hash | Kind::Set) && self.may_be_optimized());
+
         self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));
         if stored == Some(time) {
             self.unweigh(space, key)?;
@@ -335,9 +340,11 @@ impl Keyspace {
             // A copy that follows the log still has the entry.
             self.txn.delete(table, key);
         }
+
         if !kind.is_single() && collection != redis::packed::NUMBER {
             self.drop_elements(space, has_scores, collection)?;
         }
+
         self.effects.counts[usize::from(space)] -= 1;
         *self.expiry_totals(space) -= Totals::of_expiry(time);
         self.effects.expired += 1;

@@ -196,16 +196,19 @@ impl Keyspace {
         if field_expiry::first_of(found.kind as u8, &found.value).is_none_or(|first| first > self.now) {
             return Ok(Some(found));
         }
+
         let of = self.collection_of(db, key, &found)?;
         let is_gone = self.has_only_expired_fields(&of)?;
         if !self.takes_expired {
             self.meet(db, key);
             return Ok((!is_gone).then_some(found));
         }
+
         if is_gone {
             self.remove_expired_hash(&of, &found)?;
             return Ok(None);
         }
+        // A replica leaves the deletion of single fields to its master.
         if self.own.is_some() {
             return Ok(Some(found));
         }
@@ -282,14 +285,17 @@ impl Keyspace {
             has_more = cursor.advance()?;
         }
         drop(cursor);
+
         for (time, field) in &due {
             self.delete_entry(Table::Elements, &of.element(field));
             of.head.count = of.head.count.saturating_sub(1);
             self.set_field_expiry(&mut of, field, *time, 0);
         }
+
         of.elements.is_first_stale |= due.is_empty();
         self.renew_first(&mut of)?;
         self.save_for_no_command(&of)?;
+
         if !due.is_empty() {
             self.report_expired_fields(&of, due.into_iter().map(|(_, field)| field));
         }

@@ -65,6 +65,7 @@ impl Keyspace {
         self.numbers.take_back(&mut fork.numbers);
         self.ranks.take_back(&mut fork.ranks);
         self.uses.merge(&fork.uses, fork.now);
+
         fork.due.not_committed();
         if origin.is_for_cleanup {
             self.due.take_back(&fork.due);
@@ -77,6 +78,7 @@ impl Keyspace {
         {
             self.txn.backend().keep_expired_from(unix_ms);
         }
+
         if origin.committed.is_empty() {
             return;
         }

@@ -73,6 +73,7 @@ impl Keyspace {
         if key.len() > NAME_BYTES_MAX {
             return Err(Error::KeyTooLarge(key.len()).into());
         }
+
         let table = Table::Keys(self.space(db));
         let entry = match needed {
             Needed::Value => self.txn.get(table, key)?.map(Stored::with_len),
@@ -80,12 +81,14 @@ impl Keyspace {
             Needed::Metadata => self.txn.get_metadata(table, key)?,
         };
         let Some((stored, len)) = entry else { return Ok(None) };
+
         if let Some(footprint) = &mut self.footprint {
             footprint.note_expiry(stored.expires_at);
             footprint.note_expiry(
                 field_expiry::first_of(stored.kind, &stored.value).map_or(0, |first| first.max(1)),
             );
         }
+
         if self.is_over(stored.expires_at) {
             if self.takes_expired {
                 self.take_expired(self.space(db), key, stored.expires_at)?;
@@ -94,6 +97,7 @@ impl Keyspace {
             }
             return Ok(None);
         }
+
         let Some(found) = self.without_expired_fields(db, key, found_with_len((stored, len))?)? else {
             return Ok(None);
         };

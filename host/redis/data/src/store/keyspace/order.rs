@@ -62,12 +62,14 @@ impl Keyspace {
         if of.is_packed() || !self.may_be_optimized() {
             return Ok(());
         }
+
         if !is_needed && may_be_stored.take() {
             self.txn.delete(Table::Scores, &of.element(&[]));
         }
         if !is_needed || edits.is_empty() {
             return Ok(());
         }
+
         let row = of.element(&[]);
         let stored = if may_be_stored.replace(true) { self.txn.get(Table::Scores, &row)? } else { None };
         let mut tags = stored.as_ref().map_or_else(Vec::new, |stored| order::decode(&stored.value));
@@ -77,6 +79,7 @@ impl Keyspace {
                 tags.push(tag);
             }
         }
+
         // A release that does not know the row has removed elements.
         if tags.len() as u64 > of.head.count {
             let mut rows = self.txn.scan_keys(Table::Elements, &row, Some(&of.end()))?;
@@ -86,6 +89,7 @@ impl Keyspace {
             }
             tags.retain(|tag| live.contains(tag));
         }
+
         if stored.is_some() || (!tags.is_empty() && self.may_pack(of.kind)) {
             self.txn.set(Table::Scores, &row, order::encode(&tags));
         }

@@ -291,6 +291,7 @@ impl Keyspace {
         if self.txn.changes().bytes() as u64 + of.head.count * DELETE_BYTES > self.builds.piece_bytes() / 16 {
             return Ok(());
         }
+
         let mut cursor = self.all_elements(of)?;
         let mut elements = Vec::new();
         let mut bytes = 0;
@@ -307,6 +308,7 @@ impl Keyspace {
         if elements.len() as u64 != of.head.count {
             return Ok(());
         }
+
         let order_row = of.elements.order.may_be_stored.take().then(|| (Table::Scores, of.element(&[])));
         let mut old_rows = Vec::from_iter(order_row);
         of.elements.packed = Some(Packed::default());

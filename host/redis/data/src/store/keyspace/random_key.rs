@@ -167,6 +167,7 @@ impl Keyspace {
         survey.debt = survey.debt.saturating_add(writes.saturating_mul(SURVEYED_PER_WRITE));
         let least = if self.is_shared { SURVEYED_MIN_REMOTE } else { SURVEYED_MIN };
         let mut left = survey.debt.clamp(least, SURVEYED_MAX);
+
         loop {
             let is_from_start = survey.fences.walked == 0;
             let mut cursor = self.txn.scan_keys(table, &survey.next, None)?;
@@ -181,6 +182,7 @@ impl Keyspace {
                 left -= 1;
                 survey.debt = survey.debt.saturating_sub(1);
             }
+
             let fences = std::mem::take(&mut survey.fences);
             survey.next.clear();
             // Cap the debt at about one more full survey, which would see all writes so far.

@@ -132,6 +132,7 @@ impl Keyspace {
             removed.key = Some(of.key.to_vec());
             self.txn.set(Table::System, &record_name(of.head.collection), [&[of.space][..], of.key].concat());
         }
+
         match &mut removed.span {
             Some((lowest, _)) if row < *lowest => *lowest = row,
             Some((_, highest)) if row > *highest => *highest = row,
@@ -139,6 +140,7 @@ impl Keyspace {
             None => removed.span = Some((row.clone(), row)),
         }
         removed.rows += 1;
+
         if removed.rows >= ROWS_MAX
             && let Some((lowest, mut behind)) = removed.span.take()
         {

@@ -74,16 +74,19 @@ impl Keyspace {
         {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
+
         let checked = self.numbers.check().and_then(|()| self.colocate_changed()).map_err(CommitError::Store);
         if !self.is_shared {
             self.txn.deltas().complete(&self.effects.counts);
         }
+
         // ORDER: before the commit, or a flush right behind it could drop an entry with a short expiry.
         if let Some(unix_ms) = self.due.before_commit()
             && self.origin.is_none()
         {
             self.txn.backend().keep_expired_from(unix_ms);
         }
+
         let ranked = self.ranks.prepare(&mut self.txn);
         match checked.and_then(|()| commit(self)) {
             Ok(seq) => {
@@ -96,6 +99,7 @@ impl Keyspace {
                 self.effects.counts = CountChanges::default();
                 self.txn.deltas().clear();
                 self.builds.committed();
+
                 // A fork knows only its own expiries, so only the main keyspace may tell the engine which
                 // expired entries to retain.
                 if let Some(unix_ms) = self.due.committed()

@@ -221,6 +221,7 @@ pub(super) fn runs_of(
     let mut entries = 0;
     let mut bytes = 0;
     let mut last = Vec::new();
+
     while cursor.advance()? {
         if entries == run {
             let fence = fence_between(&last, part_of(cursor.key()));
@@ -231,6 +232,7 @@ pub(super) fn runs_of(
             runs.push(Run { fence, entries: 0 });
             entries = 0;
         }
+
         entries += 1;
         if entries == run {
             last.clear();

@@ -40,12 +40,14 @@ impl Ranks {
         if let Some(walk) = self.stored_walk_to(txn, table, of, rank, reverse)? {
             return Ok(Some(walk));
         }
+
         let Some((name, own)) = self.of(txn, table, of)? else { return Ok(None) };
         // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted
         // writes are.
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
         let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
         let Some((at, index)) = self.find_run(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
+
         let (first, end) = of.bounds(table);
         let (lower, upper) = index.bounds(at);
         Ok(if reverse {
@@ -69,10 +71,12 @@ impl Keyspace {
         if of.is_packed() {
             return Ok(count(self.scan_elements(of, table, (&prefix, &key), false)?, u64::MAX)?);
         }
+
         let (ranks, txn) = self.ranks_and_txn();
         if let Some(rank) = ranks.stored_rank(txn, table, of, &key)? {
             return Ok(rank);
         }
+
         // Using an index iterates over all buffered writes. If there are many, scanning to a low rank is
         // cheaper.
         let writes =
@@ -83,6 +87,7 @@ impl Keyspace {
                 return Ok(rank);
             }
         }
+
         let mut before = 0;
         let mut lower = prefix.to_vec();
         if let Some((name, own)) = ranks.of(txn, table, of)?
@@ -115,10 +120,12 @@ impl Keyspace {
             }
             return Ok(cursor);
         }
+
         let (ranks, txn) = self.ranks_and_txn();
         if rank >= of.head.count {
             return Ok(txn.scan(table, &end, Some(&end), reverse)?);
         }
+
         let behind = of.head.count - 1 - rank;
         let mut walk = Walk { lower, upper: end, skip: if reverse { behind } else { rank } };
         if rank.min(behind) > ranks.sizes.walk_max
@@ -140,6 +147,7 @@ impl Keyspace {
                 walk.lower = key;
             }
         }
+
         let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), reverse)?;
         for _ in 0..walk.skip {
             cursor.advance()?;

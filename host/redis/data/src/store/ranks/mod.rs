@@ -133,16 +133,19 @@ impl Ranks {
         if self.by_key.is_empty() {
             return touched;
         }
+
         let mut required = Vec::new();
         for (table, writes) in txn.changes().tables() {
             let Table::Keys(space) = table else { continue };
             self.touched_of(space, writes, &mut touched);
         }
+
         let ranges = txn.changes().ranges();
         if ranges.iter().any(|range| matches!(range.table, Table::Keys(_))) {
             let hidden = |name: &&Name| ranges.iter().any(|range| range.covers(Table::Keys(name.0), &name.1));
             touched.extend(self.by_key.keys().filter(hidden).cloned());
         }
+
         for name in &touched {
             if let Some(index) = self.by_key.get(name) {
                 required.push(Unchanged {
@@ -235,10 +238,12 @@ impl Ranks {
             return Ok(None);
         };
         drop(cursor);
+
         let fences = Fences::new(runs, self.sizes);
         if fences.entries != stored {
             return Ok(None);
         }
+
         let name = (of.space(), of.key.to_vec());
         self.adopt(name.clone(), Index { table, prefix, end, as_of, used: 0, fences });
         Ok(Some(name))
@@ -253,6 +258,7 @@ impl Ranks {
         if self.are_elsewhere {
             return Err(nokv_core::Error::WouldBlock);
         }
+
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let end = of.end();
         let changed_max = of.head.count / self.sizes.changed_one_in;
@@ -263,6 +269,7 @@ impl Ranks {
         {
             return Ok(None);
         }
+
         let own = Own::of(txn, table, (&prefix, &end), self.notes.entry(table).or_default())?;
         let Some(stored) = own.stored(of.head.count) else { return Ok(None) };
         let rows = txn.backend().as_ref();
@@ -284,6 +291,7 @@ impl Ranks {
         let uses = self.uses;
         let Some(index) = self.by_key.get_mut(name) else { return Ok(None) };
         index.used = uses;
+
         let mut at = find(&index.fences);
         let run = self.sizes.run_of(index.fences.entries);
         if index.fences.run(at).entries > 2 * run {
@@ -298,6 +306,7 @@ impl Ranks {
                 self.remove(name);
                 return Ok(None);
             }
+
             index.fences.replace(at, runs);
             at = find(&index.fences);
             self.bytes = self.bytes + index.fences.bytes - before;

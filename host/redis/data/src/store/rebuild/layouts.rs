@@ -41,6 +41,7 @@ impl Keyspace {
             {
                 continue;
             }
+
             if created.binary_search(&of.head.collection).is_ok() {
                 self.move_rows(&mut piece, of.space, of.head.collection)?;
             } else if self.is_shared() {
@@ -53,6 +54,7 @@ impl Keyspace {
                 self.move_rows(&mut piece, of.space, number)?;
             }
         }
+
         for (space, key, kind) in packed_keys(self.txn().changes()) {
             let number = self.unpack_written(space, &key, kind).map_err(|fail| match fail {
                 Fail::Store(error) => error,
@@ -91,6 +93,7 @@ impl Keyspace {
             self.txn().delete(Table::System, &record);
             piece.records.push(record);
         }
+
         let [lower, upper] = [number, number + 1].map(|number| redis::collection_prefix(space, number));
         for table in ROW_TABLES {
             for (key, put) in self.txn().take_writes(table, &lower, &upper) {

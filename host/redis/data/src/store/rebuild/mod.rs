@@ -202,6 +202,7 @@ impl Keyspace {
             space: old.space,
             elements: Elements::of(&head),
         };
+
         let prefix = collection.element(&[]);
         let mut build = Build::of(collection);
         let (lower, upper) = old.bounds();
@@ -210,6 +211,7 @@ impl Keyspace {
         } else {
             &[Table::Elements]
         };
+
         for table in tables {
             let mut cursor = self.txn().take_range(*table, &lower, &upper)?;
             while cursor.advance()? {
@@ -217,6 +219,7 @@ impl Keyspace {
                 build.put(self, *table, &key, cursor.entry()?.value.into_vec())?;
             }
         }
+
         // Only the collection number changes. Effects and counts are already recorded.
         build.end(self);
         let value = build.collection.to_value();

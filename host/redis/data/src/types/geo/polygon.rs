@@ -19,10 +19,12 @@ impl Polygon {
             y += latitude.cos() * longitude.sin();
             z += latitude.sin();
         }
+
         let middle = GeoPoint {
             longitude: f64::atan2(y, x).to_degrees(),
             latitude: f64::atan2(z, x.hypot(y)).to_degrees(),
         };
+
         let farthest = |degrees: fn(&GeoPoint) -> f64| {
             self.0
                 .iter()
@@ -30,6 +32,7 @@ impl Polygon {
                 .fold(0.0, f64::max)
                 .to_radians()
         };
+
         // Upper bound on the distance to any point: follow the center's parallel, then a meridian.
         let arc =
             farthest(|at| at.longitude) * middle.latitude.to_radians().cos() + farthest(|at| at.latitude);

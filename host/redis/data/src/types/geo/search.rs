@@ -133,6 +133,7 @@ impl Area {
         while !self.fits_around(middle) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
+
         let (west, east) = middle.longitudes();
         let (south, north) = middle.latitudes();
         // Skip the neighbours on a side that the area does not reach. On the coarsest grid all are needed.
@@ -143,6 +144,7 @@ impl Area {
                     || north_by < 0 && south < frame.south
                     || north_by > 0 && north > frame.north)
         };
+
         let around = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let mut cells = Vec::with_capacity(around.len());
         for (east_by, north_by) in around {

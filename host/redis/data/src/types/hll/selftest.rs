@@ -26,6 +26,7 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
             return failed(format!("Register {at} should be {value} but is {got}"));
         }
     }
+
     let mut dense = Hll::new();
     let mut hll = Hll::new();
     dense.make_dense()?;
@@ -38,6 +39,7 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
             continue;
         }
         look_at *= 10;
+
         // An element adds up to four bytes: its value, and the runs on either side.
         if !hll.is_sparse() && 4 * n + 18 < sparse_max as u64 {
             return failed("sparse encoding not used".to_owned());
@@ -46,6 +48,7 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
         if hll.count()? != count {
             return failed("dense/sparse disagree".to_owned());
         }
+
         // Allow six times the standard error. For ten elements allow 1, because two may share a register.
         let error = count.abs_diff(n);
         let most = if n == 10 { 1.0 } else { (6.0 * 1.04 / (REGISTERS as f64).sqrt() * n as f64).ceil() };

@@ -125,6 +125,7 @@ pub fn raise(
     if value > VALUE_MAX {
         return Ok(Raised::NoRoom);
     }
+
     let mut at = start;
     let mut first = 0;
     let mut before = start;
@@ -142,10 +143,12 @@ pub fn raise(
         at += bytes;
         first += len;
     }
+
     let run = run_at(hll.get(at..).unwrap_or_default(), first)?;
     if run.value >= value {
         return Ok(Raised::Same);
     }
+
     let mut split = Vec::with_capacity(5);
     let left = register - run.first;
     let right = run.first + run.len - register - 1;
@@ -157,6 +160,7 @@ pub fn raise(
     push_rest(&mut split, left);
     split.push(values(value, 1));
     push_rest(&mut split, right);
+
     if split.len() > run.bytes() && hll.len() + split.len() - run.bytes() > bytes_max {
         return Ok(Raised::NoRoom);
     }

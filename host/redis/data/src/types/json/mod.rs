@@ -139,12 +139,14 @@ pub fn at_mut<'v>(root: &'v mut Value, place: &[Step]) -> Option<&'v mut Value> 
 pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
     places.sort();
     places.dedup();
+    // Sorting puts each value directly before its descendants, which are removed with it.
     let mut outer: Vec<NormalizedPath> = Vec::new();
     for place in places {
         if !outer.last().is_some_and(|last| place.starts_with(last)) {
             outer.push(place);
         }
     }
+
     // Remove in reverse order to keep the other locations valid. Siblings take one pass over their parent.
     let parent = |place: &NormalizedPath| place.len().saturating_sub(1);
     let mut by_parent: BTreeMap<&[Step], Vec<&Step>> = BTreeMap::new();

@@ -214,6 +214,7 @@ impl<'t> Parser<'t> {
             let filter = self.any(nested + 1)?;
             return if self.takes(")") { Ok(filter) } else { self.wrong("')'") };
         }
+
         let left = self.operand(nested)?;
         if self.takes("!=") {
             return Ok(Filter::Not(Box::new(Filter::Compares(
@@ -222,6 +223,7 @@ impl<'t> Parser<'t> {
                 self.operand(nested)?,
             ))));
         }
+
         let comparisons = [
             ("==", Comparison::Equal),
             ("=~", Comparison::Matches),
@@ -235,6 +237,7 @@ impl<'t> Parser<'t> {
                 return Ok(Filter::Compares(left, comparison, self.operand(nested)?));
             }
         }
+
         // A bare `false` never holds, like an empty OR.
         Ok(if left == Operand::Constant(Value::Bool(false)) {
             Filter::Any(Vec::new())

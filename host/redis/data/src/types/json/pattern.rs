@@ -72,6 +72,7 @@ impl Work<'_> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(TOO_LARGE);
         }
+
         for size in SIZES {
             self.spend(pattern.len() + size / 32)?;
             match RegexBuilder::new(pattern).size_limit(size).build() {

@@ -243,11 +243,13 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     if n <= SINGLE_DELETES_MAX || of.is_packed() {
         return cut_few(keys, of, side, n);
     }
+
     if n >= of.head.count {
         keys.txn().delete_range(Table::Elements, &key(of, first), Some(&of.end()));
         clear(keys, of);
         return Ok(());
     }
+
     // The outermost element that remains.
     let index = if side == Side::Left { n } else { of.head.count - 1 - n };
     let stays = position_of(keys, of, index)?;
@@ -255,6 +257,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         Side::Left => (key(of, first), key(of, stays)),
         Side::Right => (key(of, stays + 1), of.end()),
     };
+
     keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
     of.head.ends = Some(if side == Side::Left { (stays, last) } else { (first, stays) });
     of.head.count -= n;
@@ -285,6 +288,7 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
             goes.push(at);
         }
     }
+
     if n >= of.head.count {
         clear(keys, of);
     } else {
@@ -292,6 +296,7 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         of.head.ends = Some(if is_left { (stays, last) } else { (first, stays) });
         of.head.count -= n;
     }
+
     if of.is_packed() {
         for at in &goes {
             keys.delete_element(of, &at.to_be_bytes());
@@ -344,6 +349,7 @@ pub fn remove(
         }
     }
     drop(cursor);
+
     let Some((mut first, mut last)) = of.head.ends else { return Ok(0) };
     let removed = goes.len() as u64;
     for at in &goes {
@@ -353,6 +359,8 @@ pub fn remove(
         clear(keys, of);
         return Ok(removed);
     }
+
+    // If an end was removed, find the new one.
     for (end, side) in [(&mut first, Side::Left), (&mut last, Side::Right)] {
         if goes.contains(end) {
             let mut cursor = walk_from(keys, of, side)?;
@@ -362,6 +370,7 @@ pub fn remove(
             *end = position(cursor.key())?;
         }
     }
+
     of.head.ends = Some((first, last));
     of.head.count -= removed;
     update_gap_flag(keys, of);
@@ -391,6 +400,7 @@ pub fn insert(
         before = Some(at);
     }
     let Some(at) = found else { return Ok(false) };
+
     let (low, high) = if is_before {
         (before, Some(at))
     } else {
@@ -398,6 +408,7 @@ pub fn insert(
         (Some(at), after)
     };
     drop(cursor);
+
     let (low, high) = match (low, high) {
         (Some(low), Some(high)) => (low, high),
         (None, _) => {
@@ -409,6 +420,7 @@ pub fn insert(
             return Ok(true);
         }
     };
+
     keys.reclaim(of);
     let at = if high - low > 1 { low + (high - low) / 2 } else { spread::make_room(keys, of, low)? };
     of.head.count += 1;

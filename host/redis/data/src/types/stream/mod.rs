@@ -215,6 +215,7 @@ fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, n: u64) -> Answer<()> {
     if n == 0 {
         return Ok(());
     }
+
     let mut entries = Entries::of(keys, of, (Id::MIN, Id::MAX), false)?;
     let mut goes = Vec::new();
     let is_all = n >= of.head.count;
@@ -229,6 +230,8 @@ fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, n: u64) -> Answer<()> {
     }
     let stays = if is_all { None } else { Some(entries.next()?.ok_or(MISSING)?) };
     drop(entries);
+
+    // `goes` is empty if there are too many entries for point deletes.
     if goes.is_empty() {
         let lower = of.element(&entry_part(of.stream.first));
         let upper = match stays {
@@ -237,6 +240,7 @@ fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, n: u64) -> Answer<()> {
         };
         keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
     }
+
     of.head.count = of.head.count.saturating_sub(n);
     of.stream.first = stays.unwrap_or_default();
     let rows = goes.into_iter().map(|id| of.element(&entry_part(id))).collect();

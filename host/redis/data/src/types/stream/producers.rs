@@ -152,6 +152,7 @@ impl Producers {
         if ordinal == 0 {
             self.remove_expired(keys, of, &row)?;
         }
+
         if let Some(oldest) = ordinal.checked_sub(self.window) {
             let by_ordinal = row_of(of, &producer, ORDINAL, &oldest.to_be_bytes());
             if let Some(stored) = keys.txn().get(Table::Elements, &by_ordinal)? {
@@ -164,6 +165,7 @@ impl Producers {
                 keys.txn().delete(Table::Elements, &by_ordinal);
             }
         }
+
         set(keys, &row_of(of, &producer, REQUEST, &request), &[id.ms, id.seq, ordinal]);
         keys.txn().set(
             Table::Elements,
