@@ -37,17 +37,20 @@ pub fn check<R: Rows>(
         Some(FinalStatus::RolledBack) => return Ok(Status::RolledBack),
         None => {}
     }
+
     let Some(lock) = rows.lock(primary)?.filter(|lock| lock.start == start) else {
         // The prewrite may still be in flight. The rollback record makes it fail when it arrives.
         roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     };
+
     let left_ms = expiry_of_lock(&lock).saturating_sub(unix_ms(now));
     if left_ms == 0 {
         // The client is presumed dead. If it is only slow, its commit finds the rollback record and fails.
         roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     }
+
     if push >= lock.commit_min {
         // The reader will ignore this transaction's locks, so the commit must land above its snapshot.
         let pushed = Lock { commit_min: push.saturating_add(1), ..lock };

@@ -36,6 +36,7 @@ pub fn prewrite<R: Rows>(
             Some(FinalStatus::Committed(commit)) => return Err(Refusal::Committed(commit)),
             None => {}
         }
+
         if let Some(lock) = rows.lock(mutation.key)? {
             if lock.start != start {
                 return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
@@ -44,6 +45,7 @@ pub fn prewrite<R: Rows>(
             // timestamp.
             continue;
         }
+
         let newest = rows.newest(mutation.key)?;
         if newest > start {
             // The first committer wins: this version is not in the snapshot, so overwriting it could lose an
@@ -52,6 +54,7 @@ pub fn prewrite<R: Rows>(
         }
         fresh.push(mutation);
     }
+
     for mutation in fresh {
         let lock = Lock {
             primary: primary.to_vec(),
@@ -84,6 +87,7 @@ pub fn commit<R: Rows>(
     if commit <= start {
         return Err(Refusal::Invalid("the commit timestamp must be greater than the start timestamp"));
     }
+
     let mut locked = Vec::with_capacity(keys.len());
     for key in keys {
         let lock = rows.lock(key)?.filter(|lock| lock.start == start);
@@ -106,6 +110,7 @@ pub fn commit<R: Rows>(
             },
         }
     }
+
     for (key, lock) in &locked {
         let version = version_of(lock.kind, key, commit, &lock.value, lock.meta, lock.expires_at);
         if let Some(version) = version {
@@ -155,6 +160,7 @@ pub fn commit_primary_before<R: Rows>(
     if !keys.contains(&primary) {
         return Err(Refusal::Invalid("the keys to commit must include the primary key"));
     }
+
     let at = match rows.outcome(primary, start)? {
         // A retried commit returns the original commit timestamp.
         Some(FinalStatus::Committed(at)) => at,
@@ -169,6 +175,7 @@ pub fn commit_primary_before<R: Rows>(
             at
         }
     };
+
     commit(rows, start, primary, keys, at)?;
     Ok(Some(at))
 }

@@ -46,12 +46,14 @@ pub fn write_before<R: Rows>(
     let Some(first) = mutations.first() else {
         return Err(Refusal::Invalid("a write needs at least one key"));
     };
+
     // The first key acts as the primary. Its status record keeps a retry from writing twice.
     match rows.outcome(first.key, start)? {
         Some(FinalStatus::Committed(commit)) => return Ok(Some(Written { commit, before: true })),
         Some(FinalStatus::RolledBack) => return Err(Refusal::RolledBack),
         None => {}
     }
+
     // A commit at or below `max_read_ts` would change a snapshot that was already read (invariant 4).
     let mut above = start.max(max_read_ts);
     for mutation in mutations {
@@ -60,6 +62,7 @@ pub fn write_before<R: Rows>(
             // it.
             return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
         }
+
         let newest = rows.newest(mutation.key)?;
         if newest > start && !blind {
             return Err(Refusal::Conflict { key: mutation.key.to_vec(), version: newest });
@@ -67,12 +70,14 @@ pub fn write_before<R: Rows>(
         // A blind write may find a version above `start`, and must still become the newest one.
         above = above.max(newest);
     }
+
     let Some(commit) = above.checked_add(1) else {
         return Err(Refusal::Invalid("the commit timestamp would overflow"));
     };
     if is_expired(deadline_ms, commit) {
         return Ok(None);
     }
+
     for mutation in mutations {
         if let Some(version) = mutation.version(commit) {
             rows.change(version);

@@ -82,9 +82,11 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
     let state =
         rows::state_at(db, &snapshot, peer)?.filter(|state| state.installing == 0).unwrap_or_default();
     let Some(region) = &state.region else { return Ok(None) };
+
     let row = db.get_at(&snapshot, rows::FAMILY, &rows::counters_key(region.id), Version::MAX)?;
     let row = row.map(|row| CounterRow::decode(&row.value)).transpose()?;
     let Some(stored) = row.filter(|row| row.region_version == region.version) else { return Ok(None) };
+
     let mut found = Box::new(Recounted { stored, totals: Default::default(), newest: 0 });
     for (lower, upper) in Selection::ALL_KEYS.ranges(&region.start, &region.end) {
         let options =
@@ -99,6 +101,7 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
                 return Ok(None);
             }
             let Some((space, name)) = spaces::key_of(key) else {
+                // Step over a few co-located rows, but seek past those of a large collection.
                 other_rows += 1;
                 if other_rows > ATTACHED_STEPS {
                     iter.seek(&attached::behind(attached::owner(key)), cf)?;
@@ -107,6 +110,7 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
                 }
                 continue;
             };
+
             other_rows = 0;
             found.newest = found.newest.max(version);
             if Tombstones(&state.tombstones).deleted_at(key, version, 0).is_none() {

@@ -164,6 +164,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
         let what = "this directory holds a standalone database, not a node of a cluster";
         return Err(Error::InvalidArgument(what.to_owned()));
     }
+
     let mut stored = Stored::default();
     let mut applied = Vec::new();
     for row in db.iter(nokv_db::IterOptions { cf: FAMILY, ..Default::default() })? {
@@ -179,6 +180,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
             _ => return Err(Error::corrupt(format!("family {FAMILY_NAME}"), 0, "a row of a known kind")),
         }
     }
+
     if applied.len() != stored.peers.len() {
         return Err(Error::corrupt(format!("family {FAMILY_NAME}"), 0, "two rows of each replica"));
     }

@@ -80,6 +80,7 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
         take(frame(&self.head.encode_to_vec()))?;
         let region = self.head.state.as_ref().and_then(|state| state.region.clone()).unwrap_or_default();
         let upper = (!region.end.is_empty()).then_some(&region.end[..]);
+
         let mut list = Vec::new();
         for (number, family) in FAMILIES.into_iter().enumerate() {
             if family == CfId::LOCK && planted::is(Bug::SnapshotsLackLocks) {
@@ -102,6 +103,8 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
                 }
             }
         }
+
+        // Include the region's counters, so that the replica can lead without counting its keys again.
         for key in [rows::COUNTERS_WANTED, region.id].map(rows::counters_key) {
             if let Some(row) = self.db.get_at(&self.snapshot, rows::FAMILY, &key, Version::MAX)? {
                 let key = key.to_vec().into();
@@ -116,6 +119,7 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
                 list.extend(entry.encode_length_delimited_to_vec());
             }
         }
+
         if list.is_empty() { Ok(()) } else { take(frame(&list)) }
     }
 }
@@ -290,14 +294,18 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let file = fs.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;
         let end = file.size().map_err(|e| Error::io("size", &path, e))?;
         let frames = || Frames { file: &file, path: &path, at: 0, end };
+
         // ORDER: verify all checksums before the first write.
         let mut all = frames();
         while all.next()?.is_some() {}
+
         let mut frames = frames();
         let damaged = |what| Error::corrupt(&path, 0, what);
         let head = frames.next()?.ok_or_else(|| damaged("a head"))?;
         let head = SnapshotHead::decode(&head[..]).map_err(|_| damaged("a head"))?;
         let (Some(state), Some(applied)) = (head.state, head.applied) else { return Err(damaged("a head")) };
+
+        // Step b. An installation that resumes after a crash has already incremented the generation.
         let generation = match self.old.installing {
             0 => self.old.generation + 1,
             _ => self.old.generation,
@@ -321,6 +329,8 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
             rows::put_applied(batch, peer, &AppliedState { vote: Some(self.vote), ..Default::default() })
         })?;
         self.db.flush()?;
+
+        // Step c. The snapshot's range can differ from the old one, or hold rows of an interrupted attempt.
         let region = state.region.clone().unwrap_or_default();
         self.write(|batch| clear(&self.db, batch, &region))?;
         let mut batch = WriteBatch::new();
@@ -336,9 +346,12 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
                 }
             }
         }
+
         if !batch.is_empty() {
             self.db.apply(batch)?;
         }
+
+        // Step d. Only now do the rows claim that the data is complete.
         let state = PeerState { installing: 0, ..state };
         self.write(|batch| {
             rows::put_state(batch, &state)?;
@@ -348,6 +361,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         if !planted::is(Bug::InstallsAreNotFlushed) {
             self.db.flush()?;
         }
+
         sweep_peer(&self.db, peer);
         Ok((state, applied))
     }

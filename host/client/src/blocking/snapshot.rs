@@ -106,9 +106,11 @@ impl Iterator for Rows {
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }
+
                 let expires_at = (value.expires_at != 0).then_some(value.expires_at);
                 return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()), expires_at)));
             }
+
             let span = self.rest.take()?;
             match client.wait(client.cluster.scan(*at, &span, 0)) {
                 Ok(Page { pairs, rest, .. }) => {

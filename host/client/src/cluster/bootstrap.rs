@@ -207,8 +207,10 @@ impl<N: Net> Cluster<N> {
         if seeds.is_empty() {
             return Err(ClusterError::Invalid("a cluster needs at least one node".to_owned()));
         }
+
         // Cluster id 0 means "no cluster".
         init.cluster = self.inner.net.random().max(1);
+
         let mut backoff = self.backoff();
         let replicas = init.replicas;
         let mut last_error = None;
@@ -218,11 +220,13 @@ impl<N: Net> Cluster<N> {
                 let founder = discovery.founder()?;
                 self.vote(&discovery, founder.info.id, &backoff).await?;
                 init.stores = members(&discovery, founder);
+
                 // Stores that are down will join later, so they count towards the default replication factor.
                 let with_data = init.stores.iter().filter(|store| !store.no_data).count();
                 let is_large =
                     discovery.missing_count() > 0 && with_data + discovery.missing_count() >= LARGE as usize;
                 init.replicas = if replicas == 0 && is_large { LARGE } else { replicas };
+
                 // `Init` waits for several disk syncs, so it may need more than the usual attempt timeout.
                 let backoff = backoff.clone().for_single_attempt();
                 match self.ask(&founder.address, Command::Init(init.clone()), &backoff).await? {
@@ -230,6 +234,7 @@ impl<N: Net> Cluster<N> {
                     _ => Err(protocol(&founder.address, "expected a confirmation of init")),
                 }
             };
+
             match attempt.await {
                 Ok(()) => return Ok(init.stores),
                 // An earlier attempt succeeded, but its response was lost.
@@ -341,12 +346,15 @@ impl<N: Net> Cluster<N> {
                 .enumerate()
                 .map(|(at, (id, address))| async move { (at, self.inspect(*id, address, backoff).await) });
             let answers: BTreeMap<usize, _> = run_all(answers.collect()).await.into_iter().collect();
+
             let mut next = Vec::new();
             for (target, (at, answer)) in wave.into_iter().zip(answers) {
                 match answer {
                     Ok((voter, peers)) => {
                         next.extend(peers.into_iter().map(|peer| (peer.id, peer.address)));
                         match discovery.voter(voter.info.id) {
+                            // A store without an id is known by its advertised address, so that it counts
+                            // once however it was reached.
                             None if voter.info.id == 0 => {
                                 let listed = if are_seeds { seeds[at].id } else { target.0 };
                                 let known = discovery.unnamed.entry(voter.info.address);
@@ -373,6 +381,7 @@ impl<N: Net> Cluster<N> {
                     Err(error) => drop(discovery.missing.insert(target, error)),
                 }
             }
+
             next.retain(|target| discovery.voter(target.0).is_none() && asked.insert(target.clone()));
             if asked.len() > STORES_MAX {
                 return Err(ClusterError::Invalid(format!("the nodes list more than {STORES_MAX} peers")));
@@ -380,6 +389,8 @@ impl<N: Net> Cluster<N> {
             wave = next;
             are_seeds = false;
         }
+
+        // A store that failed at one address may have responded at another.
         let voters = &discovery.voters;
         discovery.missing.retain(|(id, _), _| voters.iter().all(|voter| voter.info.id != *id));
         Ok(discovery)

@@ -141,6 +141,8 @@ impl<N: Net> Cluster<N> {
                 Err(Presence::Left) => break,
             }
         }
+
+        // The caller has left. An earlier attempt may still commit, so it must be rolled back.
         let (primary, start) = lost.ok_or(ClusterError::RolledBack)?;
         let rollback = Rollback { start, primary: primary.clone(), keys: vec![primary.clone()] };
         match self.send(primary, &Command::Rollback(rollback), backoff).await? {

@@ -118,7 +118,9 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Fatal(error)) => return Err(error),
             }
         }
+
         range.followers = Some(lowest);
+        // The count does not hold for a write that the range has received in the meantime.
         if let Some(known) =
             self.inner.written.lock().ranges.get_mut(epoch).filter(|known| known.write == range.write)
         {

@@ -157,6 +157,7 @@ impl<N: Net> Cluster<N> {
         for _ in 0..timeout_doublings {
             backoff.double_timeout();
         }
+
         loop {
             let route = self.locate(&part.start, &mut backoff).await?;
             let changes = Command::Changes(Changes {
@@ -173,6 +174,7 @@ impl<N: Net> Cluster<N> {
                 hint: Some(part.hint),
                 with_attached: Some(part.with_attached),
             });
+
             let mismatch = || protocol(&route.address, "the changes do not match the request");
             match self.try_command(&route, changes, 0, &backoff).await {
                 Ok(Answer::ChangeList(list)) => {
@@ -299,15 +301,19 @@ impl<N: Net> Feed<N> {
                 reads.push(async move { Ok((index, cluster.changes_of(part, at, bytes).await?)) });
             }
         }
+
         let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>();
         // Reset the timeouts after a failure: an attempt that lasts the whole deadline could never fail over
         // from a hung store.
         let pages =
             pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.timeout_doublings = 0))?;
+
         for (index, (changes, read)) in pages {
             let start = read.end.clone();
             let timeout_doublings = read.timeout_doublings;
             let part = std::mem::replace(&mut self.parts[index], read);
+            // The response covered only the first keys of the subrange. The rest becomes a subrange of its
+            // own.
             if start != part.end {
                 self.parts.push(Part { start, timeout_doublings, mark: None, ..part });
             }

@@ -54,6 +54,7 @@ impl<N: Net> Cluster<N> {
         mutations.push(crate::delete(primary.clone()));
         let mut pending = self.pending_txn(start, begun_ms, mutations, conditions)?;
         pending.lead_with(&primary);
+
         let backoff = &mut self.backoff();
         let decided = self.decide_flush(&pending, spaces, backoff).await;
         if only_flushes && matches!(&decided, Err(ClusterError::Conflict { key }) if *key == primary) {
@@ -67,6 +68,9 @@ impl<N: Net> Cluster<N> {
                 return self.checked_timestamps(1, backoff).await.map(|_| other);
             }
         }
+
+        // Release the range locks, unless the outcome is unknown: then only the primary key can tell how to
+        // resolve them.
         if !matches!(decided, Err(ClusterError::OutcomeUnknown { .. })) {
             let commit = decided.as_ref().ok().map(|(commit, _)| *commit);
             let resolution = Resolution { start: pending.start, primary, commit, is_own: true };
@@ -104,12 +108,14 @@ impl<N: Net> Cluster<N> {
         let start = prepare.start;
         let mut yield_at = None;
         let command = Command::PrepareFlush(prepare);
+
         let answers = loop {
             let locks = match self.gather(&mut gather, &command).await? {
                 Gathered::All(answers) => break answers,
                 Gathered::Locked(locks) => locks,
                 Gathered::Counting(route) => return Err(protocol(&route.address, "expected a timestamp")),
             };
+
             // Of two flushes, the younger one yields. Any other transaction yields to a flush, or gets a
             // conflict.
             let alive = self.resolve_finished(locks, &gather.backoff).await?;
@@ -123,6 +129,7 @@ impl<N: Net> Cluster<N> {
                 gather.backoff.wait(net, 0, locked(lock)).await?;
             }
         };
+
         answers.into_iter().try_fold(0, |newest, (route, answer)| match answer {
             Answer::Written(written) => Ok(written.commit.max(newest)),
             _ => Err(protocol(&route.address, "expected a timestamp")),
@@ -138,6 +145,7 @@ impl<N: Net> Cluster<N> {
             let start = self.checked_timestamps(2, backoff).await?;
             let mut reader = Reader::at(start);
             let mut rewrites = Vec::new();
+
             let mut rest = Some(Span { with_expired: true, ..SYSTEM.span(SYSTEM_BUILDING, &[], None) });
             while let Some(span) = rest {
                 let page = self.scan_page(&mut reader, &span, 0).await?;
@@ -153,6 +161,7 @@ impl<N: Net> Cluster<N> {
                 }
                 rest = page.rest;
             }
+
             if rewrites.is_empty() {
                 return Ok(());
             }

@@ -74,10 +74,12 @@ impl<N: Net> Cluster<N> {
         let begun_ms = self.inner.net.now_ms();
         // One more timestamp becomes the id of a later write.
         let asked = if count < TSO_BATCH_MAX { count + 1 } else { count };
+
         let attempt = self.first_attempt(&mut run, asked, may_be_untimed, &backoff).await;
         if let (Ok((first, _)), true) = (&attempt, asked > count) {
             self.inner.stamps.keep_id(first + u64::from(count), begun_ms);
         }
+
         let result = match attempt {
             Ok((_, Some(ran))) => {
                 run.repeated = run.writes;
@@ -92,6 +94,7 @@ impl<N: Net> Cluster<N> {
             Err(why) if !run.repeated => return Err(why),
             Err(why) => Err(why),
         };
+
         let start = run.start;
         match result {
             // The leader has rolled the request back, so no earlier attempt can take effect.
@@ -116,6 +119,7 @@ impl<N: Net> Cluster<N> {
         backoff: &Backoff,
     ) -> Result<(u64, Option<Ran>)> {
         self.check_shared_version()?;
+
         let id = || if run.writes { self.inner.stamps.take_id(self.inner.net.now_ms()) } else { Some(0) };
         if let Some((route, id)) = self.route_with_tso(&run.key).and_then(|route| Some((route, id()?))) {
             run.start = id;
@@ -130,10 +134,12 @@ impl<N: Net> Cluster<N> {
             // Only the leader can tell whether a write that was sent is stale.
             return if run.writes { Ok(()) } else { self.check_shared_version() }.map(|()| (first, None));
         }
+
         let route = may_be_untimed.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
         let Some(route) = route.filter(|route| route.admits_untimed) else {
             return Ok((self.checked_timestamps(count, backoff).await?, None));
         };
+
         let attempt = async { Ok(self.try_run(&route, run, 0, 0, backoff).await) };
         match try_join(self.checked_timestamps(count, backoff), attempt).await? {
             (first, Ok(Answer::Ran(ran))) if unix_ms(first) < ran.valid_until_ms => Ok((first, Some(ran))),
@@ -181,10 +187,12 @@ impl<N: Net> Cluster<N> {
                     let Answer::Ran(ran) = answer else {
                         return Err(protocol(&route.address, "expected a coprocessor reply"));
                     };
+
                     let admits_untimed = ran.valid_until_ms != 0;
                     if admits_untimed != route.admits_untimed {
                         self.inner.region_cache.lock().record_untimed(&route, admits_untimed);
                     }
+
                     self.advance_tso(ran.pass, backoff).await?;
                     return Ok(Some(ran.reply));
                 }
@@ -208,6 +216,8 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Refused(_) | AttemptError::Fatal(_)) if !run.repeated => return Ok(None),
                 Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
                 Err(AttemptError::Fatal(error)) => {
+                    // An earlier attempt may still take effect, so the request counts as declined only once
+                    // it is rolled back.
                     let query =
                         StatusQuery { now: self.get_timestamps(1, 0, backoff).await?, push: 0, ttl_ms: 0 };
                     if let Status::RolledBack(_) =

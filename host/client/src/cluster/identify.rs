@@ -69,16 +69,19 @@ impl<N: Net> Cluster<N> {
             let request = request.clone();
             asked.push(async move { (address, self.call(address, request, backoff).await) });
         }
+
         let mut members: Vec<(&str, StatusAnswer)> = Vec::new();
         let mut error = ClusterError::Unreachable {
             address: addresses.first().map(ToString::to_string).unwrap_or_default(),
             why: "no answer before the deadline".to_owned(),
         };
+
         loop {
             let left_ms = backoff.left_ms(net);
             let is_agreed = !members.is_empty() && disagreement(&members).is_none();
             let wait_ms = if is_agreed { DISSENT_MS.min(left_ms / 4) } else { left_ms };
             let Some(Some((address, answer))) = within(net, wait_ms, asked.next()).await else { break };
+
             let status = answer.map_err(|(error, _)| error).and_then(|answer| match answer {
                 Answer::Refusal(refusal) => Err(self.refusal_error(address, refusal.why)),
                 answer => member_status(address, answer),
@@ -96,6 +99,7 @@ impl<N: Net> Cluster<N> {
                 Err(other) => error = other,
             }
         }
+
         if let Some(error) = disagreement(&members) {
             return Err(error);
         }

@@ -66,6 +66,7 @@ impl<N: Net> Cluster<N> {
         if self.inner.id.load(Ordering::Relaxed) == 0 {
             self.ask_for_cluster(backoff).await?;
         }
+
         let request = Request {
             cluster: self.inner.id.load(Ordering::Relaxed),
             command: Some(Command::Locate(Locate { key: key.clone() })),
@@ -79,6 +80,7 @@ impl<N: Net> Cluster<N> {
             if !covers(&region, key) {
                 return Err(protocol(address, "the region does not contain the requested key"));
             }
+
             let id = region.id;
             let mut region_cache = self.inner.region_cache.lock();
             region_cache.learn_stores(&location.stores);
@@ -113,12 +115,14 @@ impl<N: Net> Cluster<N> {
             },
             None => ClusterError::Invalid("a client needs the address of at least one node".to_string()),
         };
+
         loop {
             let next = open.next();
             if let Some(address) = next {
                 let request = request.clone();
                 asked.push(async move { (address, self.call(address, request, backoff).await) });
             }
+
             let wait_ms = if next.is_some() { HEDGE_MS } else { backoff.left_ms(net) };
             match within(net, wait_ms, asked.next()).await {
                 Some(Some((address, answer))) => match answer.map_err(|(error, _)| error) {

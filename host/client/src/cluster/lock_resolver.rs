@@ -102,6 +102,7 @@ impl<N: Net> Cluster<N> {
                 self.wait_for_older(lock, backoff).await?;
             }
         }
+
         let blockers = self.blockers(locks);
         // A snapshot read gets past a live lock by pushing it, so it can judge expiry by an earlier
         // timestamp.
@@ -109,6 +110,7 @@ impl<N: Net> Cluster<N> {
         if !(1..=now).contains(&reader.at) && blockers.iter().any(|blocker| blocker.known.is_none()) {
             now = self.get_timestamps(1, 0, backoff).await?;
         }
+
         let at = reader.at;
         let push = if reader.at == 0 { now } else { reader.at };
         let steps = blockers.into_iter().map(|blocker| async move {
@@ -123,8 +125,11 @@ impl<N: Net> Cluster<N> {
             }
             Ok(Some((blocker.lock.start, is_alive)))
         });
+
         for step in run_all(steps.collect()).await {
             if let Some((start, is_alive)) = step? {
+                // A read of the latest values that bypasses a live lock becomes a snapshot read at the pushed
+                // timestamp.
                 reader.at = if is_alive { push } else { reader.at };
                 reader.bypass(start);
             }
@@ -215,6 +220,7 @@ impl<N: Net> Cluster<N> {
         let StatusQuery { mut now, push, ttl_ms } = query;
         loop {
             let command = Command::CheckTxn(CheckTxn { primary: primary.clone(), start, now, push, ttl_ms });
+
             let status = match self.send(primary, &command, backoff).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
@@ -223,8 +229,11 @@ impl<N: Net> Cluster<N> {
                 Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };
+
             match status {
                 Some(Status::NotLockedYet(_)) => {
+                    // The primary's prewrite may still be on its way. Ask again with a newer timestamp, so
+                    // that the transaction can expire.
                     let locked = ClusterError::Locked { key: primary.clone(), start };
                     backoff.wait(&self.inner.net, 0, locked).await?;
                     now = self.get_timestamps(1, 0, backoff).await?;
@@ -247,6 +256,7 @@ impl<N: Net> Cluster<N> {
         if resolution.commit.is_some() || !resolution.is_own {
             keys.retain(|key| *key != resolution.primary);
         }
+
         if self.inner.finished.count_locks(resolution.start, &keys) > LOCKS_RESOLVED_BY_KEY {
             let groups = self.group(keys.clone(), 0, &mut backoff.clone()).await?;
             let regions = groups.iter().map(|group| self.finish_region(resolution, &group.route, backoff));
@@ -257,6 +267,7 @@ impl<N: Net> Cluster<N> {
                 }
             }
         }
+
         let steps = keys.iter().map(|key| async move {
             match self.send(key, &resolution.command(vec![key.clone()]), &mut backoff.clone()).await? {
                 Ok(_) | Err(TxnRefusal::Forgotten(_)) => Ok(()),
@@ -289,6 +300,7 @@ impl<N: Net> Cluster<N> {
         let Ok(Answer::Pairs(page)) = self.detached().try_command(route, list, 0, backoff).await else {
             return None;
         };
+
         let keys: Vec<Bytes> =
             page.pairs.into_iter().filter(|pair| pair.value.is_none()).map(|pair| pair.key).collect();
         if keys.is_empty() {

@@ -107,6 +107,7 @@ impl<N: Net> Cluster<N> {
             command: Some(Command::Poll(Poll { life: known.life, serial: known.serial, ..poll.clone() })),
             ..Request::default()
         };
+
         let address = address?;
         let backoff = self.backoff();
         let answer = within(
@@ -116,6 +117,7 @@ impl<N: Net> Cluster<N> {
         )
         .await;
         let Some(Ok(Answer::Polled(polled))) = answer else { return None };
+
         if polled.is_whole {
             known = Arc::default();
         } else if polled.replicas.is_empty() {

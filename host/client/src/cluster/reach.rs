@@ -75,11 +75,13 @@ impl<N: Net> Cluster<N> {
         let mut due = Vec::new();
         let mut stores = self.inner.probes.stores.lock();
         stores.retain(|id, _| known.contains_key(id));
+
         for (id, address) in known {
             let store = stores.entry(id).or_default();
             let is_missed = store.is_silent && peers.iter().any(|peer| peer.leaders.contains(&id));
             store.missed_since_ms = is_missed.then_some(store.missed_since_ms.unwrap_or(now_ms));
             reach.missed.extend(store.missed_since_ms.filter(|ms| ms + MISSED_MS <= now_ms).map(|_| id));
+
             if store.leads && !store.is_silent {
                 reach.leaders.push(id);
             }
@@ -89,10 +91,12 @@ impl<N: Net> Cluster<N> {
             }
         }
         drop(stores);
+
         reach.is_behind = peers.iter().any(|peer| {
             peer.leaders.len() > reach.leaders.len()
                 && reach.missed.iter().any(|id| peer.leaders.contains(id))
         });
+
         for (id, address) in due {
             self.inner.net.spawn(Box::pin(self.clone().probe(id, address)));
         }
@@ -103,6 +107,7 @@ impl<N: Net> Cluster<N> {
         let probes = &self.inner.probes;
         let begun_ms = self.inner.net.now_ms();
         probes.answered.fetch_and(!bit(id), Ordering::Relaxed);
+
         let request =
             Request { command: Some(Command::Status(Status {})), brief: true, ..Request::default() };
         let leads = match self.call(&address, request, &self.backoff()).await {
@@ -113,6 +118,7 @@ impl<N: Net> Cluster<N> {
             }
             _ => None,
         };
+
         let is_silent = leads.is_none() && probes.answered.load(Ordering::Relaxed) & bit(id) == 0;
         let is_missed = probes.stores.lock().get_mut(&id).is_some_and(|store| {
             store.leads = leads.unwrap_or(store.leads);

@@ -64,12 +64,15 @@ impl<N: Net> Cluster<N> {
         reader: &mut Reader,
         backoff: &mut Backoff,
     ) -> Result<Option<(Value, u64)>> {
+        // A read that depends on a shared-state version needs a timestamp, which the general path obtains.
         if self.under.is_some() {
             return Ok(None);
         }
+
         check_key(key)?;
         let route = self.locate(key, backoff).await?;
         let get = Command::Get(Get { keys: vec![key.clone()], ..Get::default() });
+
         match self.try_command(&route, get, 0, backoff).await {
             Ok(Answer::Values(mut found)) if found.values.len() == 1 => {
                 Ok(found.values.pop().map(|value| (value, found.pass)))
@@ -145,14 +148,17 @@ impl<N: Net> Cluster<N> {
             self.ensure_timestamp(reader, backoff).await?;
             self.check_shared_version()?;
         }
+
         let all = || -> Vec<IndexedKey> { keys.iter().cloned().zip(0..).collect() };
         let mut remaining = all();
         while !remaining.is_empty() {
             remaining.sort_unstable();
             let groups = self.group(remaining, 0, backoff).await?;
+            // Several requests see one snapshot only if they share a timestamp.
             if groups.len() > 1 {
                 self.ensure_timestamp(reader, backoff).await?;
             }
+
             let at_before = reader.at;
             remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
             if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
@@ -190,6 +196,7 @@ impl<N: Net> Cluster<N> {
                     if !rest.is_empty() {
                         self.ensure_timestamp(reader, backoff).await?;
                     }
+
                     found.pass = found.pass.max(values.pass);
                     for ((_, at), value) in group.into_iter().zip(values.values) {
                         found.values[at] = value;
@@ -204,6 +211,7 @@ impl<N: Net> Cluster<N> {
             }
             remaining.extend(group);
         }
+
         if !locks.is_empty() {
             self.resolve_for_read(locks, reader, backoff).await?;
         }

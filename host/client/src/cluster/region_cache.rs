@@ -151,17 +151,21 @@ impl RegionCache {
         if !region.end.is_empty() && region.end <= region.start {
             return false;
         }
+
         let overlapping = self.overlapping(&region);
         let same = overlapping.iter().map(|start| &self.regions[start]).find(|k| k.region.id == region.id);
         let epoch = |region: &Region| (region.version, region.members_version);
         if same.is_some_and(|same| epoch(&same.region) > epoch(&region)) {
             return false;
         }
+
+        // Prefer the reported leader, then the store used so far, then any peer with a known address.
         let led = region.peers.iter().find(|peer| peer.id == leader && leader != 0).map(|peer| peer.store);
         let before =
             same.map(|same| same.store).filter(|store| region.peers.iter().any(|p| p.store == *store));
         let any = || region.peers.iter().map(|peer| peer.store).find(|store| self.stores.contains_key(store));
         let Some(store) = led.or(before).or_else(any) else { return false };
+
         for start in overlapping {
             self.regions.remove(&start);
         }

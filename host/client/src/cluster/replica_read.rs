@@ -35,6 +35,8 @@ impl<N: Net> Cluster<N> {
         let readers = self.inner.region_cache.lock().readers(route, from, began_ms);
         let chosen = readers.get(net.random() as usize % readers.len().max(1));
         let (store, address) = chosen.filter(|(store, _)| *store != route.store)?;
+
+        // Keep half of the remaining time for the fallback to the leader.
         let half = Backoff::new(net, backoff.left_ms(net) / 2);
         match self.call(address, Request { any_replica: true, ..request.clone() }, &half).await {
             Ok(Answer::Refusal(refusal)) if matches!(refusal.why, Some(Why::Locked(_))) => None,

@@ -101,6 +101,7 @@ impl<N: Net> Cluster<N> {
         }
         check_key(&span.start)?;
         self.check_shared_version()?;
+
         let mut backoff = self.backoff();
         loop {
             let route = if span.reverse {
@@ -108,6 +109,7 @@ impl<N: Net> Cluster<N> {
             } else {
                 self.locate(&span.start, &mut backoff).await?
             };
+
             let part = span.within(&route);
             let scan = Command::Scan(Scan {
                 start: part.start.clone(),
@@ -121,6 +123,7 @@ impl<N: Net> Cluster<N> {
                 pushed: reader.bypassed(),
                 ..Scan::default()
             });
+
             match self.try_command(&route, scan, 0, &backoff).await {
                 Ok(Answer::Pairs(pairs)) => {
                     let boundary = boundary(&part, &pairs).ok_or_else(|| {

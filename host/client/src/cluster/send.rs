@@ -166,17 +166,20 @@ impl<N: Net> Cluster<N> {
             ..request
         };
         let writes = request.command.as_ref().is_some_and(super::copies::is_write);
+
         if request.take_timestamps == 0
             && self.may_use_replica(&request)
             && let Some(answer) = Box::pin(self.try_replica(route, &request, backoff)).await
         {
             return self.keep(answer);
         }
+
         let result = self.call(&route.address, request, backoff).await;
         // A refusal, too, can report that an earlier attempt has committed.
         if writes && result.is_ok() {
             self.inner.written.lock().note_write(&route.region);
         }
+
         match result {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
@@ -193,6 +196,7 @@ impl<N: Net> Cluster<N> {
                 if matches!(cause, ClusterError::Unreachable { .. }) && (!lost || backoff.left_ms(net) > 0) {
                     self.inner.outages.lock().record(&route.region, route.store, false, net.now_ms());
                 }
+
                 let mut cache = self.inner.region_cache.lock();
                 if lost {
                     cache.leave_store(route)
@@ -231,10 +235,12 @@ impl<N: Net> Cluster<N> {
     fn refused(&self, route: &Route, refusal: Refusal) -> AttemptError {
         let is_up = !matches!(refusal.why, Some(Why::Failed(_) | Why::OtherCluster(_)));
         self.inner.outages.lock().record(&route.region, route.store, is_up, self.inner.net.now_ms());
+
         let mut region_cache = self.inner.region_cache.lock();
         let address = || route.address.to_string();
         let no_leader = || self.waiting_for(route.region.id, "changing its leader or its range");
         let busy = || Retry::soon(ClusterError::Busy(address()));
+
         let retry = match refusal.why {
             Some(Why::NotLeader(hint)) if region_cache.update_leader(route, &hint) => {
                 Retry::at_once(no_leader())

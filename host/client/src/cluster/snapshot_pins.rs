@@ -90,6 +90,7 @@ impl<N: Net> Cluster<N> {
         let mut reported = u64::MAX;
         let mut due_ms = 0;
         let mut lowest = 0;
+
         loop {
             net.sleep(POLL_MS).await;
             let oldest = {
@@ -98,10 +99,12 @@ impl<N: Net> Cluster<N> {
                 state.is_reporting = oldest.is_some();
                 oldest
             };
+
             let Some(at) = oldest else { return };
             if at >= reported && net.now_ms() < due_ms {
                 continue;
             }
+
             let hold = Command::Hold(v1::Hold { at, ..v1::Hold::default() });
             let answer = self.send(&CONTROL, &hold, &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {

@@ -74,8 +74,11 @@ impl<N: Net> Cluster<N> {
     pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
         let mut gather = self.begin_gather(Selection::keys(spaces), self.backoff());
         let mut reader = Reader::at(at);
+
+        // The placeholder answers keep `gather` from asking the unchanged regions.
         let known = self.unchanged_totals(at).await;
         gather.answers.extend(known.keys().map(|id| (*id, Answer::Done(Default::default()))));
+
         let answers = loop {
             let count = Command::CountKeys(CountKeys { at, spaces, pushed: reader.bypassed() });
             match self.gather(&mut gather, &count).await {
@@ -89,11 +92,13 @@ impl<N: Net> Cluster<N> {
                 Err(error) => return Err(error),
             }
         };
+
         let decode = |(route, answer): (Route, Answer)| {
             let id = id_of(&route);
             if let Some(known) = known.get(&id) {
                 return Ok(known.totals.clone());
             }
+
             let wrong = || protocol(&route.address, "expected the counters of a region");
             let Answer::KeyTotals(answer) = answer else { return Err(wrong()) };
             let totals: Option<Vec<_>> =
@@ -105,6 +110,7 @@ impl<N: Net> Cluster<N> {
                 is_snapshot: answer.is_snapshot,
                 tombstones: answer.tombstones,
             };
+
             if let Some(mark) = answer.mark {
                 self.inner
                     .counted
@@ -161,11 +167,13 @@ impl<N: Net> Cluster<N> {
                     (self.try_command(&route, command.clone(), 0, backoff).await, route)
                 })
                 .collect();
+
             if tries.is_empty() {
                 let answered =
                     |route: Route| gather.answers.remove(&id_of(&route)).map(|answer| (route, answer));
                 return Ok(Gathered::All(routes.into_iter().filter_map(answered).collect()));
             }
+
             let mut retry = None;
             let mut locks = Vec::new();
             let mut counting = None;
@@ -179,6 +187,7 @@ impl<N: Net> Cluster<N> {
                     Err(AttemptError::Fatal(error)) => return Err(error),
                 }
             }
+
             if let Some(retry) = retry {
                 self.prepare_retry(retry, &mut gather.backoff).await?;
             } else if let Some(route) = counting {

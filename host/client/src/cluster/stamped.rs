@@ -95,6 +95,7 @@ impl<N: Net> Cluster<N> {
                 };
             }
         };
+
         if time.count == count && self.accept_timestamps(&time, last) {
             Attempt::Stamped(time.first, result)
         } else {

@@ -183,11 +183,13 @@ impl<N: Net> Cluster<N> {
     async fn run_tso_batches(&self) {
         let tso = &self.inner.tso;
         let mut backoff = Backoff::new(&self.inner.net, u64::MAX);
+
         loop {
             let batch = tso.take_waiting();
             if batch.is_empty() {
                 return;
             }
+
             match self.request_batch(&batch).await {
                 Ok(TsoReply::Range(range)) => {
                     // ORDER: a caller that has its timestamp must find the version that came with it.
@@ -217,6 +219,7 @@ impl<N: Net> Cluster<N> {
         let last = self.inner.tso.0.lock().last;
         let above = batch.iter().map(|waiter| waiter.above).max().unwrap_or(0);
         let mut backoff = Backoff::new(net, self.inner.options.try_ms);
+
         loop {
             let route = self.locate(&CONTROL, &mut backoff).await?;
             let command = Command::Time(Time { count, above });

@@ -107,6 +107,7 @@ impl<N: Net> Cluster<N> {
     ) -> Result<u64> {
         let start = pending.start;
         let primary = pending.primary().clone();
+
         match decided {
             Ok((commit, rest)) => {
                 self.finish(Resolution { start, primary, commit: Some(commit), is_own: true }, rest, backoff)
@@ -154,10 +155,12 @@ impl<N: Net> Cluster<N> {
         let mut yield_at = None;
         let mut prewritten = Vec::new();
         let mut bytes = 0;
+
         while !remaining.is_empty() {
             remaining.sort_by(|a, b| a.key.cmp(&b.key));
             // Every lock stores the primary key, which counts towards the request size.
             let groups = self.group(remaining, pending.primary().len(), backoff).await?;
+
             let mut retry = None;
             let mut locks = Vec::new();
             let mut failure = None;
@@ -185,6 +188,7 @@ impl<N: Net> Cluster<N> {
             if let Some(failure) = failure {
                 return Err(failure);
             }
+
             let holds_any = remaining.len() < pending.mutations.len();
             let alive = self.resolve_finished(locks, backoff).await?;
             if let Some(oldest) = alive.into_iter().min_by_key(|lock| lock.start) {
@@ -200,6 +204,7 @@ impl<N: Net> Cluster<N> {
                 self.prepare_retry(retry, backoff).await?;
             }
         }
+
         if bytes > SECONDARIES_BYTES_MAX {
             prewritten.push(Bytes::new());
         }
@@ -255,6 +260,7 @@ impl<N: Net> Cluster<N> {
             if pending.conditions.need_validation() {
                 self.validate(pending, attempt.commit, backoff).await?;
             }
+
             let least = loop {
                 match self.try_commit_primary_batch(pending, attempt, backoff).await? {
                     Step::Committed(commit, rest) => return Ok((commit, rest)),
@@ -262,6 +268,7 @@ impl<N: Net> Cluster<N> {
                     Step::Retry => {}
                 }
             };
+
             // The minimum never falls, so no earlier attempt can commit either.
             attempt.lost = false;
             let took_ms = net.now_ms().saturating_sub(began_ms);
@@ -281,6 +288,7 @@ impl<N: Net> Cluster<N> {
         let start = pending.start;
         let primary = pending.primary().clone();
         let route = self.locate(&primary, backoff).await?;
+
         // Commit other keys of the region along with the primary, as many as fit in one Raft entry.
         let mut keys = Vec::new();
         let mut rest = Vec::new();
@@ -295,12 +303,14 @@ impl<N: Net> Cluster<N> {
                 rest.push(LockedKey::of(mutation));
             }
         }
+
         // A validation holds for exactly this timestamp, so the leader must not raise it.
         let at_least = !pending.conditions.need_validation();
         let secondaries = prewritten.iter().filter(|key| !keys.contains(key)).cloned().collect();
         let command =
             Command::Commit(Commit { start, primary, keys, commit: *commit, at_least, secondaries });
         let earlier = lost.then(|| (pending.primary(), start));
+
         let at = match self.try_commit(&route, pending.request(command, self.under), earlier, backoff).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
@@ -324,6 +334,9 @@ impl<N: Net> Cluster<N> {
                 return Ok(Step::Retry);
             }
         };
+
+        // The transaction has committed. `lost` turns a failure to advance the TSO into an unknown outcome,
+        // not a rollback.
         if at > *commit {
             *lost = true;
             self.advance_tso(at, backoff).await?;
@@ -357,12 +370,14 @@ impl<N: Net> Cluster<N> {
         while !keys.is_empty() {
             keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             let groups = self.group(keys, 0, backoff).await?;
+
             let now: &Backoff = backoff;
             let width = width_for(&groups);
             let tries = groups.into_iter().map(|Group { route, items }| async move {
                 let command = resolution.command(items.iter().map(|locked| locked.key.clone()).collect());
                 (items, self.try_command(&route, command, 0, now).await)
             });
+
             let mut retry = None;
             keys = Vec::new();
             for (group, answer) in run_at_most(width, tries.collect()).await {
@@ -378,6 +393,7 @@ impl<N: Net> Cluster<N> {
                     Ok(_) => {}
                 }
             }
+
             if let Some(retry) = retry {
                 self.prepare_retry(retry, backoff).await?;
             }

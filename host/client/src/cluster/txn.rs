@@ -233,6 +233,7 @@ impl<N: Net> Txn<N> {
         for pair in &page.pairs {
             self.note_expiry(&pair.key, pair.value.as_ref());
         }
+
         // Compute the key range that this scan page covers.
         let boundary = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
         let (start, end) = match (boundary, span.reverse) {
@@ -243,9 +244,11 @@ impl<N: Net> Txn<N> {
         if span.is_empty() {
             return Ok(page);
         }
+
         if self.is_serializable {
             self.check_page(span, start, end)?;
         }
+
         let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         let mut own = self.writes.range::<Bytes, _>((Bound::Included(start), end)).peekable();
         if own.peek().is_some() {
@@ -264,6 +267,7 @@ impl<N: Net> Txn<N> {
                     }
                 }
             }
+
             page.pairs = pairs.into_iter().map(|(key, value)| Pair { key, value }).collect();
             if span.reverse {
                 page.pairs.reverse();
@@ -312,12 +316,16 @@ impl<N: Net> Txn<N> {
             deadline_ms,
             ..
         } = self;
+
         if writes.is_empty() && flushed == 0 {
             return Ok(reader.at);
         }
+
+        // The commit must precede the expiry of every value that was read and is also written or checked.
         let relied_on =
             expiring.into_iter().filter(|(key, _)| writes.contains_key(key) || checks.contains(key));
         let deadline_ms = relied_on.map(|(_, at)| at).chain(deadline_ms).min().unwrap_or(0);
+
         // Drop the checks of written keys: the write itself detects conflicts on them.
         checks.retain(|key| !writes.contains_key(key));
         let reads_checks = self.is_serializable && (!checks.is_empty() || deadline_ms != 0);
@@ -327,6 +335,7 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
+
         let start = reader.at;
         let conditions = Conditions { deadline_ms, ranges, reads_checks, lease };
         if flushed == 0 {

@@ -90,6 +90,7 @@ impl PendingWrite {
             }
             is_same
         });
+
         for mutation in &mutations {
             check_key(&mutation.key)?;
         }
@@ -100,6 +101,7 @@ impl PendingWrite {
         if bytes > WRITE_BYTES_MAX {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
+
         let conditions = Conditions::default();
         Ok(Self {
             start,
@@ -224,6 +226,8 @@ impl<N: Net> Cluster<N> {
             let step = if pending.fits_one_phase(&route) {
                 self.commit_one_phase(pending, &route, backoff).await?
             } else if pending.lost {
+                // A lost one-phase attempt may have committed, so its status must be known before two-phase
+                // commit begins.
                 Box::pin(self.check_lost_write(pending, backoff)).await?
             } else {
                 match Box::pin(self.commit_two_phase(pending, backoff)).await {
@@ -236,6 +240,7 @@ impl<N: Net> Cluster<N> {
                     Err(error) => return Err(error),
                 }
             };
+
             match step {
                 Step::Committed(commit) => return Ok(commit),
                 Step::Aborted if pending.blind && !self.has_caller_left() => {

@@ -108,11 +108,13 @@ impl Wire {
             }
             streams.entry(address.to_owned()).or_default().clone()
         };
+
         let open = Open { streams: self.streams.clone(), stream: stream.clone(), last: Err(closed(true)) };
         let address = address.to_owned();
         let credentials = self.credentials.clone();
         let local = self.local.clone().filter(|store| store.is_at(&address));
         let own = stream.clone();
+
         // ORDER: spawn after releasing the lock, because a runtime that has shut down drops the task at once.
         self.runtime.spawn(open.run(async move {
             let requests = Requests::new(own.clone());

@@ -81,21 +81,25 @@ impl Stream {
             if state.is_closed {
                 return Some(Err(closed(false)));
             }
+
             state.last_id += 1;
             let id = state.last_id;
             request.id = id;
             state.unsent.push_back(request);
             state.waiting.insert(id, Caller { answer, deadline });
+
             if deadline.is_some_and(|deadline| state.next_expiry.is_none_or(|next| deadline < next)) {
                 state.next_expiry = deadline;
                 self.reschedule.notify_one();
             }
             (id, state.transport.take())
         };
+
         let withdraw = Withdraw { stream: self, id };
         if let Some(transport) = transport {
             transport.wake();
         }
+
         let answer = answered.await.ok()?;
         // An answered request has already left the stream.
         std::mem::forget(withdraw);

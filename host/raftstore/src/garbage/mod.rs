@@ -119,6 +119,7 @@ struct AllVersions<V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
     /// Calls `visit` with each stored version of `key` that is not deleted, newest first. Keys must ascend.
     fn visit(&mut self, key: KeyRef<'_>, mut visit: impl FnMut(&EntryRef<'_>) -> Result<()>) -> Result<()> {
+        // A step is cheaper than a seek, and the next candidate is often near.
         let mut steps = 0;
         let mut bytes = 0;
         while steps < STEPS_BEFORE_SEEK
@@ -133,9 +134,11 @@ impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
         if !self.entries.valid() || self.entries.key() < key {
             self.entries.seek(key)?;
         }
+
         let cleared = self.cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, self.seq));
         let mut deleted = cleared.unwrap_or_default();
         let mut previous = None;
+
         while let Some((entry, _)) = self.entries.entry()
             && self.entries.key() == key
         {
@@ -150,6 +153,7 @@ impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
             self.entries.next()?;
             steps += 1;
         }
+
         self.steps += steps;
         Ok(())
     }
@@ -171,6 +175,7 @@ impl GarbageScan<'_> {
             self.end.map_or(KeyRef::new(CfId(self.family.0 + 1), &[]), |end| KeyRef::new(self.family, end));
         let mut seqs = if self.family == CfId::DEFAULT { findings.seqs } else { Findings::new(0).seqs };
         seqs.next = seqs.next.min(snapshot.seq());
+
         let tables = view.tables.tables().filter(|table| {
             let props = &table.meta().props;
             let overlaps = props.smallest.as_ref() < end && start <= props.largest.as_ref();
@@ -183,6 +188,9 @@ impl GarbageScan<'_> {
             }
             is_unseen && props.version_min.0 <= self.upto
         });
+
+        // The memtables and these tables supply the candidate keys. A candidate's versions may be in any
+        // table.
         let options = CursorOptions { fill_cache: false, ..CursorOptions::SCAN };
         let memtables = view.memtables().map(|memtable| SourceCursor::Mem(memtable.index().cursor()));
         let recent: Vec<SourceCursor<V, I>> =
@@ -190,23 +198,28 @@ impl GarbageScan<'_> {
         let mut recent = Entries::new(MergeCursor::new(recent));
         let entries = Entries::new(MergeCursor::new(sources(&view, options)));
         let mut all = AllVersions { entries, cleared: view.ranges()?, seq: snapshot.seq(), steps: 0 };
+
         let mut found = Vec::new();
         let mut deletes = 0;
         let mut next = None;
         let mut is_new_key = true;
         let mut is_examined = false;
+
         recent.seek(start)?;
         while let Some((entry, _)) = recent.entry()
             && recent.key() < end
         {
             let key = recent.key();
+            // A page ends only between keys, because the next one resumes at a key.
             if is_new_key && self.cost(deletes, all.steps) >= self.budget.max(1) {
                 next = Some(key.user_key.to_vec());
                 break;
             }
+
             if entry.kind.has_value() && entry.version.0 >= seqs.next_since {
                 seqs.leave(entry.seq);
             }
+
             is_examined &= !is_new_key;
             if !is_examined && entry.kind.has_value() && (self.since..=self.upto).contains(&entry.version.0) {
                 is_examined = true;
@@ -217,9 +230,11 @@ impl GarbageScan<'_> {
                     deletes += 1 + key.user_key.len() / KEY_BYTES;
                 }
             }
+
             all.steps += 1;
             is_new_key = recent.next()?;
         }
+
         if self.family == CfId::DEFAULT {
             findings.seqs = seqs;
         }
@@ -242,11 +257,15 @@ impl GarbageScan<'_> {
         let mut is_visible = self.family == CfId::DEFAULT;
         let mut highest = None;
         let mut value_bytes = 0;
+
         all.visit(key, |entry| {
             let is_newest = std::mem::take(&mut is_newest);
             if entry.version.0 > self.upto {
                 return Ok(());
             }
+
+            // The first version at or below the safe point is still visible. It stays unless it is deleted or
+            // has expired.
             if std::mem::take(&mut is_visible) {
                 let row = db.engine().value_of(key, entry)?;
                 value_bytes = row.len();
@@ -259,12 +278,14 @@ impl GarbageScan<'_> {
                     findings.expired_keys.push(key.user_key.to_vec());
                 }
             }
+
             highest.get_or_insert(entry.version.0);
             let pointer = (entry.kind == Kind::Pointer).then(|| ValuePtr::decode(entry.value).ok()).flatten();
             let bytes = pointer.map_or(entry.value.len(), |to| to.stored_len() as usize);
             findings.bytes += (ENTRY_BYTES + key.user_key.len() + bytes) as u64;
             Ok(())
         })?;
+
         all.steps += value_bytes / VALUE_BYTES;
         Ok(highest)
     }

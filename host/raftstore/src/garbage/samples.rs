@@ -59,8 +59,11 @@ impl Samples {
         if self.searched.replace(parts) == Some(parts) {
             return None;
         }
+
         self.keys.retain(|key| covers(region, key));
         self.keys.sort_unstable();
+
+        // Try overlapping windows of consecutive samples, the largest first.
         let mut len = self.keys.len();
         while len as u64 * SAMPLE_BYTES * parts >= SUBRANGE_BYTES_MIN {
             let bytes = len as u64 * SAMPLE_BYTES;

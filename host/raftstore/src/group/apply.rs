@@ -49,6 +49,7 @@ impl Group {
         if committed <= self.applied.index() {
             return Ok(None);
         }
+
         let entries = self.raft.entries(self.applied.index() + 1, committed, bytes_max);
         let mut last = self.applied.position();
         let mut neighbour = None;
@@ -63,9 +64,11 @@ impl Group {
                 break;
             }
         }
+
         if last == self.applied.position() {
             return Ok(None);
         }
+
         if let Some(state) = self.applied.staged() {
             rows::put_state(batch, state)?;
         }
@@ -82,9 +85,11 @@ impl Group {
     fn entry(&mut self, entry: &RaftEntry, batch: &mut WriteBatch) -> Result<Option<Neighbour>> {
         let damaged = |m| Error::malformed("Raft entry", 0, m);
         let (term, index, change) = decode_change(&entry.data).map_err(damaged)?;
+        // An entry is valid only at the log position for which the leader evaluated it.
         if (term, index) != (entry.term, entry.index) {
             return Ok(None);
         }
+
         match change {
             Change::Data(ops) => {
                 for op in Ops::new(ops) {
@@ -150,6 +155,7 @@ impl Group {
         } else if next.is_some_and(|next| next.version != self.region().version) {
             self.leader.unload_spaces();
         }
+
         self.applied.advance(last);
         self.raft.applied(last.index);
         self.leader.overlay.applied(last.index);
@@ -157,6 +163,7 @@ impl Group {
             self.mailbox.answer(ticket, answer);
         }
         self.lift_barrier();
+
         if let Some(control) = &mut self.duties.control {
             for (ticket, count, above) in control.applied(ctx.data)? {
                 self.issue_timestamps(ticket, (count, above), ctx.now);

@@ -44,12 +44,14 @@ impl Group {
             self.mailbox.refuse(ticket, why);
             return Ok(());
         }
+
         let Some(command) = &request.command else { return Ok(()) };
         self.timestamps.on_request(highest_timestamp(&request));
         if !self.reads.cold.is_retry() && !self.stats.admit(command, ctx.data) {
             self.mailbox.refuse(ticket, Why::Busy(super::stats::THROTTLE_MS));
             return Ok(());
         }
+
         planted::instead!(
             ExpiredKeysAreRenewed
                 | NewLeadersTrustThemselves
@@ -72,6 +74,7 @@ impl Group {
             self.mailbox.refuse(ticket, Why::RolledBack(true));
             return Ok(());
         }
+
         let token = request.time_token;
         let options = RequestOptions {
             deadline_ms: request.commit_before_ms,
@@ -84,11 +87,13 @@ impl Group {
             self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             return Ok(());
         }
+
         let Some(command) = request.command else { return Ok(()) };
         if let (Command::Get(_) | Command::Scan(_), Some(highest)) = (&command, options.superseded_by) {
             self.mailbox.refuse(ticket, Why::StaleState(highest));
             return Ok(());
         }
+
         match command {
             Command::Get(get) => {
                 self.load_locks(ctx);
@@ -179,9 +184,13 @@ impl Group {
             Some(answer) => answer,
             None => self.data_command(command, options, ctx)?,
         };
+
         if let Some(tally) = &mut self.leader.overlay.tally {
             tally.replaced = Vec::new();
         }
+
+        // A reply without a write may still depend on proposed entries, so it waits for them and for
+        // ReadIndex.
         if self.proposals.pending_bytes() > before {
             self.proposals.stage(ticket, answer);
         } else {
@@ -190,6 +199,7 @@ impl Group {
             let need = self.last_proposed();
             self.reads.queue.push(ticket, need, AfterReadIndex::Answer(answer));
         }
+
         if self.proposals.pending_bytes() >= limits::ENTRY_BYTES {
             self.propose_change();
         }

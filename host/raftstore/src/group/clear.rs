@@ -31,6 +31,7 @@ impl Group {
         if !Feature::RedisSpaces.is_in(ctx.level) {
             return Ok(unsupported(Feature::RedisSpaces));
         }
+
         let &ClearSpaces { start: id, spaces, rows_up_to } = clear;
         let start = self.region().start.clone();
         let end = self.region().end.clone();
@@ -41,6 +42,7 @@ impl Group {
         {
             return Ok(Answer::Written(Written { commit: done.commit, pass: done.commit }));
         }
+
         if id < self.state().readable_from {
             return Ok(refused(Why::Forgotten(id)));
         }
@@ -48,11 +50,13 @@ impl Group {
             let what = "the flush is ahead of its timestamp, or too many flushes await garbage collection";
             return Ok(refused(Why::Invalid(what.to_owned())));
         }
+
         let rows = Selection { spaces, of_keys };
         let blocks = |lock: &Lock| of_keys || lock.start <= rows_up_to;
         if let Some(refusal) = self.refuse_if_selection_locked(rows, blocks, ctx)? {
             return Ok(refusal);
         }
+
         let mut commit = id.max(self.timestamps.max_read_ts()) + 1;
         let mut counters = None;
         if of_keys {
@@ -68,9 +72,11 @@ impl Group {
             }
             counters = Some(row.to_message());
         }
+
         let up_to = if of_keys { commit - 1 } else { rows_up_to };
         tombstones.push(SpaceTombstone { id, start, end, spaces, of_keys, up_to, commit });
         self.propose_tombstones(SetTombstones { tombstones, counters, flushes: None });
+        // The client repeats the request, and is acknowledged once the tombstone is applied.
         Ok(refused(Why::Busy(0)))
     }
 

@@ -213,6 +213,7 @@ impl Group {
         {
             return;
         }
+
         let data: &dyn Data = match &self.reads.cold.access {
             Some(Access { commands, .. }) if self.reads.cold.lock_misses < MISSES_MAX => {
                 commands.begin();
@@ -220,11 +221,13 @@ impl Group {
             }
             _ => ctx.data,
         };
+
         let region = self.applied.state().region.as_ref();
         let mut cache = std::mem::take(&mut self.leader.overlay.cache);
         let loaded =
             cache.load_locks(region.unwrap_or(&NO_REGION), data, &self.leader.overlay, ctx.now.mono_ms);
         self.leader.overlay.cache = cache;
+
         match loaded {
             Ok(()) => self.reads.cold.lock_misses = 0,
             Err(Error::WouldBlock) => {

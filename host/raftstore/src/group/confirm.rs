@@ -120,6 +120,7 @@ impl Group {
         if ask == Ask::Nobody || !self.reads.queue.has_asked() {
             return;
         }
+
         let members = self.raft.members();
         let round = self.role.contact.rounds.latest;
         let first = questions.len();
@@ -130,6 +131,7 @@ impl Group {
             others
                 .map(|peer| (peer.store, Question { region: self.region().id, peer: peer.id, term, round })),
         );
+
         let own = &mut questions[first..];
         let needed = members.voters.len() / 2;
         own.sort_unstable_by_key(|(store, _)| (delay(*store).unwrap_or(u64::MAX), *store));

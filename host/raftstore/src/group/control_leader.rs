@@ -29,6 +29,7 @@ impl Group {
             return Ok(());
         }
         let Some(control) = &mut self.duties.control else { return Ok(()) };
+
         let mut ops = Vec::new();
         // The cluster map update is computed by comparing this store heartbeat with the applied map, so skip
         // it while an earlier update is not yet applied. The next heartbeat triggers it again.
@@ -38,6 +39,7 @@ impl Group {
                 self.duties.map_index = self.raft.last_index() + 1;
             }
         }
+
         control.on_store_heartbeat(from, heartbeat, ctx, is_own, &mut ops)?;
         if !ops.is_empty() {
             self.proposals.append(&ops);

@@ -135,11 +135,13 @@ impl Group {
         if overlay.tally.is_none() {
             return Ok(());
         }
+
         for key in keys.filter(|key| spaces::key_of(key).is_some()) {
             if let Some(proposed) = overlay.newest(key) {
                 known.extend(replaced(key, Some(proposed)));
                 continue;
             }
+            // Only the head of the value is read. The length of the rest still counts.
             let (old, unread) = ctx.data.applied().value_head(key)?.unzip();
             let old = old.map(|old| overlay.visible(key, old));
             if let Some((key, version, mut share)) = replaced(key, old.as_ref()) {
@@ -149,6 +151,7 @@ impl Group {
                 known.push((key, version, share));
             }
         }
+
         known.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         known.dedup_by(|a, b| a.0 == b.0);
         if let Some(tally) = &mut self.leader.overlay.tally {
@@ -253,12 +256,16 @@ impl Group {
         let Some(tally) = self.complete_counters() else {
             return Ok(Answer::KeyTotals(KeyTotals::default()));
         };
+
         let exact = tally.totals_at(count.at);
         let newest = tally.row.newest;
         let totals = encode_totals(&exact.unwrap_or(tally.row.totals));
         let is_snapshot = exact.is_some() && count.at >= self.state().readable_from;
         self.timestamps.on_read(count.at);
         let answer = KeyTotals { totals, is_snapshot, tombstones, mark: None };
+
+        // Only a region without any lock gets a mark, because a lock may still commit at or below the read
+        // timestamp.
         if self.refuse_if_selection_locked(Selection::ALL_KEYS, |_| true, ctx)?.is_none() {
             self.proposals.discard_if_empty();
             let is_final = is_snapshot && newest.max(last_flush(self.state(), u32::MAX)) <= count.at;
@@ -270,6 +277,7 @@ impl Group {
             };
             return Ok(Answer::KeyTotals(KeyTotals { mark, ..answer }));
         }
+
         let reader = Reader { at: Some(count.at), pushed: &count.pushed };
         let locked = self.refuse_if_selection_locked(
             Selection::keys(count.spaces),
@@ -312,9 +320,11 @@ impl Group {
             }
             Ok(None)
         };
+
         if let Some(locked) = overlay.cache.locked() {
             return first_of(&mut locked.iter());
         }
+
         let mut refusal = first_of(&mut overlay.locks().map(|(key, _)| key))?;
         let mut next = Some(self.region().start.to_vec());
         while let (None, Some(start)) = (&refusal, &next) {

@@ -116,6 +116,7 @@ impl DeadRange {
     fn tick(&mut self, may_probe: bool) -> Result<Option<Probe>> {
         self.idle_ticks += 1;
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
+
         if let Some(slot) = &mut self.probe {
             let Poll::Ready(result) = slot.poll() else { return Ok(None) };
             let dead = result.transpose()?.flatten();
@@ -129,6 +130,7 @@ impl DeadRange {
             self.probe = None;
             self.watched = self.edge.clone();
         }
+
         let Some(far) = self.wanted.take_if(|_| may_probe && self.pause_ticks == 0) else { return Ok(None) };
         let (start, end) = if self.reverse { (&far, &self.edge) } else { (&self.edge, &far) };
         if start >= end {
@@ -162,16 +164,19 @@ impl DeadRanges {
         {
             return self.ranges.get_mut(at);
         }
+
         let origin = (Bytes::copy_from_slice(origin), reverse);
         if !self.origins.contains(&origin) {
             self.origins.truncate(ORIGINS_MAX - 1);
             self.origins.push_front(origin);
             return None;
         }
+
         if self.ranges.len() == RANGES_MAX {
             let is_empty = |range: &DeadRange| range.probe.is_none() && range.edge == range.origin;
             self.ranges.remove(self.ranges.iter().position(is_empty)?);
         }
+
         self.ranges.push(DeadRange {
             reverse,
             edge: origin.0.clone(),
@@ -196,6 +201,7 @@ impl Group {
         if !self.serves() {
             return scan;
         }
+
         let start = (&scan.start[..]).max(&region.start[..]);
         let ends = [&scan.end[..], &region.end[..]].into_iter().filter(|end| !end.is_empty());
         let end = ends.min().unwrap_or(LAST_KEY);
@@ -209,6 +215,7 @@ impl Group {
         {
             return scan;
         }
+
         let (origin, far) = if scan.reverse { (end, start) } else { (start, end) };
         let Some(range) = self.leader.overlay.cache.dead.of(origin, scan.reverse) else { return scan };
         let far = Bytes::copy_from_slice(far);

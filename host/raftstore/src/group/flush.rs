@@ -107,6 +107,7 @@ impl Group {
         if !Feature::AtomicFlush.is_in(ctx.level) {
             return Ok(unsupported(Feature::AtomicFlush));
         }
+
         let &PrepareFlush { start, spaces, ttl_ms, ref primary } = prepare;
         let region = self.region();
         let rows = Selection::rows(spaces);
@@ -116,16 +117,20 @@ impl Group {
         if start < self.state().readable_from {
             return Ok(refused(Why::RolledBack(true)));
         }
+
         let mut flushes = self.flushes();
         flushes.locks.retain(|lock| lock.start != start || lock.primary != *primary);
         if let Some(other) = flushes.locks.iter().find(|other| other.spaces & spaces != 0) {
             let key = first_key(other, &[], &[]).unwrap_or_else(|| key.clone());
             return Ok(refused(Why::Locked(lock_of(&key, &row_lock(other)))));
         }
+        // A flush that began before the last one committed conflicts with it. This also refuses a late copy
+        // of the request.
         let last = last_flush(self.state(), spaces);
         if start < last {
             return Ok(refused(Why::Conflict(Conflict { key: key.into(), version: last })));
         }
+
         let range_start = region.start.clone();
         let range_end = region.end.clone();
         let lock = FlushLock { start, primary: primary.clone(), ttl_ms, spaces, range_start, range_end };
@@ -133,8 +138,10 @@ impl Group {
             flushes.locks.push(lock);
             self.gc.written = self.gc.written.max(Some(ctx.time_limit));
             self.propose_flushes(flushes);
+            // The client repeats the request, and is acknowledged once the lock is applied.
             return Ok(refused(Why::Busy(0)));
         }
+
         let locked = self.refuse_if_locked(|row| rows.is_in_spaces(row), |lock| lock.start != start, ctx)?;
         let newest = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.newest);
         Ok(locked
@@ -149,6 +156,7 @@ impl Group {
             Command::Rollback(rollback) => (rollback.start, &rollback.primary, &rollback.keys, None),
             _ => return Ok(None),
         };
+
         let is_own = |lock: &FlushLock| lock.start == start && lock.primary == *primary;
         if !FlushLocks::of(self.state()).0.iter().any(is_own) || keys.contains(primary) {
             return Ok(None);
@@ -157,10 +165,12 @@ impl Group {
             let what = "the commit timestamp must be greater than the start timestamp";
             return Ok(Some(refused(Why::Invalid(what.to_owned()))));
         }
+
         let mut has_row_locks = false;
         for key in keys {
             has_row_locks |= self.evaluation(ctx).lock(key)?.is_some_and(|lock| lock.start == start);
         }
+
         let mut flushes = self.flushes();
         let own: Vec<_> = flushes.locks.extract_if(.., |lock| is_own(lock)).collect();
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
@@ -168,6 +178,7 @@ impl Group {
             Some(commit) => self.commit_flush(&own, commit, flushes, ctx)?,
             None => self.propose_flushes(flushes),
         }
+
         // The barrier shows that the entry was appended, or that a proposal was dropped.
         let is_done = !has_row_locks && !self.serves() && self.has_loaded_spaces();
         Ok(Some(if is_done { Answer::Done(Done {}) } else { refused(Why::Busy(0)) }))
@@ -191,6 +202,7 @@ impl Group {
         for lock in locks {
             note_commit(&mut flushes, lock.spaces, commit);
         }
+
         let spaces = locks.iter().find(|lock| self.is_whole(lock)).map(|lock| lock.spaces);
         if let Some(rows) = spaces.and_then(|spaces| self.leader.overlay.since_flush.rows_of(spaces)) {
             // ORDER: the lock goes last. After a crash in between, the next leader adds tombstones.
@@ -198,6 +210,7 @@ impl Group {
             self.propose_flushes(flushes);
             return Ok(());
         }
+
         let mut tombstones = self.state().tombstones.clone();
         tombstones.extend(locks.iter().flat_map(|lock| tombstones_of_flush(lock, commit)));
         let counters = self.leader.overlay.tally.as_ref().map(|tally| match spaces {

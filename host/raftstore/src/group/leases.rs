@@ -90,17 +90,20 @@ impl Leases {
                 "the lease has too many ranges, or their keys are too long".to_owned(),
             )));
         }
+
         self.leases.retain(|lease| lease.until_ms > now_ms && lease.id != wanted.id);
         // The client no longer waits for an earlier request.
         for old in self.waiters.iter_mut().filter(|old| old.wanted.id == wanted.id) {
             old.until_ms = 0;
         }
+
         if wanted.ms == 0 {
             return Some(Answer::Done(Done {}));
         }
         if self.leases.len() + self.waiters.len() >= LEASES_MAX {
             return Some(refused(Why::Busy(RETRY_MS)));
         }
+
         // Copy the keys, so that they do not keep the request's buffer alive.
         for key in wanted.ranges.iter_mut().flat_map(|range| [&mut range.start, &mut range.end]) {
             *key = Bytes::copy_from_slice(key);

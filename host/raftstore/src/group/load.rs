@@ -149,6 +149,7 @@ impl Load {
         let rate = self.requests * 1000 / window_ms;
         let commands_per_second = self.all * 1000 / window_ms;
         let work_per_second = self.work.per_second(window_ms);
+
         let is_costly = self.saturates_store == Some(true)
             && work_per_second.total() >= SATURATING_WORK_MIN
             && commands_per_second < PIPELINED_COMMANDS_PER_SECOND;
@@ -156,6 +157,7 @@ impl Load {
         // capacity.
         let may_be_costly = self.saturates_store.is_some()
             && work_per_second.total() * LOW_LOAD_DIVISOR >= SATURATING_WORK_MIN;
+
         let is_overloaded = limit > 0 && (rate >= limit || is_costly);
         let is_good = is_overloaded && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
         *self = Self {

@@ -64,10 +64,12 @@ impl Group {
         let own = self.region().clone();
         let range = right.region?;
         let version = own.version.max(range.version) + 1;
+
         // Both lists begin with their most important prefixes, and each gets half of the room.
         let theirs = affinity::decode(&right.affinities).take(affinity::STORED_MAX / 2);
         let ours = affinity::decode(&self.applied.state().affinities);
         let affinities = affinity::encode(theirs.chain(ours).chain(affinity::decode(&right.affinities)));
+
         self.applied.stage(PeerState {
             region: Some(Region { end: range.end.clone(), version, ..own }),
             affinities,

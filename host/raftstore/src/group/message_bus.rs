@@ -102,11 +102,13 @@ impl MessageBus {
         if self.listeners.len() >= MEMBERS_MAX || (known.is_none() && self.members.len() >= MEMBERS_MAX) {
             return Some(refused(Why::Busy(WAIT_MS as u32)));
         }
+
         self.members_version +=
             u64::from(known.is_none_or(|(old, _)| old.card != card || old.is_behind != is_behind));
         let leaders = leaders.iter().take(LEADERS_MAX).copied().collect();
         self.members
             .insert(id, (Member { id, card: Bytes::copy_from_slice(&card), leaders, is_behind }, now_ms));
+
         let members_version = (listen.board == board).then_some(listen.members_version);
         let next = if listen.board == board { listen.next } else { 0 };
         self.listeners.push(Listener {
@@ -135,6 +137,7 @@ impl MessageBus {
         let before = self.members.len();
         self.members.retain(|_, (_, seen_ms)| *seen_ms + SILENT_MS > now_ms);
         self.members_version += u64::from(self.members.len() != before);
+
         for mut listener in std::mem::take(&mut self.listeners) {
             let notices = self.read(&mut listener);
             let members_version = self.members_version;
@@ -145,6 +148,7 @@ impl MessageBus {
                 self.listeners.push(listener);
                 continue;
             }
+
             let others = self.members.iter().filter(|(id, _)| **id != listener.member);
             let members = others.map(|(_, (member, _))| member.clone()).collect();
             let more = listener.next < self.first + self.notices.len() as u64;

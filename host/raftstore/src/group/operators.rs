@@ -165,16 +165,19 @@ impl Group {
         let right = split.right?;
         let left = Region { end: right.start.clone(), version: right.version, ..self.region().clone() };
         let borders = Some(Borders { right: right.id, ..self.borders() });
+
         // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions
         // under it.
         let stored = affinity::decode(&self.applied.state().affinities);
         let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
+
         let flushes_in = |region: &Region| {
             let flushes = self.state().flushes.as_ref()?;
             Some(Flushes { locks: FlushLocks(&flushes.locks).within(region), ..flushes.clone() })
         };
         let left_flushes = flushes_in(&left);
         let right_flushes = flushes_in(&right);
+
         self.applied.stage(PeerState {
             flushes: left_flushes,
             tombstones: Tombstones(&self.state().tombstones).within(&left),
@@ -183,6 +186,7 @@ impl Group {
             affinities: affinities.clone(),
             ..self.applied.state().clone()
         });
+
         Some(PeerState {
             tombstones: Tombstones(&self.state().tombstones).within(&right),
             flushes: right_flushes,

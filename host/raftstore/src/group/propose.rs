@@ -35,6 +35,7 @@ impl Group {
     ) -> Result<()> {
         self.check_leadership();
         self.retry_parked(ctx)?;
+
         if self.serves() && !log.is_writing() {
             if !self.is_transfer_sent()
                 && let Some(control) = &mut self.duties.control
@@ -49,6 +50,7 @@ impl Group {
             }
             self.propose_change();
         }
+
         self.send_transfer(ctx.now);
         // Followers can wait for the next message to learn that a data write is committed. Commits that
         // change a region or the cluster map are broadcast at once, because stores act on them.
@@ -81,12 +83,14 @@ impl Group {
         if !self.proposals.has_pending() {
             return;
         }
+
         self.store_counters();
         let mut change = self.proposals.take_pending();
         let position = self.raft.next_position();
         if let Some(position) = position {
             set_change_position(&mut change, position.term, position.index);
         }
+
         match position.map(|position| (position, self.raft.propose(change.into()))) {
             Some((position, Ok(at))) if at == position => {
                 self.proposals.appended(at.index);
@@ -102,6 +106,7 @@ impl Group {
                     .replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads: false });
+
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its
                 // deletes.
                 self.gc = GcState::default();
@@ -173,6 +178,7 @@ impl Group {
         {
             self.issue_timestamps(ticket, (count, above), now);
         }
+
         for waiter in self.reads.take_ready(self.applied.index()) {
             match waiter.what {
                 AfterReadIndex::Follower(peer, id) => {
@@ -200,6 +206,7 @@ impl Group {
                 }
             }
         }
+
         self.check_transfer();
         self.leader.leases.grant(now.mono_ms, &mut self.mailbox);
         self.duties.message_bus.answer(self.role.term(), now.mono_ms, &mut self.mailbox.replies);

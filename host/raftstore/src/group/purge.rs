@@ -88,10 +88,13 @@ impl PurgeScan {
         let mut run = Vec::new();
         let mut steps = 0;
         iter.rewind()?;
+
         while let (Some(key), Some(newest)) = (iter.key(), iter.version())
             && steps < SCAN_STEPS_MAX
             && page.keys.len() + page.runs.len() < GC_PAGE_DELETES
         {
+            // A row whose newest version is hidden extends the run. Any other row ends it, but may have older
+            // hidden versions.
             let hidden = Tombstones(&self.tombstones).hidden_up_to(key).map(Version);
             if Some(newest) <= hidden {
                 page.bytes += key.len() as u64 + iter.value_len()?;
@@ -107,10 +110,12 @@ impl PurgeScan {
                     page.keys.push(key.to_vec());
                 }
             }
+
             // Long keys count as several steps, which bounds the page's memory.
             steps += 1 + key.len() / 64;
             iter.next_entry()?;
         }
+
         page.end_run(&mut run, iter.key().unwrap_or(&upper));
         Ok(PurgePage { next: iter.key().map(<[u8]>::to_vec), ..page })
     }
@@ -143,6 +148,7 @@ impl Group {
         if !self.needs_purge() || self.has_purge_scan() {
             return Ok(None);
         }
+
         let mut purge = self.leader.purge.take().unwrap_or_else(|| self.begin_purge());
         let scanned = (purge.scan.take().as_mut().map(Slot::poll), self.leader.overlay.written.take());
         if let (Some(Poll::Ready(Some(page))), Some(written)) = scanned {
@@ -157,12 +163,14 @@ impl Group {
                 return Ok(None);
             }
         }
+
         let Some(range) = purge.ranges.last().cloned() else {
             let mut tombstones = self.state().tombstones.clone();
             tombstones.retain(|tombstone| !purge.tombstones.contains(tombstone));
             self.propose_tombstones(SetTombstones { tombstones, counters: None, flushes: None });
             return Ok(None);
         };
+
         let scan = (may_start && !self.is_overloaded()).then(|| {
             let overlay = &mut self.leader.overlay;
             let (ours, theirs) = Slot::pair();
@@ -181,6 +189,8 @@ impl Group {
         written: &BTreeSet<Vec<u8>>,
         tombstones: Tombstones<'_>,
     ) -> bool {
+        // A range delete would also remove the versions written since the scan began, so the runs are split
+        // around those keys.
         let mut keys = page.keys;
         let mut runs = Vec::new();
         for (mut start, end) in page.runs {
@@ -190,6 +200,7 @@ impl Group {
             }
             runs.push((start, end));
         }
+
         let runs = runs.iter().filter(|(start, end)| start < end);
         let ranges = runs.map(|(start, end)| (Kind::RangeDelete, start, Version::MAX, &end[..]));
         let versions = keys

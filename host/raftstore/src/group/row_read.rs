@@ -54,6 +54,7 @@ impl RowRead {
             let region = self.state.region.as_ref().unwrap_or(&NO_REGION);
             return self.db.locks(&region.start, upper(region)).map(drop);
         };
+
         let (start, needs_versions) = match command {
             Command::Write(write) => (write.start, true),
             Command::Prewrite(prewrite) => (prewrite.start, true),
@@ -63,9 +64,12 @@ impl RowRead {
             Command::Run(run) => self.rehearse(run).map(|()| (run.start, false))?,
             _ => return Ok(()),
         };
+
         let counts = self.has_counters && matches!(command, Command::Write(_) | Command::Commit(_));
         let keys: Vec<_> = keys_of(command).collect();
         self.overlap(&keys, u64::MAX, |data, key| {
+            // Delay the errors of these two reads, so that a cache miss does not keep the others from
+            // requesting their blocks.
             let outcome = data.outcome(key, start);
             let lock = data.lock(key);
             if counts && nokv_proto::spaces::key_of(key).is_some() {

@@ -107,9 +107,12 @@ impl Group {
             Command::Run(run) if run.writes => (run.start, &run.key),
             _ => return stale,
         };
+
         if start < self.applied.state().outcomes_from {
             return Ok(None);
         }
+
+        // Roll the write back, so that no other copy of it can commit.
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let index = self.next_index();
         let overlay = &mut self.leader.overlay;

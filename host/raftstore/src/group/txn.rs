@@ -35,11 +35,13 @@ impl Group {
         let token = self.time_token();
         let highest = self.timestamps.max_seen().max(ctx.time_limit);
         self.leader.overlay.cache.recent.prepare(token, self.timestamps.is_fresh(token).then_some(highest));
+
         if let Some(highest) = options.superseded_by
             && let Some(answer) = self.refuse_stale(command, highest, ctx)?
         {
             return Ok(answer);
         }
+
         match command {
             Command::Run(run) => return self.run_coprocessor(run, options, ctx),
             Command::CountKeys(count) => return self.count_keys(count, ctx),
@@ -52,9 +54,11 @@ impl Group {
             Command::Commit(commit) => self.prepare_counters(Vec::new(), commit.keys.iter(), ctx)?,
             _ => {}
         }
+
         if let Some(answer) = self.answer_early(command, options, ctx)? {
             return Ok(answer);
         }
+
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         self.run_txn_rules(command, options.deadline_ms, token, ctx)
             .or_else(|refusal| self.on_txn_refusal(command, refusal, ctx))
@@ -99,6 +103,7 @@ impl Group {
             index,
             reply: Bytes::new(),
         };
+
         let timestamps = &mut self.timestamps;
         match command {
             Command::Write(write) => write_in_one_phase(rows, timestamps, write, deadline_ms, token),
@@ -149,9 +154,11 @@ fn write_in_one_phase(
     token: u64,
 ) -> TxnResult {
     let list = mutations(&write.mutations).map_err(Refusal::Invalid)?;
+
     // A new leader does not know which reads earlier leaders served. Its first write carries a fresh start
     // timestamp, which is above all of them, so raise `max_read_ts` to that timestamp.
     timestamps.refresh(token, write.start);
+
     let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { timestamps.max_read_ts() };
     let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
     let above = if blind { write.start.max(max_read_ts) } else { write.start };
@@ -160,9 +167,11 @@ fn write_in_one_phase(
     let Some(rules::Written { commit, .. }) = written else {
         return expire(rows, write.start, list[0].key);
     };
+
     if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
         timestamps.count_as_read(commit);
     }
+
     let is_new = commit > timestamps.max_issued_ts() && !planted::is(Bug::NobodyPasses);
     Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
 }
@@ -185,6 +194,7 @@ fn commit_keys(
     if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
         return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
     }
+
     let start = commit.start;
     let primary = &commit.primary[..];
     let linking = &mut Linking::new(rows, commit, cluster_version);

@@ -50,6 +50,7 @@ impl Group {
         if !leads && !follows {
             return Err(self.not_leader());
         }
+
         let is_open =
             if is_read { self.raft.serves() && !self.proposals.blocks_reads() } else { self.serves() };
         if leads && !is_open || self.is_overloaded() {
@@ -61,23 +62,27 @@ impl Group {
         if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
             return Err(Why::Busy(20));
         }
+
         let Some(command) = &request.command else {
             return Err(Why::Invalid("unknown command: upgrade the nodes".to_owned()));
         };
         if let Some(defect) = defect(command, self.region().id == control::REGION, ctx.time_limit) {
             return Err(Why::Invalid(defect.to_owned()));
         }
+
         let fits = request.region_version == self.region().version
             && keys_of(command).all(|key| covers(self.region(), key));
         if !fits && !planted::is(Bug::RangesAreNotChecked) {
             return Err(self.changed());
         }
+
         if command_len(command) > limits::COMMAND_BYTES_MAX || rows_len(command) > limits::ROWS_BYTES_MAX {
             return Err(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64));
         }
         if highest_timestamp(request) > ctx.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
             return Err(Why::TimeAhead(ctx.time_limit));
         }
+
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
             command
             && !self.disk_space(ctx).admits(mutations, request.uses_reserve)
@@ -155,6 +160,7 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
     if is_control != is_for_control(command) {
         return Some("this region does not accept this kind of command");
     }
+
     let (primary, lives_until) = match command {
         Command::Prewrite(prewrite) => {
             (Some(&prewrite.primary), rules::unix_ms(prewrite.start).saturating_add(prewrite.ttl_ms))
@@ -167,6 +173,7 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
         Command::CheckTxn(check) => (Some(&check.primary), 0),
         _ => (None, 0),
     };
+
     let is_long = |key: &[u8]| key.len() > KEY_BYTES_MAX;
     if keys_of(command).any(is_long) || primary.is_some_and(|key| is_long(key)) {
         Some("a key is longer than 65535 bytes")

@@ -30,6 +30,7 @@ impl Group {
         if is(Bug::NewLeadersTrustThemselves) {
             request.time_token = self.time_token();
         }
+
         match &mut request.command {
             Some(Command::CheckTxn(check)) if is(Bug::PushesAreForgotten) => check.push = 0,
             Some(Command::Commit(commit)) if is(Bug::ValidatedCommitsMove) => {

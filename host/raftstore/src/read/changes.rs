@@ -141,6 +141,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 "the feed position must be before the read timestamp".to_owned(),
             )));
         }
+
         let end = [&asked.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
         let lower = Some(asked.start.to_vec());
         let upper = end.map(|end| end.to_vec());
@@ -151,11 +152,13 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         {
             return Ok(refusal);
         }
+
         let latest = Reader { at: None, pushed: &[] };
         let has_locks = self.first_lock(&latest, &range, asked.with_attached())?.is_some();
         if has_locks && let Some(lock) = self.first_lock(&reader, &range, asked.with_attached())? {
             return Ok(refused(Why::Locked(lock)));
         }
+
         let v1::AppliedState { term, index, .. } =
             rows::applied_at(self.db, self.snapshot, peer)?.unwrap_or_default();
         let hint = asked.hint.filter(|hint| (hint.peer, hint.term) == (peer, term));
@@ -169,10 +172,12 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
             with_attached: asked.with_attached(),
         };
+
         // Holding this engine view keeps value log segments from being deleted until the values have been
         // read.
         let view = self.db.engine().view();
         let mut end = end.cloned().unwrap_or_default();
+        // Skip the scan if the replica has applied nothing since the client's hint.
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
             end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
         }
@@ -180,12 +185,14 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             page.versions.retain(|(_, key), _| *key < stop);
             end = stop;
         }
+
         let is_final = !has_locks
             && self.flushes.0.is_empty()
             && page.next.0 > asked.at
             && page.seq == self.snapshot.seq().0
             && self.tombstones.last_commit() <= asked.at;
         let members = if is_final { state.members.as_ref() } else { None };
+
         let is_plain = !asked.with_attached() && !asked.end.is_empty();
         let changes = page.versions.into_iter().map(|(position, stored)| {
             self.change(position, &stored).map(|change| if is_plain { without_head(change) } else { change })
@@ -213,10 +220,12 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         // Data left by an earlier replica on this store is covered by a range tombstone, and must be skipped.
         let cleared = view.ranges()?;
         let now = self.snapshot.seq();
+
         let mut steps = 0;
         let mut old = 0;
         let mut is_new_key = true;
         entries.seek(KeyRef::new(CfId::DEFAULT, start))?;
+
         while let Some((entry, _)) = entries.entry() {
             let key = entries.key();
             if key.cf != CfId::DEFAULT || (!end.is_empty() && key.user_key >= end) {
@@ -228,6 +237,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 }
                 old = 0;
             }
+
             let cleared_at = || cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, now));
             if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..])
                 || is_hidden(key.user_key, page.with_attached)
@@ -236,6 +246,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             } else if entry.kind.has_value() && entry.seq <= now && cleared_at() < Some(entry.seq) {
                 page.offer(key.user_key, &entry);
             }
+
             steps += 1;
             is_new_key = if old < OLD_VERSIONS {
                 entries.next()?
@@ -254,18 +265,21 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let mut deleted = Vec::new();
         let mut stop = None::<Bytes>;
         cluster::Version::Deleted.encode(&mut deleted);
+
         'tombstones: for tombstone in self.tombstones.0 {
             let commit = tombstone.commit;
             let mut steps = 0;
             if !(page.from.0..=page.next.0).contains(&commit) {
                 continue;
             }
+
             // The delete is in no SSTable, so it does not lower the page's hint.
             let version = Version(commit);
             let seq = Seq::MAX;
             let delete =
                 EntryRef { version, seq, kind: Kind::Put, meta: 0, expires_at: NEVER, value: &deleted };
             let start = if commit == page.from.0 { start.max(&page.from.1) } else { start };
+
             for (lower, upper) in selection_of(tombstone).ranges(start, stop.as_deref().unwrap_or(end)) {
                 let range = IterOptions {
                     lower: Some(lower),

@@ -222,6 +222,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             reverse: scan.reverse,
             ..Default::default()
         };
+
         let reader = Reader { at: (scan.at != 0).then_some(scan.at), pushed: &scan.pushed };
         if let Some(refusal) = self.fence(scan.with_attached, &options)? {
             return Ok(refusal);
@@ -235,6 +236,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         if let Some(refusal) = self.flush_lock(&reader, &options) {
             return Ok(refusal);
         }
+
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);
         let mut iter = self.db.iter_at_version(Some(self.snapshot), options.clone(), bound(scan.at))?;
@@ -243,6 +245,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let mut steps = 0;
         let mut hidden = 0;
         iter.rewind()?;
+
         while iter.valid()
             && pairs.len() < most
             && bytes < limits::ANSWER_BYTES
@@ -259,6 +262,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 steps += 1;
                 continue;
             }
+
             let version = iter.version().map_or(0, |version| version.0);
             if self.tombstones.deleted_at(key, version, scan.at).is_some() {
                 steps += (iter.value_len()?.min(DISK_READ_BYTES) / STEP_BYTES) as usize;
@@ -285,9 +289,11 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                     pairs.push(Pair { key: key.to_vec().into(), value: Some(value) });
                 }
             }
+
             steps += 1;
             if scan.reverse { iter.prev_entry()? } else { iter.next_entry()? }
         }
+
         let stopped_at = iter.valid().then(|| iter.key().unwrap_or_default().to_vec());
         // Look for locks only among the keys of this page, or every page would read all locks of the range.
         match &stopped_at {
@@ -299,6 +305,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         if let Some(lock) = &lock {
             pairs.retain(|pair| if scan.reverse { pair.key > lock.key } else { pair.key < lock.key });
         }
+
         Ok(match (stopped_at, lock) {
             (_, Some(lock)) if pairs.is_empty() => refused(Why::Locked(lock)),
             (_, Some(lock)) => Answer::Pairs(go_on(pairs, &lock.key, scan.reverse)),

@@ -43,6 +43,7 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
     if get.keys.len() > QUICK_KEYS_MAX {
         return Ok(None);
     }
+
     let budget = Arc::new(ReadBudget::new(u64::MAX, QUICK_BYTES_MAX));
     let lookup: Lookup<'_> = &|cf, key, version| db.try_entry(&budget, cf, key, version);
     let attempt = || {
@@ -52,6 +53,7 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
             Err(why) => Ok(refused(why)),
         }
     };
+
     // A non-blocking read cannot use a snapshot. Lookups between which no write was published are as good as
     // one.
     for _ in 0..ATTEMPTS {
@@ -109,11 +111,13 @@ pub(super) fn get(
     let reader = Reader { at: (get.at != 0).then_some(get.at), pushed: &get.pushed };
     let mut values = Values { values: Vec::with_capacity(get.keys.len().min(QUICK_KEYS_MAX)), pass: 0 };
     let mut bytes = 0;
+
     for key in &get.keys {
         // The response is full. The client requests the remaining keys again.
         if bytes >= limits::ANSWER_BYTES {
             break;
         }
+
         if let Some(lock) = FlushLocks::of(state).on(key).filter(|lock| blocks_read(lock, &reader)) {
             return Ok(refused(Why::Locked(lock_of(key, &lock))));
         }
@@ -125,12 +129,16 @@ pub(super) fn get(
                 return Ok(refused(Why::Locked(lock_of(key, &lock))));
             }
         }
+
         let value = lookup(CfId::DEFAULT, key, bound(get.at))?.map(value_of_entry).transpose()?;
         let value =
             value.map(|value| Tombstones(&state.tombstones).apply(key, value, get.at)).unwrap_or_default();
+        // The leader may have chosen a commit timestamp that the TSO has not issued. The client must advance
+        // the TSO first.
         if value.version > max_issued_ts && !planted::is(Bug::NobodyPasses) {
             values.pass = values.pass.max(value.version);
         }
+
         bytes += limits::ROW_BYTES + value.value.len();
         values.values.push(value);
     }

@@ -74,6 +74,7 @@ impl Scheduler {
                 |peer: &&Peer| peer.id != id && is_voter(&peer.id) && status.report.ready.contains(&peer.id);
             status.region.peers.iter().find(can).map(|peer| peer.id)
         };
+
         let action = match (on(wanted.from_store), on(wanted.to_store)) {
             _ if wanted.from_store == wanted.to_store => {
                 return AdminStatus::Invalid("the source and target nodes are the same");

@@ -112,6 +112,7 @@ impl Scheduler {
             {
                 healing.leaders.extend(touched.iter().map(|status| (status.region.id, store)));
             }
+
             let bytes = chain.iter().map(|status| status.report.bytes).fold(0, u64::saturating_add);
             // An older leader reports a limit of 0. It would split the merged region again.
             if chain.iter().any(|status| bytes >= status.report.bytes_max / 4 * 3) {

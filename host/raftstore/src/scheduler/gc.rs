@@ -52,9 +52,11 @@ impl Scheduler {
                 && has_data(**id)
         };
         let stores: Vec<u64> = self.stores.iter().filter(is_short).map(|(id, _)| *id).collect();
+
         let since_ms = self.pressure.take().map(|pressure| pressure.since_ms);
         let erases = now_ms < self.erases_until_ms && ctx.history_ms > SHORT_HISTORY_MS;
         let is_short = erases || !stores.is_empty();
+
         match (since_ms, is_short) {
             (None, true) if stores.is_empty() => {
                 tracing::info!(history_ms = SHORT_HISTORY_MS, "the GC lifetime is shortened for an erasure")
@@ -67,6 +69,7 @@ impl Scheduler {
             (Some(_), false) => tracing::info!("the configured GC lifetime applies again"),
             _ => {}
         }
+
         self.pressure = is_short.then(|| DiskPressure { since_ms: since_ms.unwrap_or(now_ms), stores });
     }
 
@@ -98,6 +101,7 @@ impl Scheduler {
         let is_clean = |status: &RegionStatus| {
             status.report.clean && !(1..=unix_ms(readable_from)).contains(&status.report.expires_at)
         };
+
         // A safe point of 0 changes nothing, and sending it would delay the next one.
         if !Feature::Scheduling.is_in(self.cluster_version)
             || readable_from == 0
@@ -109,6 +113,7 @@ impl Scheduler {
             return;
         }
         self.safe_point_sent_ms = Some(now_ms);
+
         // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That
         // stays true across splits and merges. The minimum holds for the whole cluster only if the reports
         // cover every key.
@@ -116,6 +121,7 @@ impl Scheduler {
         let outcomes_from = settled
             .filter(|_| Feature::StatusRecordGc.is_in(ctx.level) && self.knows_all_regions())
             .unwrap_or(0);
+
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));
         self.operators
             .extend(operators.map(|(store, operator)| (store, Order { outcomes_from, ..operator })));

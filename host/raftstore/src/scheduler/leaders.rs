@@ -37,25 +37,30 @@ impl Scheduler {
         for status in self.regions.values().filter(|status| status.region.id != control::REGION) {
             by_stores.entry(status.voter_stores()).or_default().push(status);
         }
+
         let in_service = |id: u64| views.get(&id).filter(|store| store.state == StoreState::Good);
         let is_busy =
             |id: &u64| in_service(*id).and(self.stores.get(id)).is_some_and(|status| status.is_busy);
         let control = self.regions.get(&control::REGION);
+
         let mut leaders = BTreeMap::new();
         for (stores, regions) in by_stores.iter().filter(|(stores, _)| !stores.iter().any(is_busy)) {
             let led = |id: u64| {
                 let automatic = regions.iter().filter(|status| !status.has_manual_leader());
                 automatic.filter(|status| status.transferee.unwrap_or(status.leader) == id).count()
             };
+
             let able =
                 stores.iter().copied().filter(|id| in_service(*id).is_some_and(|store| store.is_healthy));
             let tso = control.filter(|control| by_stores.len() == 1 || control.voter_stores() == *stores);
             let has_tso = |id: u64| tso.is_some_and(|control| control.leader == id);
+
             // The control region has stayed there, so the link is back, or these stores have no better one.
             let is_proven =
                 |id: u64| has_tso(id) && tso.is_some_and(|control| control.voter_stores() == *stores);
             let able =
                 able.filter(|id| is_proven(*id) || views.get(id).is_some_and(|store| !store.lacks_links));
+
             if let Some(store) = able.max_by_key(|id| (has_tso(*id), led(*id), Reverse(*id))) {
                 leaders.extend(regions.iter().map(|status| {
                     (status.region.id, if status.has_manual_leader() { status.leader } else { store })

@@ -48,6 +48,7 @@ impl Scheduler {
     pub(super) fn update_loads(&mut self, now_ms: u64) {
         let mut rates = 0;
         let mut bytes = 0;
+        // Heat is relative to the cluster's mean, so all regions are smoothed and summed first.
         for status in self.regions.values_mut() {
             let load = &mut status.load;
             let reported = Work::reported(&status.report);
@@ -61,6 +62,7 @@ impl Scheduler {
             rates += u128::from(load.rate.total());
             bytes += u128::from(status.weight());
         }
+
         for status in self.regions.values_mut() {
             let percent = u128::from(status.load.rate.total()) * bytes * 100
                 / (rates * u128::from(status.weight())).max(1);

@@ -59,10 +59,12 @@ impl Scheduler {
         for pair in self.in_order().windows(2) {
             let (left, right) = (pair[0], pair[1]);
             let is_wanted = crossed.contains(&right.region.id) || should_merge(left, right, now_ms);
+            // A region takes part in one merge at a time.
             if !is_wanted || partners.contains_key(&left.region.id) {
                 continue;
             }
             partners.extend([left, right].map(|half| (half.region.id, left.region.clone())));
+
             let are_healthy = left
                 .region
                 .peers
@@ -77,6 +79,7 @@ impl Scheduler {
                 ));
             }
         }
+
         for (halves, operator) in begun.into_iter().take(MERGES_MAX) {
             self.operators.push(operator);
             for half in halves {

@@ -165,6 +165,7 @@ impl Scheduler {
     pub fn on_store_heartbeat(&mut self, from: &StoreInfo, heartbeat: &Beat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
         self.split_size.inherit(heartbeat.raised_split_bytes);
+
         let Beat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
         let health = heartbeat.sick();
         let frozen = heartbeat.frozen.clone();
@@ -184,9 +185,11 @@ impl Scheduler {
             from.id,
             if heartbeat.brief { StoreStatus { full_ms: before.full_ms, ..status } } else { status },
         );
+
         if health != before.health {
             self.mark_changed(now_ms);
         }
+
         for (region, report) in heartbeat.led.iter().zip(&heartbeat.reports) {
             self.on_region_report(from.id, region, report, now_ms);
         }
@@ -195,6 +198,7 @@ impl Scheduler {
                 self.operators.push((from.id, operator));
             }
         }
+
         self.route_old_locks(heartbeat);
         // Replicas that are frozen for a region merge appear in the heartbeat's list of leaderless replicas
         // (`lost`). If that list is not empty, a merge may be waiting for its next step.
@@ -223,7 +227,9 @@ impl Scheduler {
             // the region. An empty operator wakes that leader, which then finds that it has no followers.
             return self.operators.push((leader, Order { region: region.id, ..Order::default() }));
         }
+
         if is_new {
+            // Forget the regions that this one has absorbed.
             let covered =
                 self.starts.range(region.start.clone()..).take_while(|(start, _)| covers(region, start));
             for (start, id) in covered.map(|(start, id)| (start.clone(), *id)).collect::<Vec<_>>() {
@@ -234,6 +240,7 @@ impl Scheduler {
             }
             self.starts.insert(region.start.clone(), region.id);
         }
+
         let status = self.regions.entry(region.id).or_default();
         if known != Some((region.version, region.members_version)) {
             status.version_ms = now_ms;
@@ -245,6 +252,7 @@ impl Scheduler {
             status.split_ms = Some(now_ms);
             status.load = load::RegionLoad::default();
         }
+
         status.at_ms = now_ms;
         status.leader = leader;
         if (&status.region, &status.report) != (region, report) {
@@ -373,12 +381,14 @@ impl Scheduler {
                 clock_skew_ms: 0,
             }
         };
+
         let region = |status: &RegionStatus| RegionOverview {
             region: Some(status.region.clone()),
             report: Some(status.report.clone()),
             crossings_per_minute: status.crossings.per_minute(now_ms),
             leader: if status.is_fresh(&self.stores, now_ms) { status.leader } else { 0 },
         };
+
         let mut regions: Vec<RegionOverview> = self.regions.values().map(region).collect();
         regions.sort_by(|a, b| a.region.as_ref().map(|r| &r.start).cmp(&b.region.as_ref().map(|r| &r.start)));
         OverviewAnswer {
@@ -406,6 +416,7 @@ impl Scheduler {
             let available_bytes = status
                 .filter(|status| status.free_bytes > 0)
                 .map_or(u64::MAX, |status| status.free_bytes.saturating_sub(status.reserve_bytes));
+
             let state = match () {
                 () if silent_ms >= self.replace_after_ms.unwrap_or(Setting::REPLACE_AFTER_MS)
                     || states.get(&info.id) == Some(&StoreState::Gone) =>
@@ -416,6 +427,7 @@ impl Scheduler {
                 () if is_full || states.contains_key(&info.id) => StoreState::Leaving,
                 () => StoreState::Good,
             };
+
             views.insert(
                 info.id,
                 StoreView {
@@ -437,6 +449,7 @@ impl Scheduler {
                 },
             );
         }
+
         for status in self.regions.values() {
             for peer in &status.region.peers {
                 if let Some(store) = views.get_mut(&peer.store) {
@@ -469,12 +482,14 @@ impl Scheduler {
         if self.starts.len() != self.regions.len() {
             self.starts.retain(|_, id| self.regions.contains_key(id));
         }
+
         self.knew_all_regions = self.knows_all_regions();
         self.replicas = replicas;
         self.note_removals(states, now_ms);
         self.update_loads(now_ms);
         let views = self.views(stores, states, now_ms);
         self.note_replaced(stores, states, &views, now_ms);
+
         // An administrator removed the store, or drained it before it stopped.
         let is_given_up = |store: &StoreInfo| {
             states.contains_key(&store.id)
@@ -482,6 +497,7 @@ impl Scheduler {
         };
         self.cluster_version =
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
+
         // A new scheduler waits briefly for heartbeats from all stores.
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
         if !Feature::Scheduling.is_in(self.cluster_version)
@@ -489,6 +505,7 @@ impl Scheduler {
         {
             return;
         }
+
         // Start from the time at which each store was last heard, even if that was before this leader's term.
         // Otherwise frequent leader changes would keep a dead store from being declared gone.
         for (store, last) in ctx.heard {
@@ -496,6 +513,7 @@ impl Scheduler {
                 .entry(*store)
                 .or_insert(StoreStatus { at_ms: last.mono_ms, ..StoreStatus::default() });
         }
+
         if Feature::LargeRegions.is_in(ctx.level) {
             self.update_split_size(&views, states, now_ms);
         }

@@ -127,6 +127,7 @@ impl RegionStatus {
             }
             Action::Split(_) | Action::Members(..) | Action::Demote(_) => return true,
         };
+
         let has_slots =
             self.can_send(views) && views.get(&to).is_some_and(|target| target.incoming < MOVES_MAX);
         if has_slots {
@@ -167,9 +168,11 @@ impl Scheduler {
         } else {
             BTreeMap::new()
         };
+
         for status in self.regions.values_mut() {
             status.count_pending(&mut views, now_ms);
         }
+
         let colocated = if Feature::ColocatedLeaders.is_in(version) {
             self.colocated_leaders(&views)
         } else {
@@ -177,6 +180,7 @@ impl Scheduler {
         };
         let primary = self.primary(&views);
         let share = leader_share(&views, self.replicas);
+
         // Balancing waits for repairs and drains, because they upset any balance.
         let mut may_balance = !views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
         let ranked = self.ranked(&views, now_ms);
@@ -184,10 +188,12 @@ impl Scheduler {
         for (rank, _) in ranked.iter() {
             counts[*rank as usize] += 1;
         }
+
         for (rank, id) in ranked {
             let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
             let Some(status) = self.regions.get_mut(&id) else { continue };
             let Some(members) = &status.report.members else { continue };
+
             let can_lead = |to: &&u64| views.get(to).is_some_and(|to| to.is_healthy && !to.lacks_links);
             let joined = healing.leaders.get(&id).or(status.next_leader.as_ref()).filter(can_lead);
             // Shedding a gathered or a chosen leader would only be undone in the next pass.
@@ -208,6 +214,7 @@ impl Scheduler {
                 leader_share: if is_pinned { None } else { share },
                 primary,
             };
+
             let replicas =
                 if self.replicas == 0 { odd(members.voters.len()) } else { self.replicas as usize };
             let may_move = may_balance
@@ -216,10 +223,13 @@ impl Scheduler {
                 && status.can_send(&views)
                 && !self.split_size.may_split_soon(view.bytes, now_ms);
             let Some(action) = plan(&view, &views, replicas, may_move) else { continue };
+
             if !status.begin(&action, &mut views) {
+                // A repair or a drain that has to wait keeps balancing from taking the free move slots.
                 may_balance &= rank > Rank::Drain;
                 continue;
             }
+
             let leader = status.leader;
             let region = status.region.clone();
             let Some(what) = self.operator_action(action, &region) else { continue };

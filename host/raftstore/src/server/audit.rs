@@ -179,6 +179,7 @@ impl Audited {
             }
             Reply::Answer(_) => return self.actor.ran(&self.action, Outcome::Ok),
         };
+
         let outcome = match why {
             Why::NotLeader(_)
             | Why::RegionChanged(_)

@@ -199,6 +199,7 @@ impl Diagnostics {
             shares_ca,
             conditions,
         } = &*self.state();
+
         let timings =
             TIMED.iter().zip(totals.timed.iter().zip(&start.timed)).filter_map(|(name, (now, then))| {
                 let counts: Vec<u64> = now.0.iter().zip(&then.0).map(|(now, then)| now - then).collect();
@@ -212,9 +213,11 @@ impl Diagnostics {
                     p99_ns: percentile(99)?,
                 })
             });
+
         let events = EVENTS.iter().zip(totals.events.iter().zip(&start.events));
         let events =
             events.map(|(name, (now, then))| EventCount { name: (*name).to_owned(), count: now - then });
+
         v1::Diagnostics {
             window_ms: now.saturating_duration_since(start.at).as_millis() as u64,
             timings: timings.collect(),

@@ -103,6 +103,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
         late: BTreeMap::new(),
         last: 0,
     };
+
     let result = event_loop.run(&mut receiver, tick).await;
     if let Err(error) = &result {
         tracing::error!(%error, "the node stops after a fatal error");
@@ -128,6 +129,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let mut meter = UtilizationMeter::new(Instant::now(), self.workers.has_threads());
         self.store.set_utilization(0);
         let mut next_tick = Instant::now() + tick;
+
         loop {
             let mut next = if self.store.is_busy() {
                 // Let the network tasks queue their inputs for this iteration.
@@ -144,6 +146,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                     Err(_) => None,
                 }
             };
+
             let mut out = Outbox::default();
             let now = self.now();
             let began = Instant::now();
@@ -157,6 +160,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 self.refuse_late();
                 region_stats.update(&self.store);
             }
+
             let mut inputs = 0;
             while let Some(input) = next {
                 if !self.take(now, input, &mut out)? {
@@ -165,13 +169,16 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 inputs += 1;
                 next = if inputs < INPUTS_MAX { receiver.try_recv().ok() } else { None };
             }
+
             let now = self.now();
             self.store.work_on(&mut self.workers, now, &mut out)?;
             if let Some(batch) = self.store.take_log_batch() {
                 self.log_writer.submit(batch)?;
             }
             stages.proposed(&self.store);
+            // Dispatch before applying, so that Raft messages do not wait for the engine's writes.
             self.dispatch(now, out);
+
             let mut out = Outbox::default();
             self.store.apply_on(&mut self.workers, now, &mut out)?;
             let activity = self.store.take_activity();
@@ -180,6 +187,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 self.store.flush_at_next_tick();
             }
             self.dispatch(now, out);
+
             if let Some(percent) = meter.record(began, Instant::now()) {
                 self.store.set_utilization(percent);
             }
@@ -229,16 +237,19 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     fn dispatch(&mut self, now: Now, mut out: Outbox<V, I>) {
         self.inputs.set_identity(self.store.cluster(), self.store.id());
         let raft_batches = self.store.take_raft_batches(now, &mut out);
+
         for (ticket, reply) in out.replies {
             match self.waiting.remove(&ticket) {
                 Some(WaitingCommand { to, .. }) => to.send(reply),
                 None => drop(self.late.remove(&ticket)),
             }
         }
+
         self.read_pool.start(self.store.take_cold_reads());
         for (region, install) in out.installs {
             snapshots::install(self.inputs.clone(), region, install);
         }
+
         for reclaim in out.reclaims {
             let lock =
                 if reclaim.is_short() { Default::default() } else { self.reclaiming.clone() }.lock_owned();
@@ -249,6 +260,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 spawn_blocking(|| reclaim.run()).await
             });
         }
+
         for (message, export) in out.snapshots {
             self.links.send_snapshot(&self.store, now, message, export);
         }

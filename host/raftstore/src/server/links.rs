@@ -116,6 +116,7 @@ impl Links {
                 is_connected,
             }
         };
+
         match link {
             std::collections::btree_map::Entry::Vacant(entry) => entry.insert(start()),
             std::collections::btree_map::Entry::Occupied(entry) => {
@@ -143,14 +144,18 @@ impl Links {
             let to = batch.to_store;
             let known = store.others().find(|(id, _)| *id == to);
             let Some((_, address)) = known else { continue };
+            // After one overflow, drop the store's later batches on the log lane too, because they would
+            // follow a gap.
             if broken == Some(to) && !batch.express {
                 continue;
             }
+
             if batch.beat.is_some() {
                 // The express lane must be open before it is needed.
                 let express = self.link((to, true), address);
                 express.reserve(&[]).into_iter().for_each(|place| express.send(None, place));
             }
+
             let link = self.lane(to, address, batch.express);
             if let Some(place) = link.reserve(&batch.messages) {
                 // ORDER: count first, because another thread counts the batch as sent.
@@ -198,12 +203,14 @@ impl Links {
             self.inputs.send(Input::Event(lost, None));
             return;
         };
+
         // Behind a backlog of entries, the message would count as lost.
         let link = self.lane(to.store, &address, true);
         let inputs = self.inputs.clone();
         let batch = store.batch_to(to.store, vec![message], now);
         let credentials = self.credentials.clone();
         let budget = self.budget.clone();
+
         let task = self.network.spawn(async move {
             if let Err(error) = transfer::send(&address, &credentials, &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
@@ -278,6 +285,7 @@ async fn run(
             .chain(lent.clone())
             .filter_map(move |(batch, _)| batch.inspect(|_| traffic.count(store, Step::Sent)));
         let ended = async { client?.raft(counted).await.map_err(ConnectError::from) }.await;
+
         is_connected.store(false, Ordering::Relaxed);
         let is_denied = matches!(ended, Err(ConnectError::Denied(_)));
         match ended {
@@ -287,10 +295,12 @@ async fn run(
             ended => tracing::debug!(store, ?ended, "the stream to a node ended"),
         }
         was_denied = is_denied;
+
         // Both lanes break together, and two reports would be taken for the end of the other process.
         if !is_express {
             inputs.send(Input::Event(Event::Unreachable(store), None));
         }
+
         let Some(returned) = lent.take_back().filter(|batches| !batches.is_closed()) else { return };
         batches = returned;
         tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;

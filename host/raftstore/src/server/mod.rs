@@ -284,12 +284,14 @@ impl Server {
         let network = runtimes.network().handle().clone();
         let listener = runtimes.network().block_on(TcpListener::bind(options.listen)).map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
+
         let advertised =
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
         let mut store = Store::open(db.clone(), options.store(advertised.clone()))?;
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
         store.set_automatic_splits(automatic);
+
         let (mut inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         inputs.reads = store.read_watch().clone();
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
@@ -297,6 +299,7 @@ impl Server {
         let snapshots = budget.counters.clone();
         network.spawn(parts.clone().sweep());
         let links = Links::new(network.clone(), inputs.clone(), options.gate.credentials().clone(), budget);
+
         let bounds = ConnectionLimits {
             clients: options.clients,
             client_bytes,
@@ -307,6 +310,7 @@ impl Server {
             workers: WorkerPool::start(threads.raft_workers).map_err(StartError::Threads)?,
             read_pool: ReadPool::new(runtimes.readers().blocking, inputs.clone()),
         };
+
         let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
         let connections = Connections::new(bounds, stores);
         let calls =
@@ -316,6 +320,7 @@ impl Server {
         services.push(Box::new(Service { inputs: inputs.clone(), parts, calls }));
         let health = inputs.health.clone();
         services.push(Box::new(health::HealthService::new(health.clone(), &services)));
+
         let own = inputs.clone();
         let run = move || {
             network.spawn(connections.serve(listener, options.gate, services));

@@ -51,9 +51,11 @@ impl RegionStats {
         self.next = Instant::now() + UPDATE_INTERVAL;
         *self.counts.0.lock().unwrap_or_else(PoisonError::into_inner) = store.region_counts();
         self.reporter.report(store.conditions());
+
         if !tracing::enabled!(tracing::Level::INFO) {
             return;
         }
+
         let before = std::mem::take(&mut self.logged);
         for group in store.groups().filter(|group| group.region().version > 0) {
             let range = group.region();
@@ -64,6 +66,7 @@ impl RegionStats {
             let leader =
                 range.peers.iter().find(|peer| Some(peer.id) == raft.leader()).map(|peer| peer.store);
             let (versions, led_by) = before.get(&region).copied().unwrap_or_default();
+
             if versions != (version, members_version) {
                 let stores: Vec<u64> = range.peers.iter().map(|peer| peer.store).collect();
                 tracing::info!(
@@ -74,6 +77,7 @@ impl RegionStats {
                     "a region's range or membership changed"
                 );
             }
+
             match leader {
                 _ if leader == led_by => {}
                 Some(store) => tracing::info!(region, store, term = raft.term(), "a store leads a region"),

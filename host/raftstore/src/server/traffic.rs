@@ -77,6 +77,7 @@ impl Traffic {
                 total.retry_exhausted += std::mem::take(&mut peer.waiting);
             }
         }
+
         if matches!(step, Step::Overflow | Step::Broken) {
             peer.failures += 1;
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -33,11 +33,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.is_silenced() {
             return Ok(());
         }
+
         self.ticks += 1;
         if self.ticks.is_multiple_of(HEALTH_TICKS) {
             self.check_health(now);
             self.release_log_if_full(out);
         }
+
         self.watch_idle();
         self.watch_idle_reads();
         self.tick_groups(now);
@@ -47,6 +49,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.watch_suspects();
         self.continue_shutdown();
         self.snapshots.drop_stale_exports(&self.groups);
+
         let is_due = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
         if is_due {
             self.give_up_empty();
@@ -58,6 +61,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.heartbeat(now, out)?;
         }
         self.dispatch_operators(now, out)?;
+
         if self.ticks.is_multiple_of(LOG_TICKS) {
             self.trim_logs();
             self.log.cleanup_is_due = true;
@@ -66,6 +70,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
             self.snapshots.remove_unused_files(&self.db, &self.groups);
         }
+
         if self.space.take_due_flush(self.ticks) || self.flushes_early() {
             match self.db.engine().rotate_memtable() {
                 Err(error) if error.is_no_space() || matches!(error, Error::Busy(_)) => self.flush_soon(),
@@ -138,6 +143,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             true
         });
+
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.end_load_windows(now.mono_ms);
         }

@@ -164,6 +164,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         }
         return Ok(());
     }
+
     let before = locate(data, &region.start)?.filter(|known| known.start < region.start);
     let before = before.filter(|known| known.end.is_empty() || known.end > region.start);
     let behind = data.plain_between(&key, &end_key(region))?;
@@ -171,6 +172,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
     if before.iter().chain(&behind).any(|known| known.version >= region.version) {
         return Ok(());
     }
+
     if let Some(known) = before {
         // The cluster map has an older region that starts before the reported region and overlaps it, so the
         // older one was split. Cut its range off at the reported region's start until its own leader reports
@@ -178,6 +180,7 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         let key = region_key(&known.start);
         put(ops, &key, &Region { end: region.start.clone(), ..known }.encode_to_vec());
     }
+
     for known in behind.iter().filter(|known| known.start > region.start) {
         push_op(ops, Kind::Delete, (CfId::DEFAULT, &region_key(&known.start)), Version::MAX, 0, &[]);
     }

@@ -217,6 +217,7 @@ impl Control {
         put(ops, IDS, &self.next_id.to_le_bytes());
         v1::IdRange { first, count }
     }
+
     /// Appends to `ops` the cluster map updates for a store heartbeat. No other map update may be pending.
     ///
     /// # Errors
@@ -269,6 +270,7 @@ impl Control {
             for store in self.scheduler.take_replaced() {
                 map::set_state(&v1::SetStore { store, state: v1::StoreState::Gone.into() }, ops);
             }
+
             let now = self.oracle.time(ctx.now);
             if self.scheduler.cluster_version() > ctx.level {
                 map::set_cluster_version(self.scheduler.cluster_version(), ops);
@@ -277,10 +279,12 @@ impl Control {
             if self.report_pace.is_fast(now, ctx) {
                 self.scheduler.check_disk_pressure(ctx);
             }
+
             let history_ms = self.scheduler.history_ms(ctx);
             let readable_from =
                 snapshot_pins::safe_point(now, history_ms, ctx, ops)?.min(self.oracle.durable_time());
             self.scheduler.advance_safe_point(readable_from, ctx);
+
             if let Some(count) = self.scheduler.wants_ids() {
                 let ids = self.ids(count, ops);
                 self.scheduler.set_pending_ids(ids);
@@ -350,6 +354,7 @@ impl Control {
             Command::MoveLeader(wanted) => self.scheduler.move_leader(*wanted, now_ms),
             _ => return Ok(None),
         };
+
         self.scheduler.mark_changed(now_ms);
         Ok(Some(match status {
             AdminStatus::Done => Answer::Done(v1::Done {}),

@@ -166,10 +166,12 @@ impl Oracle {
         let time_ms = self.time_ms(now);
         let time = time_ms << COUNTER_BITS;
         let arrived = self.waiting.remove(&ticket).map_or(time, |waiter| waiter.arrived);
+
         let highest = self.last.max(time + (BOUND_MS << COUNTER_BITS));
         if above > highest {
             return Err(highest);
         }
+
         self.is_used = true;
         let fits = |first: u64| first + u64::from(count) <= self.window.limit;
         let first = (self.last.max(above) + 1).max(if fits(time) { time } else { arrived });
@@ -190,6 +192,7 @@ impl Oracle {
             self.waiting.insert(ticket, Waiter { count, above, arrived });
             return Ok(None);
         }
+
         self.last = last;
         Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms, shared_version: 0 }))
     }

@@ -186,6 +186,7 @@ impl Group {
         if run.start < self.applied.state().readable_from && (run.writes || run.start != 0) {
             return Ok(refused(Why::RolledBack(true)));
         }
+
         let declined =
             || Ok(refused(Why::Invalid("this node cannot run this coprocessor request".to_owned())));
         let Some(evaluator) = ctx.evaluator else {
@@ -194,6 +195,7 @@ impl Group {
         if !Feature::Coprocessor.is_in(ctx.level) {
             return declined();
         }
+
         let disk_space = self.disk_space(ctx);
         let run_at = run_at.max(run.start);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at
@@ -201,6 +203,7 @@ impl Group {
         let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run_at);
         self.timestamps.count_as_read(known);
         let at = self.timestamps.max_read_ts().max(known);
+
         // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but
         // unapplied writes) and the cache out of `self` during the call. The cache is lost if the view is not
         // returned.
@@ -217,15 +220,20 @@ impl Group {
         )
         .counted_by(self.stats.hot_keys.clone());
         let result = evaluator.run(&run.program, run_at, rows).map(|(rows, reply)| (rows.finish(), reply));
+
         self.leader.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
         let result = result.map(|((effects, cache), reply)| {
             self.leader.overlay.cache = cache;
             (effects, reply)
         });
+
+        // The evaluator does not pass on a cache miss, but its result is then invalid. The request is parked
+        // and runs again.
         if self.reads.cold.take_miss() {
             return Err(Error::WouldBlock);
         }
         let Some((effects, reply)) = result else { return declined() };
+
         let touched = effects.touched.units();
         if run.writes {
             self.stats.load.count_units(&touched);
@@ -238,9 +246,12 @@ impl Group {
         self.stats.load.work.add_writes(&effects.writes);
         self.stats.load.work.add_sent_bytes(reply.len() as u64);
         self.stats.count_reads(effects.touched.read_keys());
+
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }
+        // A repeated write stores its reply even if it writes nothing, so that a delayed earlier copy cannot
+        // run afterwards.
         if effects.writes.is_empty() && !(run.writes && run.repeated) {
             let is_ahead = unix_ms(at) > unix_ms(known);
             let mut answer =
@@ -280,6 +291,7 @@ impl Group {
         if let Some(range) = self.leased_range(&writes, run_at, 0, ctx.now.mono_ms) {
             return Ok(super::leases::refusal(range, false));
         }
+
         self.prepare_counters(replaced, unread.iter(), ctx)?;
         let index = self.next_index();
         let data = ctx.data;
@@ -290,13 +302,17 @@ impl Group {
             index,
             reply: reply.clone(),
         };
+
+        // A request that has waited long enough stops yielding, so that transactions cannot starve it.
         let has_waited = unix_ms(self.timestamps.max_issued_ts().saturating_sub(run_at)) > YIELD_MS_MAX;
         if !has_waited && self.leader.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
         }
+
         for key in &unread {
             newest = newest.max(rows.newest_above(key, self.timestamps.max_read_ts().max(run.start))?);
         }
+
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         // The status record is stored under the first mutation's key, so put the request's key first.
         writes.insert(
@@ -312,6 +328,7 @@ impl Group {
                 (self.timestamps.max_read_ts().max(newest), deadline_ms),
             )
         });
+
         match written {
             Ok(Some(written)) => {
                 self.timestamps.count_as_read(written.commit);

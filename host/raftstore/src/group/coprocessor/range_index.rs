@@ -137,6 +137,7 @@ impl RangeIndex {
         if *budget == 0 {
             return Ok(());
         }
+
         let from = from.clone();
         let end = self.end.clone();
         let mut next = None;
@@ -149,6 +150,7 @@ impl RangeIndex {
             self.write(&key, &overlay.visible(&key, version));
             self.progress != Progress::Abandoned
         });
+
         if matches!(read, Err(nokv_db::Error::WouldBlock)) {
             // A later request reads this part again. Until then, the rows read so far must not hide proposed
             // ones.
@@ -157,10 +159,12 @@ impl RangeIndex {
             }
             return read;
         }
+
         read.inspect_err(|_| self.abandon())?;
         for (key, version) in overlay.versions(&from, next.as_ref().unwrap_or(&end)) {
             self.write(key, version);
         }
+
         if self.progress != Progress::Abandoned {
             self.progress = next.map_or(Progress::Complete, Progress::Building);
         }

@@ -143,11 +143,13 @@ impl Group {
         // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand
         // for.
         self.propose_change();
+
         let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
             .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
         let state = self.applied.state();
         let collected_bytes = self.gc.bytes_to_report();
         let garbage_samples = if collected_bytes > 0 { self.gc.sampler.keys.clone() } else { Vec::new() };
+
         if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
             && self.propose_region_step(&RegionStep {
                 step: Some(Step::Forget(from)),
@@ -207,9 +209,12 @@ impl Group {
             Command::CheckTxn(check) => (check.start, None),
             _ => return Ok(None),
         };
+
         if start < self.applied.state().outcomes_from && !planted::is(Bug::ForgottenMeansRolledBack) {
             return Ok(Some(Why::Forgotten(start)));
         }
+
+        // Below the safe point, a one-phase write may only fetch the status of an earlier attempt.
         let Some(first) = first else {
             return Ok(None);
         };
@@ -293,6 +298,7 @@ impl Group {
         let GcPage { mut pass, deletes, finished, cost } = page;
         let expired_keys = std::mem::take(&mut pass.findings.expired_keys);
         self.load_spaces(ctx)?;
+
         if finished.contains(&CfId::LOCK) {
             self.gc.settled = pass.oldest_lock;
             self.gc.locks = std::mem::take(&mut pass.locks);
@@ -303,6 +309,7 @@ impl Group {
             self.gc.seen = pass.oldest_lock;
             self.gc.seen_seq = pass.findings.seqs.next;
         }
+
         let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
         if Feature::GcReports.is_in(ctx.level) {
             self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
@@ -310,12 +317,14 @@ impl Group {
                 self.gc.sampler.count(key, bytes);
             }
         }
+
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
             self.gc.speedup_shift = self.gc.speedup_shift.saturating_sub((!self.gc.is_due).into());
         } else {
             self.gc.pass = Some(pass);
         }
+
         // A dropped proposal resets the progress, so that is recorded first.
         for (family, key, version) in deletes {
             if family == CfId::DEFAULT && expired_keys.binary_search(&key).is_ok() {
@@ -330,6 +339,7 @@ impl Group {
                 }
             }
         }
+
         self.gc.deletes_index = self.last_proposed();
         Ok(cost)
     }
@@ -339,17 +349,20 @@ impl Group {
         // current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
+        // A new leader continues from the progress that its predecessor has replicated.
         if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {
             self.gc.seen = seen;
             self.gc.expires_at = expires_at;
             self.gc.expiring = ExpiringKeys::Anywhere;
         }
+
         let to = Bounds {
             versions: self.applied.state().readable_from,
             outcomes: self.applied.state().outcomes_from,
         };
         let finds_expired = self.gc.has_expired(to.versions)
             && ctx.now.mono_ms >= self.gc.full_pass_ms + ctx.history_ms / FULL_PASSES_MAX;
+
         let mut findings = Findings::new(u64::MAX);
         let reread = if finds_expired || self.gc.seen == 0 {
             self.gc.full_pass_ms = ctx.now.mono_ms;
@@ -362,6 +375,7 @@ impl Group {
                 .map_or((u64::MAX, ExpiringKeys::Nowhere), |at| (at, self.gc.expiring.clone()));
             ExpiringKeys::Nowhere
         };
+
         let region = self.region();
         let mut pass = GcPass {
             to,
@@ -376,6 +390,7 @@ impl Group {
             oldest_lock: to.versions,
             findings,
         };
+
         // A flush that is prepared later has started above the safe point.
         for lock in FlushLocks::of(self.state()).as_old_locks() {
             pass.note_lock(lock);

@@ -100,6 +100,7 @@ impl GcPass {
                 let end = stop.as_deref().or(end);
                 let (since, since_seq) = if reads_all { (0, Seq(0)) } else { (self.since, self.since_seq) };
                 self.findings.seqs.known = since_seq;
+
                 let scan = GarbageScan {
                     family,
                     start: &self.key,
@@ -114,6 +115,7 @@ impl GcPass {
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));
                 (page.next.or(stop), page.work)
             };
+
             cost += work;
             self.key = next.unwrap_or_else(|| {
                 finished.extend(self.families.pop());

@@ -47,6 +47,7 @@ impl Raft {
         if steps.len() > 1 {
             change.set_transition(ConfChangeTransition::Explicit);
         }
+
         if !self.leads() {
             return Err(Dropped::NotLeader);
         }
@@ -54,6 +55,7 @@ impl Raft {
         if self.has_pending_conf_change() {
             return Err(Dropped::Changing);
         }
+
         // Validate the resulting configuration now. Nothing else can change the membership before this entry
         // is applied.
         let (after, _) =
@@ -62,6 +64,7 @@ impl Raft {
         if steps.is_empty() || check_members(&after).is_err() || !after.voters.contains(&self.id()) {
             return Err(Dropped::BadChange);
         }
+
         let mut entry = change_entry(&change);
         entry.context = context;
         self.append(entry)
@@ -128,10 +131,12 @@ pub(super) fn check_members(members: &RaftMembers) -> Result<(), &'static str> {
     if lists.iter().map(|ids| ids.len()).sum::<usize>() > 2 * MEMBERS_MAX {
         return Err("the group has too many members");
     }
+
     let sets = lists.map(|ids| ids.iter().copied().collect::<BTreeSet<u64>>());
     if lists.iter().zip(&sets).any(|(ids, set)| ids.len() != set.len() || set.contains(&0)) {
         return Err("a member is listed twice or has id 0");
     }
+
     let [voters, learners, outgoing, next] = &sets;
     if voters.is_empty() {
         return Err("the group has no voters");

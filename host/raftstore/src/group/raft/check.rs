@@ -54,12 +54,14 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
         return Err(BadMessage::Misdirected { from: m.from, to: m.to, at: at.id });
     }
     let kind = convert::kind_in(m.kind).ok_or(BadMessage::Kind(m.kind))?;
+
     let bad = |what| Err(BadMessage::Malformed { from: m.from, what });
     let last = at.raft_log.last_index();
     // Reject term 0: raft-rs treats a message with that term as locally generated.
     if m.term == 0 || m.term > NUMBER_MAX || m.index > NUMBER_MAX {
         return bad("the term or index is out of range");
     }
+
     let leads = at.state == StateRole::Leader && at.term == m.term;
     match kind {
         MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot if leads => {
@@ -115,6 +117,7 @@ pub(super) fn check_entries(
     if before.index > NUMBER_MAX {
         return Err("the first log index is out of range");
     }
+
     let mut last = before;
     for entry in entries {
         if entry.index != last.index + 1 || entry.index > NUMBER_MAX {
@@ -123,6 +126,7 @@ pub(super) fn check_entries(
         if entry.term == 0 || entry.term < last.term || entry.term > term {
             return Err("an entry's term is 0, decreases or exceeds the member's term");
         }
+
         match RaftEntryKind::try_from(entry.kind) {
             Ok(RaftEntryKind::Normal) => {}
             Ok(RaftEntryKind::ChangeV2) => {
@@ -134,8 +138,10 @@ pub(super) fn check_entries(
             // NoKV never proposes the legacy ConfChange (v1).
             Ok(RaftEntryKind::Change) | Err(_) => return Err("an entry has an unsupported type"),
         }
+
         last = LogPosition { term: entry.term, index: entry.index };
     }
+
     if last.term > term { Err("the log's last term exceeds the member's term") } else { Ok(last) }
 }
 

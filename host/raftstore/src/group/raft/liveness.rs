@@ -28,6 +28,7 @@ impl Raft {
         self.tick();
         let raft = &mut self.node.raft;
         let before = if at < raft.msgs.len() { std::mem::take(&mut filter.0) } else { return };
+
         while let Some(message) = raft.msgs.get(at) {
             // A heartbeat with a context belongs to a ReadIndex round.
             let is_plain = message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
@@ -45,6 +46,7 @@ impl Raft {
                     };
                     progress.state == ProgressState::Replicate && before.iter().any(has_advanced)
                 });
+
             if is_redundant {
                 raft.msgs.remove(at);
             } else {

@@ -89,15 +89,18 @@ impl Raft {
         let durable = (hard.term, hard.vote);
         // raft-rs treats messages of term 0 as local, so no member may run in term 0.
         hard.term = hard.term.max(1);
+
         let config = start.config();
         if config.validate().is_err() {
             return Err(BadLog { id: start.id, what: "the Raft options are inconsistent" });
         }
+
         let state = RaftState::new(convert::hard_in(hard), convert::members_in(&start.members));
         let log = Log::new(state, start.before, start.entries.into_iter().map(convert::entry_in).collect());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger);
         let node = node.map_err(|_| BadLog { id: start.id, what: "the membership is invalid" })?;
+
         Ok(Self {
             members: convert::members_out(&node.raft.prs().conf().to_conf_state()),
             node,

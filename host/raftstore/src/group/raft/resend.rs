@@ -54,6 +54,7 @@ impl Raft {
         let full_window = follower
             .filter(|progress| kind == MessageType::MsgHeartbeatResponse && progress.ins.full())
             .map(|progress| (progress.ins.clone(), progress.next_idx));
+
         // raft-rs ends probing only if an acknowledgement is news.
         let ends_probing = kind == MessageType::MsgAppendResponse
             && !message.reject
@@ -61,9 +62,11 @@ impl Raft {
                 progress.state == ProgressState::Probe
                     && (progress.matched, progress.next_idx) == (index, index + 1)
             });
+
         let sent = self.node.raft.msgs.len();
         // The only remaining errors are responses from members that have been removed.
         let _ = self.node.step(message);
+
         let raft = &mut self.node.raft;
         if ends_probing && let Some(progress) = raft.mut_prs().get_mut(from) {
             progress.become_replicate();
@@ -74,6 +77,7 @@ impl Raft {
             && let Some(progress) = raft.mut_prs().get_mut(from)
             && progress.state == ProgressState::Replicate
         {
+            // Undo the widening of the window, and send the new appends without their entries.
             (progress.ins, progress.next_idx) = window;
             let appends =
                 raft.msgs[sent..].iter_mut().filter(|sent| sent.get_msg_type() == MessageType::MsgAppend);

@@ -97,6 +97,7 @@ impl Start {
         if self.id == 0 {
             return bad("the member id is 0");
         }
+
         let members = &self.members;
         let before = self.before;
         if *members == RaftMembers::default() {
@@ -108,6 +109,7 @@ impl Start {
         } else if before.index == 0 || before.term == 0 {
             return bad("the log must start after a term and index of at least 1");
         }
+
         let last = match check::check_entries(before, &self.entries, self.hard.term) {
             Ok(last) => last,
             Err(what) => return bad(what),
@@ -121,6 +123,7 @@ impl Start {
         if self.hard.commit > last.index {
             return bad("committed entries are missing at the end of the log");
         }
+
         let applied = self.applied;
         if applied.index < before.index {
             return bad("entries are missing between the applied index and the log");

@@ -119,10 +119,12 @@ impl Raft {
         if !self.node.has_ready() {
             return None;
         }
+
         let mut ready = self.node.ready();
         // Only the index is needed: the caller reads committed entries from the Raft log itself.
         let committed = ready.committed_entries().last().map_or(0, |entry| entry.index);
         self.committed = self.committed.max(committed);
+
         let raft = &self.node.raft;
         if planted::is(Bug::AppliedBeforeSync) && ready.snapshot().is_empty() {
             self.committed = raft.raft_log.committed;
@@ -134,6 +136,7 @@ impl Raft {
         let mut early = ready.take_messages();
         let mut messages = ready.take_persisted_messages();
         if promises {
+            // The term or vote is not yet durable, so every message waits for the log.
             messages.append(&mut early);
         } else {
             early.extend(messages.extract_if(.., |message| {
@@ -145,6 +148,7 @@ impl Raft {
                 ) || planted::is(Bug::ResponsesPassTheLog)
             }));
         }
+
         let mut work = Work {
             messages: self.send(early),
             snapshot: (!ready.snapshot().is_empty()).then(|| convert::snapshot_out(ready.snapshot())),
@@ -160,6 +164,7 @@ impl Raft {
             (snapshot.index, convert::members_out(ready.snapshot().get_metadata().get_conf_state()))
         });
         self.node.mut_store().append(ready.take_entries());
+
         // ORDER: a response waits for all earlier records of the log, not only for this member's. Those of a
         // replica that this one replaced can hold its vote, and those of a parent region can hold the split
         // that created it.

@@ -62,10 +62,12 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
             .copied()
             .filter(|(id, store)| store.incoming < MOVES_MAX && !is_on(view.region, **id))
     };
+
     let spreading = free().filter(|(_, store)| !store.zone.is_empty() && crowd(store) < here);
     if let Some((to, _)) = spreading.min_by_key(|(_, store)| (crowd(store), store.bytes)) {
         return Some((Gain::Zone(source.bytes), *to));
     }
+
     // The target with the least of an amount, and the difference if that exceeds `least`.
     let relief = |amount: fn(&StoreView) -> u64, least: u64, admits: &dyn Fn(&StoreView) -> bool| {
         let mean = comparable.iter().map(|(_, store)| amount(store)).sum::<u64>() / comparable.len() as u64;
@@ -75,6 +77,7 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
             amount(target) + least < amount(source) && (amount(target)..=amount(source)).contains(&mean);
         is_worthwhile.then(|| (amount(source) - amount(target), *to))
     };
+
     let source_load = source.load.total();
     let leads = from == view.leader;
     let moved = if leads { view.load.total() } else { view.load.applying };
@@ -83,6 +86,7 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
         !other.lacks_links && other.load.serving + view.load.serving * 3 / 2 < source.load.serving
     });
     let needs_copy = view.load.applying * WRITES_DIVISOR >= view.load.serving || leads && !can_hand_over;
+
     // Half a region above the break-even point keeps small changes from moving it back.
     let least = (moved * 3 / 2).max(LOAD_MIN).max(source_load / LOAD_TOLERANCE_DIVISOR);
     if view.heat == Heat::Hot
@@ -92,6 +96,7 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
     {
         return Some((Gain::Load(gap), to));
     }
+
     let admits = |store: &StoreView| match view.heat {
         _ if view.region.id == control::REGION => store.no_data,
         Heat::Cool => true,

@@ -176,6 +176,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !members.voters_outgoing.is_empty() {
         return None;
     }
+
     let state = |store: u64| stores.get(&store).map_or(StoreState::Gone, |store| store.state);
     let health = |store: u64| stores.get(&store).map_or(Sickness::Well, |store| store.health);
     let peers = |ids: &[u64]| -> Vec<Peer> {
@@ -198,6 +199,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if let Some(learner) = learners.iter().find(is_useless) {
         return Some(Action::Members(Vec::new(), vec![learner.id]));
     }
+
     let is_sound = |peer: &&Peer| state(peer.store) == StoreState::Good && ready.contains(&peer.id);
     let is_whole = voters.iter().filter(is_sound).count() >= replicas;
     let to = if is_whole && region.peers.len() == replicas { None } else { target(view, &voters, stores) };
@@ -207,6 +209,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if learners.iter().any(|learner| !ready.contains(&learner.id)) {
         return None;
     }
+
     if state(leader.store) != StoreState::Good
         && let Some(next) = transferee(&voters, ready, leader, stores)
     {
@@ -215,6 +218,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !view.split_key.is_empty() {
         return Some(Action::Split(view.split_key.clone()));
     }
+
     let is_starved = |peer: &&Peer| health(peer.store) == Sickness::Exhausted && !ready.contains(&peer.id);
     if let Some(starved) = voters.iter().find(is_starved)
         && to.is_none()
@@ -224,12 +228,14 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         // frees space. The scheduler adds it again later if the region fits.
         return Some(Action::Members(Vec::new(), vec![starved.id]));
     }
+
     if let Some(action) = roles.demote(to) {
         return Some(action);
     }
     if roles.lacks_replica() {
         return to.map(Action::Add);
     }
+
     if moves && voters.iter().all(|peer| ready.contains(&peer.id)) {
         let invites =
             |to: &u64| !is_on(region, *to) && stores.get(to).is_some_and(|store| store.invites(view));
@@ -241,6 +247,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
             return action;
         }
     }
+
     // Do not balance the control region's leader: a leader change there stalls every write in the cluster.
     if region.id == control::REGION {
         return None;
@@ -248,11 +255,13 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if let Some(next) = balance::relieving_leader(view, &voters, stores) {
         return Some(Action::Leader(next));
     }
+
     let has_room = |store: u64| stores.get(&store).is_some_and(|store| balance::may_lead(view, store));
     if let Some(wanted) = voters.iter().find(|peer| Some(peer.store) == view.wanted_leader) {
         return (wanted.id != leader.id && ready.contains(&wanted.id) && has_room(wanted.store))
             .then_some(Action::Leader(wanted.id));
     }
+
     let led = |store: u64| stores.get(&store).map_or(0, |store| store.led);
     transferee(&voters, ready, leader, stores)
         .filter(|next| {
@@ -272,6 +281,7 @@ fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) ->
         let others = voters.iter().chain([new]).filter(|other| other.id != peer.id);
         !zone(peer.store).is_empty() && others.into_iter().any(|other| zone(other.store) == zone(peer.store))
     };
+
     let badness = |peer: &Peer| {
         let store = stores.get(&peer.store);
         let state = store.map_or(2, |store| match store.state {
@@ -289,6 +299,7 @@ fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) ->
             peer.store,
         )
     };
+
     voters.iter().copied().max_by_key(badness)
 }
 

@@ -78,6 +78,7 @@ impl<'a> Roles<'a> {
                 return None;
             }
         }
+
         let new = ready.iter().find(|peer| Some(peer.store) == self.primary()).or(ready.first())?;
         let is_surplus = self.voters.len() + self.learners.len() > self.copies;
         let may_lead = self.stores.get(&new.store).is_some_and(|store| store.is_healthy);
@@ -85,6 +86,7 @@ impl<'a> Roles<'a> {
         if !is_surplus && !takes_over && self.voters.iter().all(|peer| self.is_good(peer)) {
             return None;
         }
+
         let worst = worst(self.view, self.voters, new, self.stores)?;
         if worst.id != self.leader.id {
             return Some(Action::Members(vec![new.id], vec![worst.id]));
@@ -110,20 +112,24 @@ impl<'a> Roles<'a> {
         if !is_too_many {
             return None;
         }
+
         if count % 2 == 1 && count >= self.replicas + 2 {
             return self.remove_pair();
         }
+
         // When going from two voters to one, the leader may be chosen for removal too, because the remaining
         // voter must be on the preferred store.
         let extra = self.most_dispensable(self.voters, count == 2)?;
         if extra.id == self.leader.id {
             return self.transfer_leader();
         }
+
         let left = self.voters.iter().filter(|peer| peer.id != extra.id && self.is_ready(peer)).count();
         if left * 2 < count {
             // Keep the voter: without it, the caught-up voters would not be a majority.
             return None;
         }
+
         let stays = self.is_good(&extra) && count + self.learners.len() <= self.copies;
         Some(if stays { Action::Demote(extra) } else { Action::Members(Vec::new(), vec![extra.id]) })
     }

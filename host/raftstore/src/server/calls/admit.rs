@@ -75,19 +75,24 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     let mut recorded = audit::Recorded::default();
     let compare_only = !authorize::covers_all(caller, Level::Write);
     let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, came: None };
+
     while let Some((arrived, weight)) = batch.before(requests.next()).await?
         && !calls.inputs.is_closed()
     {
         let came = *batch.came.get_or_insert_with(Instant::now);
         let quotas = async {
+            // Every request takes a minimum share of the quota, which also bounds the number of waiting
+            // requests.
             let own = own.take(weight.max(limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING)).await;
             backlog.within_limit().await;
             (own, calls.commands.take(weight).await)
         };
         let (quota, of_store) = batch.before(quotas).await;
+
         let (mut request, held) = R::decode(arrived)?;
         request.compare_only |= compare_only;
         let command = request.command.as_ref();
+
         let is_large = matches!(command, Some(Command::Run(_) | Command::Overview(_) | Command::Poll(_)))
             || matches!(command, Some(Command::Status(_))) && (request.with_details || !request.brief);
         let timed = command.and_then(Timed::of).map(|kind| (kind, came));
@@ -102,6 +107,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
             quota,
         };
         let mut to = ReplyTo { stream: stream.clone(), share, audited: None };
+
         if let Some(command) = command
             && let Err(lack) = authorize::check(caller, command)
         {
@@ -115,6 +121,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
             let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
             batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });
         }
+
         batch.count += 1;
         if batch.count == BATCH_MAX {
             batch.flush();

@@ -70,15 +70,18 @@ impl ReadQueue {
         let permits = readers.permits.clone();
         let pool = readers.blocking.clone();
         let long_permits = is_long(&permit).then(|| readers.long_permits.clone());
+
         // Reserve memory quota for the response before the read runs, so that under memory pressure client
         // streams stop starting reads before their responses exceed the limit.
         share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
+
         self.running.spawn(async move {
             let long = if let Some(permits) = long_permits { Some(permits.take(1).await) } else { None };
             let thread = (long, permits.take(1).await);
             if share.deadline <= Instant::now() {
                 return Some(vec![too_late(share)]);
             }
+
             let find = move || {
                 let _watched = reads.begin(is_long(&permit));
                 (

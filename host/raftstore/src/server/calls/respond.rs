@@ -66,6 +66,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
         answered: Vec::new(),
         keys: 0,
     };
+
     while !responder.ready.is_empty() || responder.refill(&mut replies).await? {
         if responder.fill_batch(&mut responses) {
             responses.flush().await?;
@@ -93,6 +94,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         if !self.ready.is_empty() {
             return Ok(true);
         }
+
         let mut fresh = Vec::new();
         let finished = tokio::select! {
             1.. = replies.recv_many(&mut fresh, BATCH_MAX) => None,
@@ -100,6 +102,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
             Some(finished) = self.long.running.join_next() => Some(finished),
             else => return Ok(false),
         };
+
         self.spread(fresh);
         let next = || self.points.running.try_join_next().or_else(|| self.long.running.try_join_next());
         for finished in finished.into_iter().chain(std::iter::from_fn(next)) {
@@ -141,6 +144,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
             if let Some(backlog) = share.backlog.take() {
                 backlog.remove(share.held.bytes());
             }
+
             let answer = match reply {
                 Reply::Answer(answer) => answer,
                 Reply::Read(permit) => {
@@ -153,6 +157,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
                     answer
                 }
             };
+
             let answer = self.diagnose(&share, answer);
             match &mut quota {
                 Some(quota) => quota.merge(share.quota),
@@ -162,6 +167,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
                 break;
             }
         }
+
         if !self.answered.is_empty() {
             self.calls.inputs.diagnostics.answered(Instant::now(), std::mem::take(&mut self.answered));
         }

@@ -81,6 +81,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
                 return Err(Error::Busy("too many snapshots are being received"));
             }
         }
+
         // Take the partial snapshot file out of the map. After an error it is not put back, and dropping it
         // deletes the file.
         let mut receive = match parts.remove(&peer) {
@@ -90,6 +91,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         if piece.last || piece.offset >= receive.bytes() {
             receive.piece(piece.offset, &piece.bytes)?;
         }
+
         if piece.last {
             // ORDER: finish under the lock, so that a duplicate chunk cannot see the file before it is
             // durable.

@@ -41,14 +41,17 @@ pub async fn send<V: Vfs, I: MemIndex>(
         file: snapshot.map_or(0, |snapshot| snapshot.file),
         ..SnapshotPiece::default()
     };
+
     let _slot = budget.senders.acquire().await;
     let mut transfer =
         Transfer { budget, pieces: read(export, label), open: VecDeque::new(), progress: None };
+
     loop {
         let result = match connect(credentials, address).await {
             Ok(client) => transfer.over(client).await,
             Err(error) => Err(Status::unavailable(error.to_string())),
         };
+
         // Reconnect and resume the snapshot transfer only if the receiver has acknowledged a chunk recently.
         let is_worth_it = transfer.progress.is_some_and(|at| at.elapsed() < budget.stall_timeout);
         match result {
@@ -97,10 +100,12 @@ impl Transfer<'_> {
             Err(status) if status.code() == Code::Unimplemented => return self.in_one_stream(client).await,
             answer => answer?.into_inner(),
         };
+
         let budget = self.budget;
         let mut is_resuming = self.progress.is_some();
         // The number of unacknowledged chunks that have been sent on this connection.
         let mut sent = 0;
+
         loop {
             let is_all_sent = sent == self.open.len() && self.open.back().is_some_and(|piece| piece.last);
             tokio::select! {

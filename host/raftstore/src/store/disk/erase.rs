@@ -104,6 +104,7 @@ fn is_behind(group: &Group, collected: &CollectedRegion) -> bool {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(in crate::store) fn erase(&mut self, erase: &Erase, now: Now) -> EraseProgress {
+        // Step a. A request without the leaders' reports asks for them.
         if erase.collected.is_empty() {
             if let Some(group) = self.groups.get_mut(&control::REGION)
                 && erase.up_to != 0
@@ -118,9 +119,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             });
             return EraseProgress { collected, ..EraseProgress::default() };
         }
+
         if let Some(erasing) = self.erasing.as_ref().filter(|erasing| erasing.up_to == erase.up_to) {
             return erasing.job.state().progress.clone();
         }
+
+        // Step c begins only once every replica has applied the deletes (step b).
         let lags = self.groups.iter().any(|(id, group)| {
             self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))
         });

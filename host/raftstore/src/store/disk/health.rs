@@ -242,6 +242,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let hangs = self.disk_hangs();
         let engine = self.db.engine();
         let health = &mut self.health;
+
         let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
         if health.others.len() < heard {
@@ -249,6 +250,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.reports.send_soon();
         }
         self.contacts.connectivity.update(self.ticks, |store| health.of(store).is_some());
+
         health.free_bytes = engine.free_bytes();
         health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
         health.is_unreadable &= health.recovering.is_some();
@@ -264,6 +266,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             health.recovering = Some((Sickness::Stalled, now.mono_ms + recovery_ms));
             health.remembers_until_ms = now.mono_ms + recovery_ms + FAULT_MEMORY_MS;
         }
+
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
@@ -275,6 +278,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             health.state = state;
             self.reports.send_soon();
         }
+
         let others = health.others.iter().map(|(id, other)| (*id, other.state));
         let all: Vec<(u64, Sickness)> = others.chain([(self.options.id, state)]).collect();
         let at_least = |least: Sickness| -> Vec<u64> {
@@ -292,12 +296,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if is_well && !links.lacks_links(self.ticks) {
             return;
         }
+
         // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by
         // it.
         let is_brief = self.health.state == Sickness::Slow && self.health.recovering.is_none();
         let may_move = |group: &Group| {
             group.leader_term().is_some() && !(is_brief && group.raft().is_sending_snapshot())
         };
+
         let mut moves = Vec::new();
         for (region, group) in self.groups.iter().filter(|(_, group)| may_move(group)) {
             let ready = group.raft().ready();
@@ -312,12 +318,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let most = better.clone().map(|peer| links.links_of(peer.store)).max();
             let transferees: Vec<u64> =
                 better.filter(|peer| Some(links.links_of(peer.store)) == most).map(|peer| peer.id).collect();
+            // Take the best peers in turn, which spreads the leaders.
             moves.extend(
                 transferees
                     .get(moves.len() % transferees.len().max(1))
                     .map(|transferee| (*region, *transferee)),
             );
         }
+
         for (region, transferee) in moves {
             if self.wake(region)
                 && let Some(group) = self.groups.get_mut(&region)

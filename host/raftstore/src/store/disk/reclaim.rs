@@ -149,6 +149,7 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
                     target.count.fetch_sub(target.bytes.div_ceil(2), Ordering::Relaxed);
                     return;
                 }
+
                 for freed in others.iter().filter(|other| other.is_compacted(db, up_to)).chain([&target]) {
                     freed.count.fetch_sub(freed.bytes, Ordering::Relaxed);
                 }
@@ -234,6 +235,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Call at each tick.
     pub(in crate::store) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.start_probes(out)?;
+
         let mut scans = Vec::new();
         let mut collecting = Vec::new();
         let mut scanning = 0;
@@ -248,6 +250,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 scanning += usize::from(group.has_gc_scan());
             }
         }
+
+        // The regions share one budget for each tick, so a different one goes first each time.
         let mut cost = 0;
         let first = self.ticks as usize % collecting.len().max(1);
         collecting.rotate_left(first);
@@ -265,6 +269,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             scanning += usize::from(group.has_gc_scan());
         }
+
         out.reclaims.extend(
             scans.into_iter().map(|scan| Reclaim { db: self.db.clone(), task: Task::Scan(scan, None) }),
         );
@@ -295,11 +300,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let disk = self.health.heartbeat(&self.options);
         let is_short =
             (1..disk.reserve_bytes.saturating_mul(SHORT_OF_SPACE_RESERVES)).contains(&disk.free_bytes);
+
         // Only a flush releases the Raft log's older segments, and large values fill the memtable slowly.
         let segment = self.db.wal().end().map_or(0, |end| u64::from(end.segment));
         if std::mem::replace(&mut self.space.segment, segment) != segment && is_short {
             self.flush_at_next_tick();
         }
+
         let counts = &mut self.space.bytes;
         let is_running = counts.values().any(|count| Arc::strong_count(count) > 1);
         if is_running {
@@ -307,6 +314,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         counts.retain(|region, count| self.groups.contains_key(region) && count.load(Ordering::Relaxed) > 0);
         self.space.samples.retain(|region, _| counts.contains_key(region));
+
         if self.space.planned.is_none() {
             self.space.planned = self.plan_compaction(is_short);
         }

@@ -45,6 +45,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Called at every tick, before the store's other periodic work.
     pub(in crate::store) fn watch_log(&mut self, now: Now) {
         let timeouts = self.log.tick() / self.options.raft.election_ticks as u64;
+
         match self.log.verdict() {
             Verdict::Silenced => {}
             verdict

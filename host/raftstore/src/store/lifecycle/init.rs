@@ -97,6 +97,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.identity.is_some() {
             return Ok(refused(Why::OtherCluster(self.cluster())));
         }
+
         let vote = rows::founder_vote(&self.db)?;
         let mut founder = vote.founder;
         // In the election of the store that bootstraps the cluster, a store that has already voted may not
@@ -111,6 +112,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.db.flush()?;
             founder = form.founder;
         }
+
         let peer = |(id, address): (u64, &str)| StoreInfo {
             id,
             address: address.to_owned(),
@@ -149,6 +151,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(why) = self.check_vote(init)? {
             return Ok(refused(why));
         }
+
         let mut peer = 0;
         let mut regions = Vec::new();
         let mut start = Bytes::from_static(&[CONTROL_BYTE]);
@@ -159,6 +162,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             regions.push(Region { id, start, end: end.clone(), version: 1, members_version: 1, peers });
             start = end;
         }
+
         self.write_cluster(init, regions)?;
         for store in init.stores.iter().filter(|store| store.id != own) {
             self.directory.addresses.set(store.id, store.address.clone());
@@ -172,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut batch = WriteBatch::new();
         let wanted = if init.replicas == 0 { replicas(init).max(REPLICAS) } else { replicas(init) };
         control::map::first_rows(&init.stores, &regions, wanted as u64, &mut batch)?;
+
         let mut states = Vec::with_capacity(regions.len());
         for region in regions {
             let Some(peer) = region.peers.first().copied() else { continue };
@@ -181,9 +186,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             rows::put_applied(&mut batch, peer.id, &applied)?;
             states.push((state, peer.id));
         }
+
         let version = self.initial_cluster_version(&init.stores);
         control::map::first_cluster_version(version, &mut batch)?;
         self.belong_to(init.cluster, version, batch)?;
+
         for (state, peer) in states {
             let members = state.members.clone().unwrap_or_default();
             let options = self.options.raft.clone();

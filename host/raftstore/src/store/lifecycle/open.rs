@@ -61,11 +61,13 @@ impl ReplayedLog {
             return;
         }
         let (Some(first), Some(last)) = (record.entries.first(), record.entries.last()) else { return };
+
         let position = |entry: &RaftEntry| LogPosition { term: entry.term, index: entry.index };
         let behind = self.terms.contains(position(last)).then(|| {
             let at = self.entries.partition_point(|entry| entry.index <= last.index);
             (self.terms.clone(), self.entries.split_off(at))
         });
+
         self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         let before = LogPosition { term: record.previous_term, index: first.index.saturating_sub(1) };
         // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries
@@ -74,6 +76,7 @@ impl ReplayedLog {
             self.entries.clear();
             self.terms = Terms::new(if before.term == 0 { position(first) } else { before });
         }
+
         for entry in &record.entries {
             self.terms.push(position(entry));
         }
@@ -101,12 +104,14 @@ fn replay<V: Vfs, I: MemIndex>(
             log.stored(peer, at, None, true);
             return Ok(());
         }
+
         let (generation, applied) = flushed.get(&peer).copied().unwrap_or_default();
         let of_peer = logged.entry(peer).or_insert_with(|| ReplayedLog {
             generation,
             applied,
             ..ReplayedLog::default()
         });
+
         match kind {
             RecordKind::RaftState => {
                 let vote = RaftVote::decode(bytes).map_err(damaged)?;
@@ -134,6 +139,7 @@ fn replay<V: Vfs, I: MemIndex>(
         }
         Ok(())
     })?;
+
     Ok((logged, sync_counters.finish()))
 }
 
@@ -153,6 +159,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 None => rows::founder_vote(&db)?.assigned_id,
             };
         }
+
         if let Some(identity) = &identity {
             if !(rows::FORM..=CLUSTER_VERSION).contains(&identity.form) {
                 let what = format!("cluster data format {}", identity.form);
@@ -163,9 +170,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Err(Error::InvalidArgument(what));
             }
         }
+
         let cluster_version = identity.map_or(rows::FORM, |identity| identity.form);
         db.engine().allow_value_compression(Feature::CompressedValues.is_in(cluster_version));
         db.engine().set_host_reserve(options.reserve_bytes);
+
         let mut log = LogRetention::default();
         let mut index = LogIndex::default();
         let alive = peers.iter().map(|(state, applied)| (peer_of(state), (state.generation, applied.index)));
@@ -177,12 +186,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if db.engine().flushed_seq().0 < sync_counters.flushed && !planted::is(Bug::LostTablesGoUnseen) {
             return Err(Error::corrupt("the manifest", 0, "it lacks tables that the log records as flushed"));
         }
+
+        // ORDER: finish interrupted installations before the sweep removes their snapshot files.
         for (state, applied) in peers.iter_mut().filter(|(state, _)| state.installing != 0) {
             let of_peer = logged.entry(peer_of(state)).or_default();
             let vote = newer(applied.vote.unwrap_or_default(), of_peer.vote);
             (*state, *applied) = Install::new(db.clone(), state.clone(), state.installing, vote).run()?;
         }
         snapshot::sweep(&db)?;
+
         let mut store = Self {
             identity,
             cluster_version,
@@ -209,6 +221,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             options,
             db,
         };
+
         for (state, applied) in peers {
             let of_peer = logged.remove(&peer_of(&state)).unwrap_or_default();
             store.restart_group(state, &applied, of_peer)?;
@@ -226,6 +239,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so
         // report it to the Raft log as already flushed.
         self.log.retention.applied(peer, Seq(0), applied.index, vote == stored);
+
         let commit = logged.commit.max(applied.index);
         let ReplayedLog { entries, terms, .. } = logged;
         let commit = last_known(commit, &entries, applied.index);
@@ -239,6 +253,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             options: self.options.raft.clone(),
             seed: self.options.seed,
         };
+
         let region = state.region.as_ref().map_or(0, |region| region.id);
         self.start_group(state, applied, start)?;
         if let Some(group) = self.groups.get_mut(&region) {

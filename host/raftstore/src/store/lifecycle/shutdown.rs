@@ -94,6 +94,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.lifecycle.shutdown.is_none() {
             return;
         }
+
         let transfer = |region: &u64| {
             let group = self.groups.get(region).filter(|group| group.leader_term().is_some())?;
             Some((*region, self.successor(group)?))
@@ -107,6 +108,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.transfer_leader(to);
             }
         }
+
         let active = || self.run_queue.in_use().filter_map(|region| self.groups.get(region));
         let has_transfers = active().any(|group| group.transfer_target().is_some());
         let is_quiet = !has_transfers && active().all(|group| group.waiting() == 0);

@@ -62,6 +62,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if is_same_disk && lost == 0 {
             return Ok(batch.from.as_ref().is_none_or(|from| self.admits(from, batch)));
         }
+
         if self.identity.is_none() && rows::founder_vote(&self.db)? != FounderVote::default() {
             if batch.beat.is_some() {
                 tracing::warn!(
@@ -72,6 +73,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return Ok(false);
         }
+
         if self.identity.is_some() && !self.is_convicted(batch) {
             if let Some(from) = batch.from.as_ref()
                 && batch.beat.is_some()
@@ -85,6 +87,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return Ok(false);
         }
+
         if !is_same_disk {
             return Err(Error::InvalidArgument(format!(
                 "node {} of cluster {} had another disk: its data and Raft votes are lost. Restore its old \
@@ -92,6 +95,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.options.id, batch.cluster
             )));
         }
+
         // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a
         // restart, the store might reach only stores that cannot detect the loss.
         let marks = self.log.sync_counters.next(self.db.engine().flushed_seq());
@@ -110,17 +114,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_in_place = addresses.is_at(from.id, &from.address);
         // A stale disk may predate the accuser's move. Then no other process has answered for that member.
         let may_have_moved = self.ticks >= SILENT_TICKS && !self.directory.heard().contains_key(&from.id);
+
         if (is_in_place || may_have_moved)
             && (was_seen_here || addresses.has_moved())
             && !counters.is_stale(from.id, batch.from_mark)
         {
             return true;
         }
+
         if !is_in_place && (!was_seen_here || counters.is_confirmed()) {
             // An unknown address counts only for a store that no member has accepted: its records may all be
             // outdated.
             return false;
         }
+
         let members = 1 + self.directory.members().filter(|id| **id != self.options.id).count();
         let accusers = &mut self.contacts.copies.accusers;
         accusers.insert(from.id);
@@ -142,6 +149,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return false;
         }
+
         let life = batch.from_mark.map_or(0, |mark| mark.life);
         let is_newcomer = !is_in_place && self.life_of(store).is_some_and(|known| known != life);
         if is_newcomer && !self.may_replace(store, life) {
@@ -155,6 +163,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return false;
         }
+
         self.contacts.copies.accusers.remove(&store);
         true
     }

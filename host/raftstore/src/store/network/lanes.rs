@@ -108,6 +108,7 @@ impl Lanes {
             let offsets = all.entry(batch.to_store).or_default();
             let log_offset = offsets.add(&batch.messages, now_ms);
             batch.echoed_log_offset = offsets.received;
+
             if offsets.needs_express(now_ms) {
                 let messages: Vec<_> =
                     batch.messages.extract_if(.., |message| offsets.is_bulk(message)).collect();
@@ -122,6 +123,7 @@ impl Lanes {
                     express.push(std::mem::replace(batch, bulk));
                 }
             }
+
             batch.log_offset = log_offset;
         }
         batches.append(&mut express);

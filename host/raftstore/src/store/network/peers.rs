@@ -44,6 +44,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             return Ok(());
         }
+
         let is_ours = self.options.id != 0
             && batch.to_store == self.options.id
             && [0, batch.cluster].contains(&self.cluster());
@@ -59,10 +60,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             );
             return Ok(());
         }
+
         self.clock.raise_limit(batch.time_limit);
         if !self.raise_cluster_version(batch.level)? {
             return Ok(());
         }
+
         let sender = batch.from.as_ref().map_or(0, |from| from.id);
         self.contacts.lanes.on_batch(sender, &batch, now.mono_ms);
         if let Some(from) = batch.from {
@@ -76,16 +79,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 }
                 return Ok(());
             }
+
             if !self.knows(&from, batch.from_disk)? {
                 tracing::warn!(target: LOG_TARGET, store = from.id, "ignoring a node whose disk id has changed");
                 return Ok(());
             }
+
             let life = self.life_of(sender);
             self.log.sync_counters.on_peer_mark(from.id, batch.from_mark);
             self.directory.on_batch(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
             if let Some(reading) = batch.clock {
                 self.clock.on_reading(now.mono_ms, reading);
             }
+
             if let Some(heartbeat) = batch.beat {
                 for other in &heartbeat.stores {
                     self.add_reported_address(other.id, &other.address);
@@ -95,6 +101,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.directory.addresses.set(from.id, from.address);
             self.contacts.heard_ticks.insert(sender, self.ticks);
             self.on_sign_of_life(sender, life);
+
             if let Some(question) = batch.question {
                 self.on_question(sender, question);
             }
@@ -102,6 +109,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.on_answer(now, sender, answer);
             }
         }
+
         for operator in &batch.orders {
             self.handle_operator(now, operator, out)?;
         }
@@ -136,6 +144,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             _ => return Ok(()),
         };
+
         let region = message.region;
         if to.store != self.options.id || self.snapshots.is_paused(&region) {
             return Ok(());
@@ -145,6 +154,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         {
             self.receive_note(now, region, from, note);
         }
+
         let Some(raft) = message.message else { return Ok(()) };
         // Responses and entries that wait for the log take memory. The sender repeats what is dropped here.
         if self.is_silenced() && !Raft::is_response(&raft)
@@ -152,12 +162,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         {
             return Ok(());
         }
+
         if let Some(range) = &message.range {
             if !self.groups.contains_key(&region) && !self.make_peer(to, range.clone())? {
                 return Ok(());
             }
             self.directory.add_peer(from);
         }
+
         if let Some(offer) = &raft.snapshot {
             let Some(range) = message.range else { return Ok(()) };
             // Drop a snapshot that is unsafe to install; the leader will retry. One from before a split would
@@ -175,6 +187,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.snapshots.reserve(region, range);
         }
+
         if self.lifecycle.is_shutting_down() && Raft::is_transfer(&raft) {
             return Ok(());
         }
@@ -186,6 +199,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // in office.
             self.wake_all(region);
         }
+
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
             if group.stands_before(&raft) {
                 return Ok(());
@@ -195,6 +209,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             let is_heartbeat_response = group.raft().is_heartbeat_response(&raft);
             group.queue_message(raft);
+            // A heartbeat response must not keep the region from hibernating.
             if is_heartbeat_response {
                 self.run_queue.schedule(region);
             } else {
@@ -279,15 +294,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
         rows::put_store(&mut batch, &own)?;
+
         // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a
         // database that has this row.
         if rows::founder_vote(&self.db)? != FounderVote::default() {
             rows::put_founder_vote(&mut batch, FounderVote::default())?;
         }
+
         self.db.apply(batch)?;
         // ORDER: this store's cluster id, store id and disk id must be durable before it sends any message as
         // a cluster member.
         self.db.flush()?;
+
         self.identity = Some(identity);
         self.set_cluster_version(version);
         self.directory.addresses.mark_stored(own);

@@ -48,6 +48,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() && checks.is_empty() {
             return Vec::new();
         }
+
         // The batch that is being filled for each store, with its size. Unknown stores have no entry, so
         // whatever is addressed to them is dropped.
         let mut open: Vec<(u64, Option<RaftBatch>, usize)> =
@@ -55,16 +56,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let index = |open: &[(u64, _, _)], store: u64| open.binary_search_by_key(&store, |(id, ..)| *id).ok();
         let empty = |store: u64| self.batch_to(store, Vec::new(), now);
         let mut full = Vec::new();
+
         if let Some(heartbeat) = &heartbeat {
             for (store, batch, _) in &mut open {
                 *batch =
                     Some(RaftBatch { beat: Some(self.heartbeat_for(*store, heartbeat)), ..empty(*store) });
             }
         }
+
         for (store, operator) in out.orders.drain(..) {
             let Some(at) = index(&open, store) else { continue };
             open[at].1.get_or_insert_with(|| empty(store)).orders.push(operator);
         }
+
         for (store, Checks { questions, answers }) in checks {
             let Some(at) = index(&open, store) else { continue };
             let batch = open[at].1.get_or_insert_with(|| empty(store));
@@ -72,11 +76,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let mut answers = answers.into_iter();
             batch.question = questions.next();
             batch.answer = answers.next();
+            // A batch holds one question and one answer, so further ones need batches of their own.
             while questions.len() + answers.len() > 0 {
                 let next = RaftBatch { question: questions.next(), answer: answers.next(), ..empty(store) };
                 full.push(std::mem::replace(batch, next));
             }
         }
+
         let share = out.messages.len().div_ceil(open.len().max(1));
         for mut message in out.messages.drain(..) {
             let Some(at) = index(&open, message.to.unwrap_or_default().store) else { continue };
@@ -92,6 +98,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             *bytes += len;
             batch.messages.push(message);
         }
+
         full.extend(open.into_iter().filter_map(|(_, batch, _)| batch));
         self.contacts.lanes.assign(&mut full, now.mono_ms, empty);
         // The sort is stable. Drivers rely on a store's batches being adjacent.

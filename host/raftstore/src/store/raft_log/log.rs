@@ -289,10 +289,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_hasty = planted::is(Bug::LogGoesBeforeFlush);
         let flushed = if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() };
         self.log.retention.flushed(flushed);
+
         let end = self.db.wal().end()?;
         // ORDER: computed before any replica is forgotten below, so its old records stay until their copies
         // are durable.
         let unneeded = self.log.retention.first().unwrap_or(end);
+
         // An inactive replica must not pin old segments: rewrite the records it still needs at the end of the
         // log.
         for peer in self.log.retention.behind(Position { segment: end.segment, offset: 0 }) {
@@ -302,6 +304,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             {
                 continue;
             }
+
             let uninitialized = || {
                 let logged = self.absent.log(peer)?;
                 let vote = RaftVote { commit: logged.commit, ..logged.vote.unwrap_or_default() };
@@ -315,6 +318,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if needed.is_none() && self.absent.tombstoned().any(|tombstoned| tombstoned == peer) {
                 continue;
             }
+
             self.log.retention.forget(peer);
             let Some((vote, generation, entries)) = needed else { continue };
             let previous_term = group.map_or(0, |group| group.raft().term_before(&entries));

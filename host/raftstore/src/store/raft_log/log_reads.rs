@@ -72,6 +72,7 @@ fn read<V: Vfs, I: MemIndex>(
             }
             Ok(())
         });
+
         if let Err(error) = result {
             return Outcome::Failed(span.high, error);
         }

@@ -48,11 +48,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let interval = self.options.raft.heartbeat_ticks as u64;
         // The other followers must find the leader silent too.
         let timeout = self.options.raft.election_ticks as u64 + 1;
+
         // A leader goes on for longer than its followers expect it to.
         self.run_queue.retain_reads(|region, tick| {
             self.ticks < tick + 2 * (IDLE_TICKS + timeout)
                 || self.groups.get(&region).is_some_and(|group| group.waiting() > 0)
         });
+
         let read: Vec<_> =
             self.run_queue.read_while_idle().map(|(region, leader, tick)| (*region, leader, tick)).collect();
         let mut elections = 0;
@@ -66,6 +68,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 }
                 continue;
             }
+
             if self.ticks.is_multiple_of(interval) {
                 for peer in &group.region().peers {
                     self.contacts.outgoing.to(peer.store);

@@ -52,15 +52,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.is_silenced() {
             return refused(Why::Busy(0));
         }
+
         let ctx = context!(self, now);
         let clock = self.clock.reading(now.mono_ms);
         if poll.at > ctx.time_limit {
             return refused(Why::TimeAhead(ctx.time_limit));
         }
+
         let data = self.groups.iter_mut().filter(|(region, _)| **region != control::REGION);
         self.marks.update(data.map(|(&region, group)| {
             let index = group.quiet_index();
             let range = group.region();
+            // The poll counts as a read of each quiet region in its range, so that later writes commit above
+            // its timestamp.
             if index.is_some()
                 && (poll.end.is_empty() || range.start < poll.end)
                 && (range.end.is_empty() || poll.start < range.end)
@@ -72,6 +76,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             ReplicaMark { region, peer: group.peer(), term: group.raft().term(), index: index.unwrap_or(0) }
         }));
+
         Answer::Polled(self.marks.since(poll, self.log.sync_counters.own().life))
     }
 }

@@ -72,6 +72,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.sleep(region, own);
             }
         }
+
         let lost_ticks = self.lost_ticks();
         let has_lost_store = self.contacts.heard_ticks.values().any(|tick| tick + lost_ticks == self.ticks);
         if !self.run_queue.has_wakeups() && (has_lost_store || self.ticks.is_multiple_of(HEARTBEAT_TICKS)) {
@@ -92,6 +93,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.run_queue.idle().iter().filter(|(region, idle_group)| is_needed(**region, idle_group));
             self.run_queue.queue_wakeups(needed.map(|(region, _)| *region).collect());
         }
+
         for region in self.run_queue.take_wakeups(WAKES_MAX) {
             if self.run_queue.idle().get(&region).is_some_and(|idle| self.has_lost_leader(idle)) {
                 self.replace_silent_leader(region);

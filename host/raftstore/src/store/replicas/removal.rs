@@ -79,15 +79,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
             return Ok(());
         };
+
         // Keep a replica that has unapplied entries: after a crash, other replicas on this store may depend
         // on a split or merge that it has not reapplied yet.
         if group.leader_term().is_some() || group.has_unapplied() || self.is_awaited(group) {
             return Ok(());
         }
+
         let mut batch = WriteBatch::new();
         snapshot::clear(&self.db, &mut batch, group.region())?;
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
+
         tracing::info!(target: LOG_TARGET, region, peer, "a replica was removed");
         out.reclaims.push(Reclaim::of_removed(self.db.clone(), group.region().clone()));
         self.release_requests(region, out);

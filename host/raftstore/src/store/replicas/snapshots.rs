@@ -39,15 +39,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(range) = self.snapshots.release(region) {
             self.tombstone_replaced(&range);
         }
+
         self.reports.forget_size(region);
         let work = self.snapshots.installed(region, self.log.progress().next);
         let (Some(work), Some(group)) = (work, self.groups.get_mut(&region)) else {
             return Ok(());
         };
+
         group.installed(state, LogPosition { term: applied.term, index: applied.index });
         if region == control::REGION {
             self.clock.raise_limit(control::time_limit(&self.db)?);
         }
+
         // Release the replica's WAL records. The installed snapshot supersedes its old Raft log entries, and
         // its hard state has been flushed to the engine.
         self.log.retention.forget(group.peer());

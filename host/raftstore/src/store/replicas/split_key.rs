@@ -35,6 +35,7 @@ pub(in crate::store) fn by_size<V: Vfs, I: MemIndex>(
     let size = Size { bytes, ..Size::default() };
     let middle = if bytes > split_bytes { near_middle(db, region, split_bytes)? } else { None };
     let Some((middle, is_in_collection)) = middle else { return Ok(size) };
+
     // Prefixes of one key are nested, so the edges of the shortest are outside all the others.
     let widest = group
         .affinities()
@@ -46,6 +47,7 @@ pub(in crate::store) fn by_size<V: Vfs, I: MemIndex>(
     let Some(len) = widest else {
         return Ok(Size { split_key: shortened(db, region, middle, bytes).into(), ..size });
     };
+
     let edges = [Some(middle[..len].to_vec()), prefix_end(&middle[..len])].into_iter().flatten();
     let with_smaller_part = |edge: Vec<u8>| {
         let left = db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(edge.as_slice()));
@@ -53,6 +55,7 @@ pub(in crate::store) fn by_size<V: Vfs, I: MemIndex>(
     };
     let best =
         edges.filter(|edge| edge[..] > region.start[..] && covers(region, edge)).map(with_smaller_part).max();
+
     Ok(match best {
         Some((part, edge)) if part >= split_bytes / REMAINDER_DIVISOR => {
             Size { split_key: edge.into(), ..size }
@@ -123,17 +126,20 @@ fn near_middle<V: Vfs, I: MemIndex>(
     let Some(middle) = db.engine().middle_key(CfId::DEFAULT, &region.start, upper(region))? else {
         return Ok(None);
     };
+
     // The midpoint need not be an existing key. Check the next row too, to see whether a split here would
     // separate the co-located rows of one Redis key.
     let lower = Some(middle.clone());
     let upper = upper(region).map(<[u8]>::to_vec);
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;
     rows.rewind()?;
+
     let parted = attached::split(&middle).or_else(|| attached::split(rows.key()?));
     let Some((owner, _)) = parted else { return Ok(Some((middle, false))) };
     if *owner > *region.start {
         return Ok(Some((owner.to_vec(), false)));
     }
+
     let has_owner = *owner == *region.start;
     let behind = attached::behind(owner);
     let fits = covers(region, &behind)

@@ -51,21 +51,25 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn report(&mut self, region: u64, policy: &SplitPolicy, heartbeat: &mut Beat) -> Result<()> {
         let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region, policy)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
+
         // The split thresholds are not known before the control region's leader has sent the cluster
         // settings.
         let has_settings = self.reports.control_store().is_some();
         let may_merge = policy.merges_busy_regions || !group.load().is_busy();
         let merge_bytes = if has_settings && may_merge { policy.merge_bytes } else { 0 };
         let bytes_max = if has_settings { policy.affinity_bytes_max } else { 0 };
+
         let cut = if by_size.is_empty() {
             split_key::by_load(group, self.options.evaluator.as_deref())
         } else {
             by_size
         };
+
         let mut report = RegionReport { bytes, cut, merge_bytes, bytes_max, kept_whole, ..group.report() };
         report.cut.truncate(if has_settings { BOUNDARY_BYTES_MAX } else { 0 });
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
+
         // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot
         // catch up, however small its lag.
         let starves = |peer: &&Peer| {
@@ -74,11 +78,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for peer in range.peers.iter().filter(starves) {
             report.ready.retain(|id| *id != peer.id);
         }
+
         // A hibernating Raft leader does not notice unresponsive peers. So count a peer as caught up only if
         // its store still sends store heartbeats.
         report
             .ready
             .retain(|id| range.peers.iter().any(|peer| peer.id == *id && !self.is_silent(peer.store)));
+
         heartbeat.led.push(range);
         heartbeat.reports.push(report);
         Ok(())
@@ -90,6 +96,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let decided = scheduler.and_then(Group::raised_split_bytes);
         self.adopt_raised_split_bytes(decided);
         self.utilization.advance(now.mono_ms);
+
         let is_full = self.reports.take_due() || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
         let others = self.others().map(|(id, address)| StoreInfo {
             id,
@@ -109,6 +116,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             ..self.health.heartbeat(&self.options)
         };
         self.contacts.connectivity.describe(&mut heartbeat, self.ticks);
+
         let mut led = Vec::new();
         let idle = self.run_queue.idle().keys().take_while(|_| !heartbeat.brief);
         let idle = idle.filter(|region| !self.run_queue.is_in_use(**region));
@@ -128,11 +136,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 heartbeat.frozen.push(epoch(group.region()));
             }
         }
+
         led.sort_unstable();
         let policy = self.split_policy();
         for region in led {
             self.report(region, &policy, &mut heartbeat)?;
         }
+
         self.on_store_heartbeat(now, &self.info(), &heartbeat)?;
         out.beat = Some(heartbeat);
         Ok(())

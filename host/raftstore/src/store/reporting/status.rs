@@ -59,6 +59,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Some(size) if raft.serves() => size.bytes,
             _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
         };
+
         let tracked_peers = if raft.serves() { &region.peers[..] } else { &[] };
         let peers = || tracked_peers.iter().map(|peer| peer.id);
         let missing_bytes = |peer| self.log.index.bytes_from(group.peer(), raft.progress_of(peer).1 + 1);
@@ -90,6 +91,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 member.mapped = true;
             }
         }
+
         // The address book is newer than the map: it follows each store's own messages.
         for (id, address) in self.others() {
             let member = members.entry(id).or_default();
@@ -99,6 +101,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             member.silent_ms =
                 self.directory.heard().get(&id).map(|last| now.mono_ms.saturating_sub(last.mono_ms));
         }
+
         let own = members.entry(self.options.id).or_default();
         let health = self.health.heartbeat(&self.options);
         own.store = Some(self.info());

@@ -57,6 +57,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
         let db = self.shared.db;
         let ctx = self.shared.context();
         let bytes_max = apply_bytes(db.options().mem_table_bytes);
+
         let mut batch = WriteBatch::new();
         let mut included = Vec::new();
         let mut count = 0;
@@ -70,6 +71,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
                 };
                 match data_bytes {
                     None => output.left.push(region),
+                    // The batch is full. The next step continues with this group.
                     Some(bytes) if batch.bytes() + bytes > bytes_max => break,
                     Some(bytes) => {
                         if included.is_empty() {
@@ -81,6 +83,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
             }
             count += 1;
         }
+
         if !included.is_empty() {
             // If the engine is stalled or the disk is full, the entries stay in the log, and the next tick
             // retries.
@@ -94,6 +97,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
                 }
             }
         }
+
         for group in &mut groups[..count] {
             merge(&mut output.replies, group.replies(ctx.now));
             send_notes(group, &mut output.messages);
@@ -154,6 +158,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for output in run_stage(&stage, &mut self.groups, active.keys().copied(), workers)? {
             merge(&mut out.replies, output.replies);
             merge(&mut out.messages, output.messages);
+
             for AppliedUpTo { peer, seq, index } in output.applied {
                 self.log.retention.applied(peer, seq, index, true);
             }
@@ -161,6 +166,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(is_accepted) = output.is_accepted {
                 self.health.applied(is_accepted, now.mono_ms);
             }
+
             // A group that made no progress waits for something else, such as a tick. Running it again would
             // spin.
             let has_progressed = |region: &u64| active.get(region) == Some(&true);
@@ -170,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             left.extend(output.left);
         }
+
         self.run_queue.recycle_active(active);
         Ok(left)
     }
@@ -189,28 +196,33 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let before = epoch(group.region());
             let readable_from = group.state().readable_from;
             let tombstones = group.state().tombstones.len();
+
             let mut child = None;
             let mut merged = None;
             match neighbour {
                 Some(Neighbour::Born(state)) => child = self.child(*state, &mut batch)?,
                 Some(Neighbour::Merged(right)) => {
+                    // The right region's replica has not reached its frozen state yet, so the merge waits.
                     let Some(right) = self.merged(right) else { return Ok(()) };
                     rows::remove_peer(&mut batch, right)?;
                     merged = Some(right.region);
                 }
                 None => {}
             }
+
             let written = self.try_write(&batch)?;
             self.health.applied(written.is_some(), now.mono_ms);
             let Some(seq) = written else { return Ok(()) };
             self.activity.applied_bytes += batch.bytes() as u64;
             batch.clear();
             self.log.retention.applied(peer, seq, last.index, true);
+
             if region == control::REGION {
                 self.reload_cluster_version()?;
                 self.clock.raise_limit(control::time_limit(&self.db)?);
                 self.reload_settings()?;
             }
+
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
             group.applied(last, &context!(self, now))?;
             let leads = group.leader_term().is_some();
@@ -220,6 +232,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.reports.forget_size(region);
                 self.reports.send_soon();
             }
+
             if changes_region {
                 // ORDER: after applying a change to the region's membership or range, persist the commit
                 // index before the next membership change and before any WAL record of a newly split region.
@@ -227,6 +240,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 // leader with an outdated membership.
                 self.log.push(Record::vote(peer, RaftVote { commit: last.index, ..group.vote() }));
             }
+
             self.run_queue.activate([(region, true)]);
             if gc_follows {
                 self.flush_soon();
@@ -234,6 +248,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if is_purged {
                 self.flush_at_next_tick();
             }
+
             if let Some(right) = merged {
                 tracing::info!(target: LOG_TARGET, region, right, "two regions were merged");
                 self.release_requests(right, out);

@@ -59,12 +59,14 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         let group = &mut *groups[0];
         let region = group.region().id;
         let mut ctx = self.shared.context();
+
         let messages = group.stored_up_to(self.log.durable);
         self.send(group, messages, output);
         group.drain_inbox(&ctx)?;
         if group.transfer_target().is_some_and(|store| self.shared.health.is_stopping(store)) {
             group.abort_transfer();
         }
+
         if region == control::REGION {
             ctx.now = self.control_now;
         }
@@ -82,18 +84,21 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
                 output.installs.push((region, work));
                 return Ok(1);
             }
+
             let vote = group.vote();
             let stands = vote.term > before.term && vote.vote == group.peer();
             output.elections += u64::from(stands);
             let has_timed_out =
                 group.ticks_without_leader() >= self.shared.options.raft.election_ticks as u64;
             output.failovers += u64::from(stands && has_timed_out && group.has_followed());
+
             output.needs_batch |= work.stores();
             add_records(self.shared.db, group, before, work, &mut output.records);
             // A Ready with nothing to persist is complete at once.
             let messages = group.stored_up_to(self.log.durable);
             self.send(group, messages, output);
         }
+
         output.active.push((region, has_progressed));
         output.fetching.extend(group.raft().member_to_fetch_for().map(|_| region));
         if group.waits_for_log() {
@@ -137,6 +142,7 @@ pub(in crate::store) fn add_records<V: Vfs, I: MemIndex>(
     if vote != before {
         records.push(Record::vote(peer, vote));
     }
+
     let changes_region = |entry: &RaftEntry| {
         entry.kind != RaftEntryKind::Normal as i32 || entry.data.first() == Some(&CLUSTER_STEP)
     };
@@ -144,6 +150,7 @@ pub(in crate::store) fn add_records<V: Vfs, I: MemIndex>(
         Some(hard) if work.entries.iter().any(changes_region) => Some(hard.commit),
         _ => None,
     };
+
     let previous_term = group.raft().term_before(&work.entries);
     records.extend(Record::entries(db, peer, group.state().generation, previous_term, work.entries));
     // ORDER: persist the commit index together with a membership change entry. A replica that has such an
@@ -201,6 +208,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for region in self.snapshots.paused() {
             awake.remove(region);
         }
+
         let control_now = if awake.contains(&control::REGION) { self.keep_time(now)? } else { now };
         self.contacts.questions.are_carried =
             read_index_by == ReadIndexBy::Store && Feature::SharedReadIndex.is_in(self.cluster_version);
@@ -214,9 +222,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             read_index_by,
             read_index_id,
         };
+
         let mut installs = Vec::new();
         let outputs = run_stage(&stage, &mut self.groups, awake.iter().copied(), workers)?;
         self.run_queue.recycle_scheduled(awake);
+
         for output in outputs {
             merge(&mut out.messages, output.messages);
             for message in output.snapshots {
@@ -232,6 +242,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.contacts.suspects.unlogged_failovers += output.failovers;
             installs.extend(output.installs);
         }
+
         self.start_installs(installs, out);
         self.advance_stamped(now, 0, out);
         self.start_log_reads();

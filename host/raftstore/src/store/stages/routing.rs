@@ -25,6 +25,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
         }
         request.any_replica &= !self.health.is_unreadable;
+
         let answer = match &request.command {
             Some(Command::Status(_)) if request.with_details => {
                 Answer::StatusAnswer(self.detailed_status(now)?)
@@ -52,6 +53,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 Err(why) => refused(why),
             },
         };
+
         out.replies.push((ticket, Reply::Answer(answer)));
         Ok(())
     }
@@ -68,6 +70,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let why = Why::NotLeader(NotLeader { region, leader: None, store: None });
             return out.replies.push((ticket, Reply::Answer(refused(why))));
         }
+
         let is_here = self.reads_without_waking(&request) || self.wake_all(region);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
@@ -94,6 +97,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             });
             return Ok(refused(Why::NotLeader(NotLeader { region: control::REGION, leader: None, store })));
         }
+
         let Some(region) = control::map::locate(&self.db, key)? else { return Ok(refused(Why::Busy(10))) };
         // A local replica's descriptor may be newer than the one in the region map.
         let own = self
@@ -102,6 +106,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             .find(|group| group.region().version >= region.version.max(1) && covers(group.region(), key));
         let leader = own.and_then(|group| group.raft().leader()).unwrap_or_default();
         let region = own.map_or(region, |group| group.region().clone());
+
         let mut stores = control::map::stores(&self.db)?;
         for store in &mut stores {
             if let Some(address) = self.directory.addresses.current().get(&store.id) {

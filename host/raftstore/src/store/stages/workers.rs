@@ -91,9 +91,11 @@ pub(in crate::store) fn run_stage<S: Stage>(
         groups.spare = lent;
         return Ok(None.into_iter().chain(Vec::new()));
     }
+
     let load = |group: &Group| 1 + group.queued();
     let count = workers.jobs_for(lent.iter().map(|group| load(group)).sum()).clamp(1, lent.len());
     let share = |groups| Share { stage, groups, load: 0, done: Ok(0), output: S::Output::default() };
+
     if count == 1 {
         let mut only = share(lent);
         while only.step() {}
@@ -104,6 +106,7 @@ pub(in crate::store) fn run_stage<S: Stage>(
         only.done?;
         return Ok(Some(only.output).into_iter().chain(Vec::new()));
     }
+
     let mut shares: Vec<_> = (0..count).map(|_| share(Vec::new())).collect();
     for group in lent.drain(..) {
         let lightest = shares.iter_mut().min_by_key(|share| share.load).expect("there are several");
@@ -111,7 +114,10 @@ pub(in crate::store) fn run_stage<S: Stage>(
         lightest.groups.push(group);
     }
     groups.spare = lent;
+
     workers.run(&mut shares.iter_mut().map(|share| share as &mut dyn Job).collect::<Vec<_>>());
+
+    // Return the groups to the store before a job's error is reported.
     for group in shares.iter_mut().flat_map(|share| share.groups.drain(..)) {
         groups.insert(group.region().id, group);
     }

@@ -100,14 +100,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Some(Command::Run(run)) => !run.writes || planted::is(Bug::WritesUseUnconfirmedTimestamps),
             _ => return refuse(Why::Invalid("this command takes no timestamps from the node".to_owned())),
         };
+
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
         let Some((term, leader)) = leader else { return refuse(Why::Busy(0)) };
+
         let count = request.take_timestamps;
         let region_version = leader.region().version;
         let early = only_reads.then(|| leader.unconfirmed_timestamps(count, now)).flatten();
         let ticket = FIRST_TICKET + 2 * self.stamps.started;
         self.stamps.started += 1;
+
         let (step, question) = match early.filter(|time| fits(&request, time)) {
             Some(time) => {
                 self.call_group(now, ticket, stamp(request, &time), out);
@@ -116,6 +119,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
         };
         self.stamps.pending.insert(ticket, Pending { client, step });
+
         let region = control::REGION;
         let command = Some(Command::Time(question));
         self.call_group(
@@ -147,6 +151,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(Pending { client, step }) = self.stamps.pending.remove(&ticket) else { return };
         let current_term = self.groups.get(&control::REGION).and_then(|group| group.leader_term());
         let mut answer = |answer| out.replies.push((client, Reply::Answer(answer)));
+
         let step = match (step, reply) {
             (Step::Running(time), reply) => return answer(answer_of(time, reply)),
             (Step::Unconfirmed { time, term, .. }, reply) if is_of_command => {
@@ -171,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // The control region's refusal would mislead the client about the command's region.
             _ => return answer(refused(Why::Busy(0))),
         };
+
         self.stamps.pending.insert(ticket, Pending { client, step });
     }
 }

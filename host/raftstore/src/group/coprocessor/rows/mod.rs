@@ -197,6 +197,7 @@ impl CoprocessorRows {
                 None => unread.push(key.clone()),
             }
         }
+
         let writes = writes.into_iter().map(|(key, write)| Mutation { key, ..write.mutation }).collect();
         (
             Effects {

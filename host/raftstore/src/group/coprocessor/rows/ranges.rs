@@ -69,6 +69,7 @@ impl CoprocessorRows {
             return Ok(Page::default());
         }
         self.admit_range((&start, &end))?;
+
         let mut found = Vec::new();
         let mut bytes = self.spent;
         let mut last = None;
@@ -78,6 +79,7 @@ impl CoprocessorRows {
             found.push((key, value));
             last.is_none()
         };
+
         let index = self.cache.complete((&start, &end));
         if let Some(index) = index {
             self.newest = self.newest.max(index.newest);
@@ -97,6 +99,7 @@ impl CoprocessorRows {
             })?;
         }
         let is_indexed = index.is_some();
+
         // If the scan stopped early, end this page at the last row read, and return the rest of the range for
         // the next page.
         let rest = last.map(|last| {
@@ -108,6 +111,7 @@ impl CoprocessorRows {
             }
         });
         self.check_locks((&start, &end))?;
+
         // An index includes the proposed versions.
         let proposed = (!is_indexed).then(|| self.overlay.versions(&start, &end)).into_iter().flatten();
         let own = self.writes.range::<[u8], _>(bounds((&start, &end)));
@@ -115,6 +119,7 @@ impl CoprocessorRows {
             .map(|(key, value)| (key.clone(), value.clone()))
             .chain(own.map(|(key, write)| (key.clone(), value_of(&write.mutation))));
         let mut rows = merge(found, newer, reverse);
+
         for (key, value) in &rows {
             self.spend(key.len() + value.value.len())?;
             self.see(value);
