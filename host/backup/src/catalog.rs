@@ -108,16 +108,20 @@ impl<V: Vfs> Backups<V> {
             segments: self.segments()?,
         };
         self.add_backups(&mut catalog)?;
+
         let starts: HashSet<u64> = catalog.plan.bases.iter().map(|base| base.at).collect();
         for index in 0..catalog.segments.len() {
             let name = catalog.segments[index];
+            // The next segment's name says where this one ends, which saves reading it.
             let to = match catalog.segments.get(index + 1).filter(|next| next.number == name.number + 1) {
                 Some(next) => Ok(next.start.saturating_sub(1)),
                 None => self.segment(name).map(|segment| segment.to.timestamp()),
             };
+
             // The end of a damaged segment is unknown. That of the newest may be after every backup.
             let newest = if index + 1 == catalog.segments.len() { catalog.plan.bases.last() } else { None };
             let unknown_end = newest.map_or(0, |base| base.at).max(name.start).saturating_add(1);
+
             catalog.plan.changes.push(plan::Changes {
                 history: 0,
                 number: name.number,
@@ -133,6 +137,7 @@ impl<V: Vfs> Backups<V> {
             });
             to.map(drop).or_else(|error| catalog.note(error))?;
         }
+
         let paths = catalog.plan.after_losses().map(|index| self.segment_path(catalog.segments[index]));
         catalog.damage.extend(paths.map(|path| missing("find the change file before", path).into()));
         Ok(catalog)
@@ -149,12 +154,14 @@ impl<V: Vfs> Backups<V> {
                 }
                 backup => Some(backup?),
             };
+
             let previous = catalog
                 .backups
                 .last()
                 .and_then(Option::as_ref)
                 .filter(|previous| previous.number + 1 == number);
             let since = backup.as_ref().and_then(|backup| backup.since);
+            // A corrupt manifest has no timestamp. The earliest possible one keeps the bases in order.
             let earliest = catalog.plan.bases.last().map_or(0, |previous| previous.at.saturating_add(1));
             let at = backup.as_ref().map_or(earliest, |backup| backup.timestamp);
             catalog.plan.bases.push(plan::Base {
@@ -165,6 +172,7 @@ impl<V: Vfs> Backups<V> {
                 is_damaged: backup.is_none()
                     || (since.is_some() && since != previous.map(|previous| previous.timestamp)),
             });
+
             let mut tables = (0..backup.as_ref().map_or(0, |backup| backup.tables.len()))
                 .map(|table| table_name(number, table));
             catalog.backups.push(backup);
@@ -185,6 +193,7 @@ impl<V: Vfs> Backups<V> {
             rows += 1;
             progress(rows);
         };
+
         let newest = catalog.backups.len().checked_sub(1).ok_or(BackupError::NoBackup(None))?;
         // A backup is read together with those that it depends on.
         let mut is_read = false;
@@ -196,14 +205,17 @@ impl<V: Vfs> Backups<V> {
                 is_read = read.is_ok();
                 read.map(drop).or_else(|error| catalog.note(error))?;
             } else if !is_usable && catalog.damage.is_empty() {
+                // The catalog does not list a missing earlier backup as damage. Following the chain names it.
                 catalog.damage.extend(self.chain(&backup).err());
             }
             is_read &= backup.since.is_some();
         }
+
         let cluster = catalog.backups.iter().flatten().last().map_or(0, |backup| backup.cluster);
         let mut end = None;
         let names = catalog.segments.iter().zip(&catalog.plan.changes);
         let names = Vec::from_iter(names.filter(|(_, file)| !file.is_damaged).map(|(name, _)| *name));
+
         read_ahead(
             names.into_iter(),
             |name| self.segment(name),

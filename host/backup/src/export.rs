@@ -49,8 +49,10 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(BackupError::Occupied(dir.display().to_string()));
     }
+
     let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
+
     let files = StdFs::private();
     let partial = format!("{}.nokv-export", dir.display());
     create_dir(&files, &partial)?;
@@ -58,6 +60,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     let stale = lock(&files, &partial)?;
     fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
     drop(stale);
+
     let db = Db::open_private(Options::new(&partial))?;
     let offset = client.cluster().clock_offset();
     let mut copy = Export {
@@ -71,10 +74,12 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
         has_packed: false,
         progress,
     };
+
     copy.range(span)?;
     if copy.has_packed {
         copy.allow_packed()?;
     }
+
     db.flush()?;
     db.close()?;
     // ORDER: the database is durable before it is renamed to its final path.
@@ -116,6 +121,8 @@ impl Export<'_, '_> {
     fn range(&mut self, span: &Span) -> Result<()> {
         self.create_families(span)?;
         let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
+
+        // The Redis column families are created only if the cluster has Redis data.
         let mut has_redis = has_fence(self.client, self.at)?;
         for (_, space) in REDIS {
             has_redis = has_redis || self.has_keys(all_of(space))?;
@@ -126,6 +133,7 @@ impl Export<'_, '_> {
             }
             self.copy(all_of(SYSTEM))?;
         }
+
         let is_whole = |space| within(span, space) == all_of(space);
         // When all Redis keys are exported, three full scans are cheaper than several scans per key.
         let has_all_keys = is_whole(Space::of_family(CfId::DEFAULT)?) && is_whole(KEYS);
@@ -134,6 +142,7 @@ impl Export<'_, '_> {
                 self.copy(all_of(space))?;
             }
         }
+
         for space in spaces {
             scan(
                 self.client,

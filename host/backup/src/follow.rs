@@ -87,6 +87,7 @@ impl<V: Vfs> Backups<V> {
         if stored.is_some_and(|stored| stored.cluster != cluster.id() || stored.to.timestamp() >= now) {
             return Err(BackupError::OtherCluster);
         }
+
         let (this, _anchor) = self.anchored()?;
         let _lock = lock(&this.fs, &dir)?;
         for entry in this.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
@@ -95,6 +96,7 @@ impl<V: Vfs> Backups<V> {
                 this.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
             }
         }
+
         let open = |number, from: Position| {
             let pin = cluster.pin_snapshot(from.timestamp());
             let mut feed = client.wait(cluster.changes_since(&Span::default(), from.clone()))?;
@@ -102,29 +104,37 @@ impl<V: Vfs> Backups<V> {
             let pending = client.wait(feed.next())?.into();
             Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset()), pin))
         };
+
+        // Read the tail again, because another follower may have extended it before the lock was taken.
         let tail = this.tail()?;
         let last = tail.as_ref().and_then(|tail| tail.segment.as_ref());
         let continued = match last.map(|last| open(last.name.number + 1, last.to.clone())) {
             Some(Err(ClusterError::HistoryGone(_))) => None,
             continued => continued.transpose()?,
         };
+
+        // A restore needs a backup within the current run of changes. Take one if there is none.
         let is_base = |backup: &Backup| tail.as_ref().is_some_and(|tail| tail.run_start <= backup.timestamp);
         let backup = match newest.filter(|newest| continued.is_some() && is_base(newest)) {
             Some(newest) => newest,
             None if is_full => this.take_full(client, progress)?,
             None => this.take(client, progress)?,
         };
+
         let abandoned_tail = if continued.is_none() { tail.as_ref() } else { None };
         let gap = abandoned_tail.map(|Tail { name, .. }| {
             name.offset().to_wall(unix_ms(last.map_or(name.start, |last| last.to.timestamp())))
         });
+
         let (feed, pending, segment, pin) = match continued {
             Some(continued) => continued,
             None => {
+                // The skipped number marks the gap in the changes.
                 let number = tail.as_ref().map_or(1, |tail| tail.name.number + 2);
                 open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
             }
         };
+
         Ok(Follower {
             backups: Box::new(this),
             client,
@@ -198,10 +208,13 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
             } else if self.feed.position().timestamp() < now {
                 self.pending = self.client.wait(self.feed.next())?.into();
             } else {
+                // Record an idle period in a new, empty segment, so that the stored changes are not written
+                // again.
                 if self.stored_bytes > 0 && self.stored_bytes == self.segment.bytes() {
                     self.begin_segment();
                 }
                 self.segment.to = self.feed.position().clone();
+
                 let since = |at| unix_ms(now).saturating_sub(unix_ms(at));
                 if !is_lazy
                     || self.segment.bytes() > 0

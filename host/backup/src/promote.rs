@@ -65,6 +65,7 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
     let old = join(dir, EMBEDDED_DIR);
     let tries = join(dir, NEW_DIR);
     let read_current = || read_file(fs, &join(dir, CURRENT), 1 << 16);
+
     // Check for a database first, so that no lock file is created in an unrelated directory.
     read_current()?;
     let _lock = lock(fs, dir)?;
@@ -72,6 +73,7 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
     // it.
     sync_dir(fs, dir)?;
     let current = read_current()?;
+
     if current != MOVING_OUT && current != MOVING_IN {
         let source = Db::open_on(fs.clone(), Options { read_only: true, ..options.clone() })?;
         if source.cf(rows::FAMILY_NAME).is_some() {
@@ -80,6 +82,7 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
         if fs.list(&old).is_ok_and(|entries| entries.iter().any(|entry| !entry.name.starts_with(CURRENT))) {
             return Err(BackupError::Occupied(old));
         }
+
         create_dir(fs, &tries)?;
         remove_files(fs, &tries)?;
         let new = join(&tries, &(last_try(fs, &tries)? + 1).to_string());
@@ -90,16 +93,20 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
         build(&source, &target, progress)?;
         drop(target);
         source.close()?;
+
         create_dir(fs, &old)?;
         write_file(fs, &old, CURRENT, &current)?;
         write_file(fs, dir, CURRENT, MOVING_OUT)?;
     }
+
     if current != MOVING_IN {
         move_files(fs, dir, &old, is_of_engine)?;
         write_file(fs, dir, CURRENT, MOVING_IN)?;
     }
+
     let new = join(&tries, &last_try(fs, &tries)?.to_string());
     move_files(fs, &new, dir, is_of_engine)?;
+    // `CURRENT` moves last, because it replaces the marker and lets the directory be opened.
     Ok(move_files(fs, &new, dir, |name| name == CURRENT)?)
 }
 

@@ -22,12 +22,14 @@ impl<V: Vfs> Backups<V> {
         let mut catalog = self.catalog()?;
         let old = catalog.backups.iter().flatten().take_while(|backup| backup.unix_ms() <= cutoff_ms);
         let cutoff = old.last().map_or(0, |backup| backup.timestamp);
+
         let (index, kept) = loop {
             let kept = catalog
                 .plan
                 .first_kept(cutoff)
                 .and_then(|index| Some((index, catalog.backups[index].clone()?)));
             let Some((index, backup)) = kept else { return Ok(Pruned::default()) };
+            // Older backups go only once the one that replaces them is known to be readable.
             match (index > 0).then(|| self.verify_content(&backup, progress)) {
                 Some(Err(error)) => {
                     tracing::warn!(%error, "a full backup cannot be read, so older ones are kept");
@@ -36,14 +38,17 @@ impl<V: Vfs> Backups<V> {
                 _ => break (index, backup.number),
             }
         };
+
         let mut files = list(&self.fs, &self.dir)?;
         let mut segments = list(&self.fs, &self.changes_dir())?;
         files.retain(|file| number_of(&file.name).is_some_and(|number| number < kept));
+        // Manifests go first, the newest first, so that a crash leaves only complete backups.
         files.sort_by_key(|file| {
             (!file.name.ends_with(".manifest"), std::cmp::Reverse(number_of(&file.name)))
         });
         let first = catalog.plan.bases[index].first_changes;
         segments.retain(|file| Name::parse(&file.name).is_some_and(|name| Some(name.number) < first));
+
         let mut pruned = Pruned { bases: index as u64, ..Pruned::default() };
         for (dir, files) in [(&self.dir, files), (&self.changes_dir(), segments)] {
             pruned.files += files.len() as u64;

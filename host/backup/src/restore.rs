@@ -273,6 +273,7 @@ impl<V: Vfs> Backups<V> {
                 }
             }
         };
+
         let mut catalog = self.catalog()?;
         // An interrupted run must be continued from its own backup, even if a newer one has appeared.
         let is_begun = |backup: &Option<Backup>| {
@@ -283,6 +284,8 @@ impl<V: Vfs> Backups<V> {
                 later.is_damaged = true;
             }
         }
+
+        // If no point is usable, report the damage instead of a timestamp that is not covered.
         catalog.find(at, |point| self.verify_point(point, progress)).map_err(|error| match error {
             BackupError::NotCovered(_) => {
                 damage.or(catalog.damage.into_iter().find(|error| !is_missing(error))).unwrap_or(error)
@@ -327,16 +330,19 @@ impl<V: Vfs> Backups<V> {
             self.find_point(wanted, &mark, verified)?;
         let backup = &point.backup;
         let restoring = SYSTEM.key(SharedRow::RESTORING)?;
+
         if version > 0 {
             client.wait(client.cluster().await_version(version)).map_err(with_version_cap)?;
         }
         if is_colocated {
             client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
         }
+
         let guard = users.is_shared.then(guard).transpose()?;
         let (run, shift) = claim(client, &point, users)?;
         // ORDER: no data before the gateways know the users, and refuse clients.
         announce(client, run)?;
+
         let mut content = self.content(backup)?;
         let mut rows = 0;
         while rows < backup.keys {
@@ -344,11 +350,13 @@ impl<V: Vfs> Backups<V> {
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
             rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
             for batch in &mut batches {
+                // The users were written together with the marker.
                 batch.retain(|row| !is_restored_first(&row.key));
             }
             write(client, run, batches)?;
             written(rows);
         }
+
         // Concurrent batches must not share a key, so only the last change of each key is kept.
         let mut newest = BTreeMap::new();
         let mut bytes = 0;
@@ -369,12 +377,15 @@ impl<V: Vfs> Backups<V> {
             Ok(())
         })?;
         write(client, run, batches_of(newest))?;
+
         // ORDER: delete the marker only after every batch has been acknowledged.
         write(
             client,
             run,
             vec![[delete(RESTORE_MARK), delete(restoring)].into_iter().chain(guard).collect()],
         )?;
+
+        // The restore is complete once the marker is gone, so a failure to announce that is only logged.
         let now = client.wait(client.cluster().timestamps(1)).map_err(BackupError::from);
         if let Err(error) = now.and_then(|now| announce(client, now)) {
             tracing::warn!(%error, "the restore is complete, but gateways may notice that only in a few seconds");

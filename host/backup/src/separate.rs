@@ -52,6 +52,7 @@ pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
             }
         };
     }
+
     let head = name_of(&key).map(|(_, name)| (CollectionRef::Head(name), NUMBER_IN_HEAD));
     let expiry = EXPIRIES.strip(&key).map(|row| (CollectionRef::Expiry(row), NUMBER_IN_EXPIRY));
     if let Some((reference, at)) = head.or(expiry)
@@ -65,6 +66,7 @@ pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
         key = replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ COLOCATED).to_be_bytes());
         value.value = plain;
     }
+
     Some(Pair { key, value: Some(value) })
 }
 

@@ -65,6 +65,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
         if value.is_some_and(|value| is_optimized(key, value.meta, &value.value)) {
             self.backup.format = FORMAT_PACKED;
         }
+
         let mut row = Vec::new();
         what.encode(&mut row);
         let table = match &mut self.table {
@@ -74,9 +75,11 @@ impl<'a, V: Vfs> Writer<'a, V> {
         table.put_versioned(CfId::DEFAULT, key, Version(version), &row, meta)?;
         self.backup.changes += 1;
         self.bytes += key.len() + row.len();
+
         if self.bytes < TABLE_BYTES {
             return Ok(());
         }
+
         self.end_table()?;
         if self.is_resumable {
             // ORDER: the table's directory entry is durable before the record refers to it.
@@ -179,15 +182,18 @@ impl<V: Vfs> Content<'_, V> {
             let Some((key, newest)) = heads.min_by_key(|(key, _)| *key) else { break };
             let key = Bytes::copy_from_slice(key);
             let value = newest.value()?;
+
             for reader in self.readers.iter_mut().filter(|reader| reader.key() == Some(&key[..])) {
                 reader.advance()?;
             }
+
             if let Some(value) = value {
                 self.keys += 1;
                 self.has_packed |= is_optimized(&key, value.meta, &value.value);
                 return Ok(Some((key, value)));
             }
         }
+
         match self.readers.first() {
             Some(Reader { backups, backup, .. }) if self.is_counted && backup.keys != self.keys => {
                 Err(Error::corrupt(

@@ -78,6 +78,7 @@ impl<V: Vfs> Backups<V> {
         // ORDER: before the timestamp, so that a backup which finishes meanwhile does not seem to be from the
         // future.
         let last = self.get(None);
+
         let (at, pin) = pin(client, given)?;
         check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
@@ -85,6 +86,7 @@ impl<V: Vfs> Backups<V> {
             // Even a full backup must not add files in clear to encrypted ones.
             self.check_not_encrypted()?;
         }
+
         match last {
             Ok(last) if last.cluster == cluster && last.timestamp >= at && given.is_some() => {
                 Err(BackupError::Superseded(last.number))
@@ -108,9 +110,12 @@ impl<V: Vfs> Backups<V> {
         // On an object store, taking the lock stops a running backup. A mistaken command must not get that
         // far.
         let _admitted = self.admit(client, given, is_full)?;
+
         let (this, _anchor) = &self.anchored()?;
         let _lock = lock(&this.fs, &this.dir)?;
+        // Check again, because another backup may have finished before the lock was taken.
         let (at, _pin, last) = this.admit(client, given, is_full)?;
+
         let chain = last.as_ref().map_or(Ok(Vec::new()), |last| this.chain(last))?;
         let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();
         let cluster = client.cluster().id();
@@ -118,6 +123,7 @@ impl<V: Vfs> Backups<V> {
         let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
+
         let backup = match this.resume(client, &backup, progress) {
             Ok(Some(resumed)) => resumed,
             Err(error) if !is_damage(&error) => return Err(error),
@@ -129,6 +135,7 @@ impl<V: Vfs> Backups<V> {
                 this.write_difference(client, backup, before, progress)?
             }
         };
+
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&this.fs, &this.dir)?;
         this.write_manifest(&backup)?;
@@ -170,9 +177,11 @@ impl<V: Vfs> Backups<V> {
         let mut tables = Writer::new(self, backup).resumable();
         let mut keys = 0;
         let mut old = before.next()?;
+
         scan(client, at, Span { values_above: since, ..Span::default() }, |Pair { key, value }| {
             let value = value.unwrap_or_default();
             let mut old_version = None;
+            // The scan has passed the smaller keys of the previous backup, so those have been deleted.
             while let Some((old_key, old_value)) = old.take_if(|(old_key, _)| *old_key <= key) {
                 if old_key == key {
                     old_version = Some(old_value.version);
@@ -181,6 +190,7 @@ impl<V: Vfs> Backups<V> {
                 }
                 old = before.next()?;
             }
+
             if value.version > since {
                 // An interrupted run may have stored this version.
                 if old_version != Some(value.version) {
@@ -198,14 +208,18 @@ impl<V: Vfs> Backups<V> {
                 // The key is older than in the previous backup, so the cluster's disks were rolled back.
                 return Err(BackupError::OtherCluster);
             }
+
             keys += 1;
             progress(keys);
             Ok(())
         })?;
+
+        // The remaining keys of the previous backup have been deleted since.
         while let Some((old_key, _)) = old {
             tables.add(&old_key, None)?;
             old = before.next()?;
         }
+
         let mut backup = tables.finish()?;
         backup.keys = keys;
         if before.has_packed {

@@ -79,12 +79,14 @@ impl Users {
         if !self.is_shared {
             return Ok(());
         }
+
         let default = SYSTEM.key(SharedRow::DEFAULT_USER)?;
         if self.rows.get(&default).is_some_and(|restored| !SharedRow::is_open(restored))
             && client.wait(txn.get(default))?.is_none_or(|own| SharedRow::is_open(&own.value))
         {
             self.kept.remove(&b"default"[..]);
         }
+
         let mut has_default = false;
         let mut skipped = BTreeSet::new();
         for (key, value) in self.rows {
@@ -98,6 +100,7 @@ impl Users {
             }
             txn.put(key, value);
         }
+
         if !skipped.is_empty() {
             tracing::warn!(users = ?skipped, "the cluster has these users already, so they are not restored");
         }
@@ -105,6 +108,7 @@ impl Users {
             // Clients that are connected already have given no password.
             txn.put(SYSTEM.key(SharedRow::DEFAULT_CREATED)?, txn.start().to_be_bytes().to_vec().into());
         }
+
         // This also conflicts with a concurrent change of a user.
         txn.write(guard()?);
         Ok(())

@@ -109,6 +109,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
             seen.reporter.report([]);
             return true;
         }
+
         match (self.load)() {
             Ok(value) => {
                 *self.value.lock() = Arc::new(value);

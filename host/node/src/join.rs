@@ -138,6 +138,7 @@ impl Joiner<'_> {
         let mut report = Some(report);
         let mut logged = String::new();
         let end = Instant::now() + JOIN_TIMEOUT;
+
         loop {
             let is_starting = report.is_some();
             let attempt = self.attempt().await.unwrap_or_else(Attempt::Refused);
@@ -154,10 +155,14 @@ impl Joiner<'_> {
                 Attempt::Refused(error) | Attempt::Unanswered(error) => error.to_string(),
                 Attempt::Waiting(why) => why,
             };
+
             if why != logged {
                 tracing::warn!(target: LOG_TARGET, "{why}");
                 logged = why;
             }
+
+            // The start succeeds although the node is no member yet. Later attempts continue in the
+            // background.
             send(report.take(), Ok(()));
             self.pause().await;
         }
@@ -182,12 +187,14 @@ impl Joiner<'_> {
             Ok((cluster, StoreInfo { address: address.clone(), ..store.unwrap_or_default() }))
         });
         let answers: Vec<Result<_, ClusterError>> = join_all(asked).await;
+
         // ORDER: ask this store last. `init` assigns all ids before it founds the cluster, so a store that
         // has no id after a member was found is not one of that cluster's first stores.
         let own = self.own_status().await?;
         if own.cluster != 0 {
             return Ok(Attempt::Joined);
         }
+
         let clusters: Vec<u64> = answers.iter().flatten().map(|(of, _)| *of).filter(|of| *of != 0).collect();
         let is_chosen = |cluster: &u64| {
             let votes = clusters.iter().filter(|of| *of == cluster).count();
@@ -199,19 +206,23 @@ impl Joiner<'_> {
                 .seeds
                 .refused("they belong to different clusters, so list the nodes of only one"));
         }
+
         let nodes = answers.iter().flatten().filter(|(of, _)| *of == cluster.unwrap_or(0));
         let nodes: Vec<StoreInfo> = nodes.map(|(_, store)| store.clone()).collect();
         if cluster.is_some() {
             return self.enter(own.store.map_or(0, |store| store.id), nodes).await;
         }
+
         let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
         if let Some(error) = errors().next_back()
             && nodes.is_empty()
         {
+            // Retrying does not help if every seed refuses the credentials.
             let is_denied = errors().all(|error| matches!(error, ClusterError::Denied { .. }));
             let error = self.seeds.refused(error);
             return Ok(if is_denied { Attempt::Refused(error) } else { Attempt::Unanswered(error) });
         }
+
         self.enlist(0, nodes).await?;
         Ok(Attempt::Waiting(match errors().next() {
             Some(error) => format!("waiting for a member of a cluster, or for nokv cluster init: {error}"),
@@ -240,6 +251,7 @@ impl Joiner<'_> {
                 }
             };
         }
+
         // The store list is unavailable without a quorum, which this node may be needed for.
         let overview = cluster.overview().await.unwrap_or_else(|error| {
             tracing::warn!(target: LOG_TARGET, %error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
@@ -255,6 +267,7 @@ impl Joiner<'_> {
             }
             members.push(info);
         }
+
         if !self.seeds.has_chosen_id
             && let Some(address) = self.other_member_with(id, &members).await?
         {
@@ -263,6 +276,7 @@ impl Joiner<'_> {
                 "node id {id} was also assigned to the node at {address}: asking the cluster for another"
             )));
         }
+
         members.retain(|member| member.id != id);
         self.enlist(0, members).await?;
         self.await_admission(id).await.map(|()| Attempt::Joined)
@@ -297,9 +311,11 @@ impl Joiner<'_> {
                 joined => break joined,
             }
         };
+
         if ![0, joined].contains(&cluster.id()) {
             return Err(self.seeds.refused("this directory belongs to another cluster"));
         }
+
         // Wait until the store list includes this store. Stop if the list is unavailable: it cannot change
         // without a quorum.
         while let Ok(overview) = cluster.overview().await {

@@ -210,6 +210,7 @@ impl Local {
                 IoErrorKind::WouldBlock => wrong("another nokv cluster runs in this directory".to_owned()),
                 _ => io::Error::other(error.to_string()),
             })?;
+
         let before = addresses(&dir);
         let nodes = node_count(&dir, nodes)?;
         let mut taken = Vec::new();
@@ -224,6 +225,7 @@ impl Local {
             since: Instant::now(),
             backoff: Duration::ZERO,
         });
+
         let configs = configs.iter().map(std::path::absolute).collect::<io::Result<Vec<_>>>()?;
         let config = configs.into_iter().flat_map(|path| [OsString::from("--config"), path.into()]);
         let mut local = Self {
@@ -235,12 +237,14 @@ impl Local {
             redis: None,
             _lock: lock,
         };
+
         // ORDER: write `cluster.json` before creating any node directory, so that an interrupted start
         // records the cluster size.
         local.write()?;
         for at in 0..local.nodes.len() {
             local.spawn(at)?;
         }
+        // Write the file again, now with the process ids.
         local.write()?;
         Ok(local)
     }
@@ -260,6 +264,7 @@ impl Local {
         let Some(node) = self.nodes.get_mut(at) else { return Ok(()) };
         create_private_dir(&node.spec.dir)?;
         let log = fs::File::options().create(true).append(true).open(node.spec.log())?;
+
         let mut command = Command::new(&self.program);
         command.args(&self.config).arg("serve").arg("--workdir").arg(&node.spec.dir);
         command.args([
@@ -278,15 +283,18 @@ impl Local {
         for other in others.iter().filter(|other| other.id != node.spec.id) {
             command.args(["--peer", &format!("{}={}", other.id, other.addr)]);
         }
+
         let nokv_net::CredentialFiles { ca, cert, key, .. } =
             nokv_net::Credentials::of_process().files().clone();
         let files = [("NOKV_CLUSTER_CA", ca), ("NOKV_CLUSTER_CERT", cert), ("NOKV_CLUSTER_KEY", key)];
         command.envs(files.into_iter().filter_map(|(name, path)| Some((name, path?))));
+
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the
         // nodes cleanly.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
+
         node.child = Some(command.spawn()?);
         node.since = Instant::now();
         Ok(())
@@ -314,10 +322,12 @@ impl Local {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
                 events.push(format!("node {} exited ({status})", node.spec.id));
+
                 // A node that was killed by a signal does not increase the backoff: its next start may well
                 // succeed.
                 let fails = node.since.elapsed() < UPTIME_MIN && status.code().is_some();
                 node.backoff = if fails { (2 * node.backoff).clamp(BACKOFF, BACKOFF_MAX) } else { BACKOFF };
+                // After a short run, wait for the backoff. Otherwise restart the node at once.
                 if node.since.elapsed() < UPTIME_MIN {
                     node.since = Instant::now();
                     events.extend(
@@ -329,12 +339,14 @@ impl Local {
             } else if node.since.elapsed() < node.backoff {
                 continue;
             }
+
             // Reset the timer first, so that a failed start is retried only after the backoff.
             node.since = Instant::now();
             node.spec.addr = free_port(Some(&node.spec.addr))?;
             if let Some(addr) = &mut node.spec.metrics {
                 *addr = free_port(Some(addr))?;
             }
+
             let id = node.spec.id;
             self.spawn(at)?;
             events.push(format!("node {id} was restarted"));

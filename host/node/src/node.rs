@@ -228,9 +228,11 @@ impl Node {
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
+
         let db = Db::open_private(database(options.database))?;
         // From here on, the hot-key trackers leave out the node's own rows.
         db.client_keys();
+
         let is_member = rows::load(&db)?.identity.is_some();
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = match is_member {
@@ -238,12 +240,14 @@ impl Node {
             false => options.others.iter().map(|store| store.address.clone()).collect(),
         };
         let hints = options.join.iter().map(|at| StoreInfo { address: at.clone(), ..StoreInfo::default() });
+
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
             tracing::warn!(
                 target: LOG_TARGET, "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
             );
         }
+
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
         let server = ServerOptions {
             address: options.address,
@@ -268,6 +272,7 @@ impl Node {
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
+
         let automatic =
             AutomaticSplits { size: options.split_bytes.is_none(), load: options.split_load.is_none() };
         let server =
@@ -280,11 +285,14 @@ impl Node {
                 runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
                 super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
             })?;
+
         let own = self_address(server.address());
         let joining = match to_join {
             Some(seeds) if !is_member => Some(Joining::start(seeds, own, credentials)),
             _ => None,
         };
+
+        // If joining fails, stop the node cleanly before reporting the error.
         match joining.transpose() {
             Ok(joining) => Ok(Self { joining, server, db }),
             Err(error) => Self { joining: None, server, db }.stop().and(Err(error)),

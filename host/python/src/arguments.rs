@@ -119,6 +119,7 @@ impl FromPyObject<'_, '_> for Ttl {
 pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
     const SOURCE: &str = "options";
     const EXPECTED: &str = "bool, int, float or str";
+
     let mut text = String::new();
     for (name, value) in keywords {
         let name: String = name.extract()?;
@@ -128,6 +129,7 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
         if name == MAPPED_TABLES {
             continue;
         }
+
         let value = if value.is_instance_of::<PyBool>() {
             toml::Value::Boolean(value.extract()?)
         } else if value.is_instance_of::<PyInt>() {
@@ -139,9 +141,11 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
         } else {
             return Err(wrong_type(&name, EXPECTED, &value));
         };
+
         write!(text, "{}", toml::Table::from_iter([(name, value)]))
             .expect("a table of one scalar has a text");
     }
+
     Options::from_toml_str(&text, SOURCE).map_err(|error| match error {
         // The caller wrote no file, so drop the location.
         Error::InvalidArgument(what) if what.starts_with(SOURCE) => {

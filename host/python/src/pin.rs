@@ -165,6 +165,7 @@ fn freeze_segment(file: &File) -> IoResult<Frozen> {
         Ok(header) => header.write_offset,
         Err(_) => HEADER_BYTES as u64,
     };
+
     let mut buffer = vec![0; SCAN_BYTES];
     let mut start = at;
     let mut read = 0;
@@ -173,6 +174,7 @@ fn freeze_segment(file: &File) -> IoResult<Frozen> {
             read = file.read_at(&mut buffer, at)?;
             start = at;
         }
+
         let head = buffer[(at - start) as usize..read].first_chunk();
         match head.map(|head| Ahead::read(*head, frozen.size - at)) {
             Some(Ahead::Frame(head)) => at += head.frame_len as u64,

@@ -257,6 +257,7 @@ impl Clients {
         self.poll();
         let calls = std::mem::take(&mut self.net.shared().calls);
         self.dropped.retain(|sender| !sender.is_canceled());
+
         for ((machine, id), request, sender) in calls {
             if !self.world.connects(machine, id) {
                 self.dropped.push(sender);
@@ -270,6 +271,7 @@ impl Clients {
                     );
                     let doubled = self.world.counts().doubled;
                     let call = self.world.call(id, request);
+                    // A duplicated commit is allowed only together with a connection reset (rule 2).
                     if commits && self.world.counts().doubled > doubled {
                         let _ = sender.send(Err(reset()));
                     } else {
@@ -283,11 +285,13 @@ impl Clients {
                 }
             }
         }
+
         let timer = self.net.shared().timers.keys().next().map_or(end, |(at, _)| *at);
         self.world.step(end.min(timer).max(self.world.time()));
         while self.world.has_internal_event() {
             self.world.step(self.world.time());
         }
+
         let now = self.world.time();
         for (call, answer) in self.world.answers() {
             if let Some(pending) = self.pending.remove(&call) {
@@ -298,6 +302,7 @@ impl Clients {
         if std::mem::replace(&mut self.deaths, self.world.counts().deaths) != self.deaths {
             self.reset_connections();
         }
+
         let mut shared = self.net.shared();
         shared.now = now;
         while let Some(timer) = shared.timers.first_entry().filter(|timer| timer.key().0 <= now) {

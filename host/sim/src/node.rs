@@ -145,6 +145,7 @@ impl Node {
         self.set_disk(Disk::Well);
         self.incarnation += 1;
         self.workers = SimWorkers::new(seed);
+
         let options = Options {
             hot_ring_enabled: self.write_hot_key_limit > 0,
             write_hot_key_limit: self.write_hot_key_limit,
@@ -153,6 +154,7 @@ impl Node {
         // Not the shared `TestDb`: `World::store` publicly returns a store on `MemFs`.
         let db: Db<MemFs, BuiltinIndex> = Db::open_on(self.fs.clone(), options)?;
         db.client_keys();
+
         let address = self.address();
         let zone = world.zones.get(self.id as usize - 1).cloned().unwrap_or_default();
         let options = StoreOptions {
@@ -170,6 +172,7 @@ impl Node {
             reserve_bytes: RESERVE_BYTES,
             split_load,
         };
+
         let mut store = Store::open(db, options)?;
         if self.level == CLUSTER_VERSION {
             store.enable_read_pool(self.cached_rows(world));

@@ -20,13 +20,16 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     batch.log_offset = 0;
     batch.echoed_log_offset = 0;
     batch.beat.iter_mut().for_each(|beat| (beat.heard, beat.links, beat.lacks_links) = Default::default());
+
     if level >= 4 {
         return;
     }
+
     batch.clock = None;
     if level >= 3 {
         return;
     }
+
     batch.from_mark = None;
     batch.to_mark = None;
     for raft in batch.messages.iter_mut().flat_map(|message| &mut message.message) {
@@ -35,6 +38,7 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     if level >= 2 {
         return batch.beat.iter_mut().for_each(|beat| (beat.brief, beat.knows_all) = (false, false));
     }
+
     batch.level = 0;
     batch.orders.retain(|order| !matches!(order.what, Some(What::Judge(_) | What::Resolve(_))));
     for order in &mut batch.orders {
@@ -68,6 +72,7 @@ pub(crate) fn strip_request(request: &mut Request) {
     request.uses_reserve = false;
     request.take_timestamps = 0;
     request.run_at = 0;
+
     match &mut request.command {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
         Some(

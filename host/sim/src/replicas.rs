@@ -103,6 +103,7 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
             let Some(region) = state.and_then(|state| state.region.as_ref()) else { continue };
             let id = store.info().id;
             let index = export.head().applied.unwrap_or_default().index;
+
             if let Some(wrong) =
                 check_counters(store.db(), group.peer()).map_err(|error| error.to_string())?
             {
@@ -111,6 +112,7 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
                     region.id
                 ));
             }
+
             let rows = rows(store.db(), &FAMILIES, (&region.start, &region.end), usize::MAX)?;
             let Some((other, theirs)) = first.get(&(region.id, index)) else {
                 first.insert((region.id, index), (id, rows));
@@ -139,6 +141,7 @@ fn layout_error(world: &World) -> Option<String> {
     if !is_whole || by_start.last().is_none_or(|last| !last.end.is_empty()) {
         return Some(format!("the regions do not cover each key once: {by_start:?}"));
     }
+
     let mut applied: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for store in world.running() {
         for group in store.groups() {
@@ -149,6 +152,7 @@ fn layout_error(world: &World) -> Option<String> {
             applied.entry(region.id).or_default().push(group.applied_position().index);
         }
     }
+
     let lags = |(region, all): &(&Region, &Vec<u64>)| {
         all.len() != region.peers.len() || all.iter().any(|at| *at != all[0])
     };
@@ -189,6 +193,7 @@ pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>,
     if let Some(what) = layout_error(world) {
         return Ok(Some(what));
     }
+
     let families: &[CfId] = if is_swept { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };
     for store in world.running() {
         let id = store.info().id;

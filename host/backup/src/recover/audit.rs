@@ -48,18 +48,21 @@ impl Survivors {
         let losses = Losses { missing: self.missing(), ..Losses::default() };
         let mut audit =
             Audit { survivors: self, losses, partial: BTreeMap::new(), lock_bytes: 0, partial_bytes: 0 };
+
         let copies = || self.parts.iter().filter_map(|part| Some((&part.range, part.replica.as_ref()?)));
         let collected = copies().map(|(_, replica)| replica.outcomes_from).max().unwrap_or_default();
         let mut flushed = [0; SPACES];
         for (_, replica) in copies() {
             flushed = std::array::from_fn(|space| flushed[space].max(replica.last_flushes[space]));
         }
+
         for (range, replica) in copies() {
             // A flush has no links. This copy may be from before one that another copy has.
             let lacks_flush = (0..SPACES).any(|space| {
                 replica.last_flushes[space] < flushed[space]
                     && !Selection::rows(1 << space).ranges(&range.start, &range.end).is_empty()
             });
+
             // A copy lacks only transactions that started above its safe point, and their links may be
             // collected. If part of a region has a newer copy, even a transaction within that region may be
             // cut, and it has no links.
@@ -70,6 +73,8 @@ impl Survivors {
             audit.locks(replica, range, tick)?;
             audit.links(replica, range, tick)?;
         }
+
+        // A partial transaction has committed, whatever its surviving locks say.
         let committed: BTreeSet<u64> = audit.partial.keys().map(|(start, _)| *start).collect();
         for lock in &mut audit.losses.locks {
             lock.is_committed = committed.contains(&lock.start);
@@ -134,6 +139,7 @@ impl Audit<'_> {
             if ![links::AT_PRIMARY, links::AT_SECONDARY].contains(&row.meta) {
                 continue;
             }
+
             let start = row.version.0;
             let (commit, others) = links::decode(&row.value)?;
             let mut present = vec![&row.key[..]];
@@ -145,10 +151,12 @@ impl Audit<'_> {
                 };
                 if is_there { present.push(other) } else { missing.push(other) }
             }
+
             if let Some(first) = missing.first() {
                 let primary = if row.meta == links::AT_PRIMARY { &row.key[..] } else { first };
                 self.add_partial(primary, start, commit, &present, &missing);
             } else if others.iter().any(|other| other.is_empty()) {
+                // An empty key means that the status record could not list all of the transaction's regions.
                 self.add_unchecked(&row.key, start);
             }
         }

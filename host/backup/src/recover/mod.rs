@@ -157,17 +157,20 @@ impl<V: Vfs> Backups<V> {
         create_dir(&self.fs, &self.dir)?;
         let (this, _anchor) = &self.anchored()?;
         let _lock = lock(&this.fs, &this.dir)?;
+
         // A recovered backup is not a snapshot, and may be older than an existing one, so it joins no chain.
         if !this.numbers()?.is_empty() {
             return Err(BackupError::Occupied(this.dir.clone()));
         }
         this.remove_unfinished(1, 0)?;
+
         let mut rows = 0;
         let mut tick = || {
             rows += 1;
             progress(rows);
         };
         let mut losses = survivors.audit(&mut tick)?;
+
         let mut timestamp = last_timestamp_of(survivors.window.time_ms);
         let mut tables = Writer::new(this, Backup::empty(1, survivors.cluster, timestamp, None));
         let mut pairs = survivors.pairs(&KeyRange { start: FIRST_KEY, end: Bytes::new() }, false);
@@ -182,6 +185,7 @@ impl<V: Vfs> Backups<V> {
                 tables.add(&key, Some(&value))?;
             }
         }
+
         let mut backup = tables.finish()?;
         backup.keys = backup.changes;
         backup.timestamp = timestamp;
@@ -189,6 +193,7 @@ impl<V: Vfs> Backups<V> {
         if is_colocated {
             backup.format = backup.format.max(FORMAT_COLOCATED);
         }
+
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&this.fs, &this.dir)?;
         this.write_manifest(&backup)?;

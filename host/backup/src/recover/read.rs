@@ -89,6 +89,7 @@ impl Pairs<'_> {
                 }
                 continue;
             };
+
             let (key, order) = match (versions.key(), locks.key()) {
                 (Some(key), Some(locked)) => match if reverse { locked.cmp(key) } else { key.cmp(locked) } {
                     Ordering::Greater => (locked, Ordering::Greater),
@@ -98,6 +99,7 @@ impl Pairs<'_> {
                 (None, locked) => (locked.unwrap_or_default(), Ordering::Greater),
             };
             let key = Bytes::copy_from_slice(key);
+
             let mut value = None;
             if order.is_ge() {
                 if let Some(row) = locks.value()? {
@@ -105,6 +107,8 @@ impl Pairs<'_> {
                 }
                 step(locks)?;
             }
+
+            // A committed lock is newer than the key's stored versions, so it takes precedence.
             if order.is_le() {
                 if value.is_none()
                     && let Some(entry) = versions.entry()?
@@ -117,6 +121,7 @@ impl Pairs<'_> {
                 }
                 step(versions)?;
             }
+
             if let Some(value) = value.filter(|value| !value.deleted) {
                 return Ok(Some((key, value)));
             }

@@ -115,14 +115,18 @@ impl Survivors {
             store.apply_committed()?;
             stores.push(store);
         }
+
         let Some(cluster) = stores.first().map(Store::cluster) else {
             return Err(BackupError::Unfit("no directory was given".to_owned()));
         };
+
+        // Find each region's newest term among all survivors before any uncommitted entry is applied.
         let mut last_terms = std::collections::BTreeMap::new();
         for group in stores.iter().flat_map(Store::groups) {
             let term: &mut u64 = last_terms.entry(group.region().id).or_default();
             *term = group.raft().last_term().max(*term);
         }
+
         let mut replicas = Vec::new();
         let mut newest_control = None;
         let mut window = TimeWindow::default();
@@ -153,6 +157,7 @@ impl Survivors {
                 }
             }
         }
+
         Self {
             parts: best_copies(&replicas),
             cluster,
@@ -257,12 +262,15 @@ fn open_store(overlay: Overlay, dir: &str) -> Result<Store<Overlay>> {
         level0_stop_tables: LEVEL0_TABLES,
         ..Options::new(dir)
     };
+
     let db = Db::open_on(overlay, nokv_node::internal::database(options))?;
     db.engine().stop_merges();
+
     let identity = if db.cf(rows::FAMILY_NAME) == Some(rows::FAMILY) { rows::identity(&db)? } else { None };
     let Some(identity) = identity else {
         return Err(BackupError::Unfit(format!("{dir} is not the directory of a member of a cluster")));
     };
+
     // A disk that is known to be an older copy may not vote, but its data is as good as that of a lagging
     // node.
     trust_disks(&db)?;

@@ -173,12 +173,15 @@ impl Call {
         let Some(mut serving) = service.serve(method, &self) else {
             return self.outbound.lock().end(Status::unimplemented("there is no such method"));
         };
+
         let result = poll_fn(|cx| {
             // Do not start work whose deadline has passed: the timer below fires only on its next tick.
             if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Poll::Ready(Err(too_late()));
             }
             self.inbound.lock().fill(cx, &self.account)?;
+
+            // All connections pause until an evicted one has freed its memory.
             if self.account.quota().is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -188,10 +191,12 @@ impl Call {
                 polled => polled,
             }
         });
+
         let result = match deadline {
             Some(deadline) => timeout_at(deadline, result).await.unwrap_or_else(|_| Err(too_late())),
             None => result.await,
         };
+
         let status = result.err().unwrap_or_else(|| Status::ok(""));
         if status.code() == Code::PermissionDenied {
             self.actor().denied(&self.path, status.message());

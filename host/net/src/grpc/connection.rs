@@ -114,19 +114,24 @@ impl Server {
         let frame_bytes = if large_frames.is_ok() { LARGE_FRAME_BYTES } else { SMALL_FRAME_BYTES };
         let mut closing = Closing(handshake(io, frame_bytes).await?);
         let connection = &mut closing.0;
+
+        // Without authentication, the handshake alone lifts the timeout for a new connection.
         if self.authenticator.is_open() {
             peer.authenticated.notify_one();
         }
+
         let mut keepalive = pin!(keepalive(connection.ping_pong()));
         let mut calls = FuturesUnordered::new();
         let mut window = NARROW_WINDOW_BYTES;
         let mut wide = None;
         let mut anonymous = None;
         poll_fn(|cx| {
+            // All connections pause until an evicted one has freed its memory.
             if account.quota().is_evicting() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             while let Poll::Ready(next) = connection.poll_accept(cx)? {
                 let Some((request, mut respond)) = next else { return Poll::Ready(Ok(())) };
                 let deadline = match headers::check(&request) {
@@ -145,11 +150,13 @@ impl Server {
                     Err(status) => refuse(&mut respond, status),
                 }
             }
+
             while calls.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
             let wanted = self.window(account, &mut wide);
             if std::mem::replace(&mut window, wanted) != wanted {
                 connection.set_target_window_size(wanted);
             }
+
             keepalive.as_mut().poll(cx).map(Ok)
         })
         .await

@@ -191,6 +191,7 @@ impl Credentials {
             .max_frame_size(LARGE_FRAME_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+
         let socket = dial(address).await.map_err(unreachable)?;
         let (endpoint, io): (_, Box<dyn Io>) = match &self.tls {
             None => (endpoint, Box::new(socket)),
@@ -200,10 +201,12 @@ impl Credentials {
                 (endpoint.origin(origin), shaken.map_err(|_| unreachable("the TLS handshake timed out"))??)
             }
         };
+
         let token = match &self.token {
             Some(token) => Some(token.fresh().await),
             None => None,
         };
+
         let channel = endpoint.connect_with_connector(Once(Some(io))).await;
         let channel = channel.map_err(|_| unreachable("the connection was closed"))?;
         Ok(InterceptedService::new(channel, Bearer(token)))

@@ -91,12 +91,15 @@ impl Inbound {
                 [1, ..] if self.names_compression => return Err(headers::compression_is_unsupported()),
                 _ => return Err(Status::internal("the compressed flag of a message is invalid")),
             };
+
             if len > self.bytes_max {
                 let what = format!("a message of {len} bytes: the limit is {}", self.bytes_max);
                 return Err(Status::resource_exhausted(what));
             }
+
             let (more, rest) = rest.split_at(rest.len().min(len - self.partial.len()));
             let arrived = self.partial.len() + more.len();
+            // Grow with the data that has arrived, so that a declared length alone reserves no memory.
             if arrived > self.partial.capacity() {
                 self.partial.reserve_exact(len.min(4 * arrived) - self.partial.len());
             }
@@ -104,6 +107,7 @@ impl Inbound {
             if arrived < len {
                 return Ok(());
             }
+
             self.head.clear();
             self.complete.push_back(std::mem::take(&mut self.partial));
             self.waiting += HEAD_BYTES + len;

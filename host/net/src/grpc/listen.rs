@@ -113,11 +113,13 @@ impl Connections {
         tokio::spawn(authenticator.clone().watch(changed));
         let server = Arc::new(Server::new(authenticator, services, self.limits));
         let quota = self.quota;
+
         loop {
             let Ok((socket, from)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
+
             let (slot, closed) = quota.take();
             let server = server.clone();
             let changes = changes.clone();
@@ -132,6 +134,8 @@ impl Connections {
                     tracing::debug!(%from, %error, "a connection failed");
                 }
             });
+
+            // Accept no more connections until an evicted one has freed its socket and memory.
             while quota.is_evicting() {
                 tokio::task::yield_now().await;
             }
@@ -174,6 +178,7 @@ async fn serve_connection(
                 Actor::new(Port::Native, None, &from.to_string()).denied("connect", &reason);
             }
         })?;
+
     let peer = Peer::new(from, identity);
     let revoked =
         async { while changes.changed().await.is_ok() && server.authenticator.is_still_valid(&peer) {} };

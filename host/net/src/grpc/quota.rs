@@ -211,11 +211,14 @@ impl ConnectionQuota {
             let idle_ms = now_us.saturating_sub(usage.active_us.load(Ordering::Relaxed)) / 1000;
             (u128::from(idle_ms) + IDLE_MS_MIN) * weight(usage.get().1) as u128
         };
+        // `max_by_key` returns the last of equal scores, so reversing makes the oldest connection lose a tie.
         let of_class = table.entries.iter().rev().filter(|(_, entry)| entry.usage.get().0 == Some(class));
         let Some((&id, _)) = of_class.max_by_key(|(_, entry)| score(&entry.usage)) else { return false };
+
         self.closing.fetch_add(1, Ordering::Relaxed);
         self.remove(table, id);
         table.closed += 1;
+
         // Log with exponentially decreasing frequency, so that a connection flood cannot fill the log.
         if table.closed.is_power_of_two() {
             tracing::warn!(

@@ -83,6 +83,7 @@ impl Tls {
             .map_err(io::Error::other)?
             .dangerous()
             .with_custom_certificate_verifier(verifier.clone());
+
         let mut acceptor = None;
         let mut loaded = None;
         let mut client = match own {
@@ -90,6 +91,9 @@ impl Tls {
             Some((cert, key)) => {
                 let cert = PemFile("certificate", cert);
                 let identity = pem::identity(cert, PemFile("key", key))?;
+
+                // A store both accepts and opens connections, so its certificate must be valid for both
+                // usages.
                 if is_store && let Some((first, rest)) = identity.cert.split_first() {
                     verifier
                         .verify_server_cert(first, rest, &store_name(), &[], UnixTime::now())
@@ -105,6 +109,7 @@ impl Tls {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
+
         client.alpn_protocols = vec![HTTP_2.to_vec()];
         pem::record_expiry((if is_store { "node" } else { "client" }, "CA"), loaded.as_deref(), &trusted);
         Ok(Self { connector: Arc::new(client).into(), acceptor, verifier, identity: loaded })

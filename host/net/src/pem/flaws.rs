@@ -31,6 +31,7 @@ pub(super) fn of_key(der: &[u8], rsa_bits_max: usize) -> Option<String> {
     let certificate = Certificate::from_der(der)?;
     let algorithm = &certificate.fields().subject_public_key_info().algorithm;
     let curve = algorithm.parameters.as_ref().and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
+
     let kind = match (algorithm.oid, curve) {
         (rfc8410::ID_ED_25519, _) | (_, Some(rfc5912::SECP_256_R_1 | rfc5912::SECP_384_R_1)) => return None,
         (rfc5912::RSA_ENCRYPTION, _) => {
@@ -49,6 +50,7 @@ pub(super) fn of_key(der: &[u8], rsa_bits_max: usize) -> Option<String> {
         (rfc5912::ID_EC_PUBLIC_KEY, None) => "a key with explicit curve parameters".to_owned(),
         (other, None) => format!("a key of the type {other}"),
     };
+
     Some(format!(
         "has {kind}, but only P-256, P-384, Ed25519 and RSA of {RSA_BITS_MIN} to {rsa_bits_max} bits are supported"
     ))
@@ -111,6 +113,7 @@ pub(crate) fn describe(error: &Error) -> String {
         Error::AlertReceived(Alert::CertificateRevoked) => &Flaw::Revoked,
         other => return format!("is not accepted: {other}"),
     };
+
     match flaw {
         Flaw::ExpiredContext { not_after, .. } => format!("has expired (at {})", date(*not_after)),
         Flaw::NotValidYetContext { not_before, time } => {

@@ -99,6 +99,7 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
             None => key.refuse("the key is malformed, or of an unsupported type"),
         }
     })?;
+
     // Of webpki's parsers, only that for trust anchors reads X.509 version 1.
     let key_of = |der| x509::wrap_key(&webpki::anchor_from_trusted_cert(der).ok()?.subject_public_key_info);
     let keys: Vec<_> = rest.iter().map(key_of).collect();
@@ -111,6 +112,7 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
             }
         });
     }
+
     // TLS 1.2 requires each certificate to be followed by its issuer.
     let mut parsed: Vec<_> = rest.iter().map(|der| Certificate::from_der(der)).collect();
     let mut chain = Vec::new();
@@ -121,6 +123,7 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
         });
     }
     chain.append(&mut rest);
+
     Ok(Arc::new(CertifiedKey::new(chain, signer)))
 }
 

@@ -60,16 +60,19 @@ pub(super) fn apply(
                 listed.extend(list.entries().iter().map(|(serial, _)| serial.clone()));
             }
         }
+
         if revoked.get(&key).is_some_and(|issued| !issued.serials.is_subset(&listed)) {
             tracing::warn!(
                 file = ?file.1,
                 "this CA file lacks revocations that were loaded before; they hold only until a restart"
             );
         }
+
         for serial in listed {
             added += usize::from(revoked.entry(key.clone()).or_default().serials.insert(serial));
         }
     }
+
     // A peer need not present an intermediate CA that the file itself trusts.
     for ca in &cas {
         if covers(&revoked, ca)
@@ -79,11 +82,14 @@ pub(super) fn apply(
         }
     }
     drop(revoked);
+
     if added > 0 {
         tracing::info!(target: crate::audit::TARGET, file = ?file.1, certificates = added, "loaded new revocations");
         VERSION.fetch_add(1, Ordering::Release);
         GROWN.notify_waiters();
     }
+
+    // Fail only now, so that the valid lists in the file take effect in any case.
     if is_verified.contains(&false) {
         return Err(file.invalid_file(
             "a revocation list in it is damaged, or is not signed by a CA in this file with a supported algorithm",

@@ -89,6 +89,7 @@ impl Verifier {
         else {
             return Err(error);
         };
+
         let fields = certificate.fields();
         let is_eligible = match cause(&error) {
             Some(webpki::Error::UnsupportedCertVersion) => {
@@ -103,6 +104,7 @@ impl Verifier {
         if !is_eligible {
             return Err(error);
         }
+
         flaws::check(&certificate, usage, now)?;
         let mut unconstrained = self.roots.roots.iter().filter(|ca| ca.name_constraints.is_none());
         if unconstrained.any(|ca| *ca == own || is_issuer(ca, &certificate)) { Ok(()) } else { Err(error) }

@@ -31,6 +31,7 @@ impl Survey {
         let regions = if facts.cluster == 0 { Vec::new() } else { regions(facts) };
         let map = newest_map(facts);
         let mut stores = stores(facts, map, &regions);
+
         for view in &regions {
             for replica in &view.replicas {
                 let Some(StoreView { totals, .. }) = stores.get_mut(&replica.store) else { continue };
@@ -45,7 +46,9 @@ impl Survey {
                     totals.commands_per_second.saturating_add(replica.commands_per_second);
             }
         }
+
         let stored = map.map_or(0, |node| node.status.replication_factor);
+        // Prefer an error that says more than "unreachable", such as refused credentials.
         let error =
             facts.errors.values().max_by_key(|error| !matches!(error, ClusterError::Unreachable { .. }));
         Self {
@@ -112,15 +115,18 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
     let row = rows.find(|row| row.store.as_ref().is_some_and(|store| store.id == id));
     let set = map.and_then(|node| node.member(id)).map_or(StoreState::Good, |member| member.state());
     let heard = facts.nodes.values().filter_map(|node| node.member(id)?.silent_ms).min();
+
     let known = StoreView {
         info: info.clone(),
         state: row.map_or(set, |row| row.state()),
         silent_ms: heard.or(row.map(|row| row.silent_ms)),
         ..StoreView::default()
     };
+
     let Some(node) = facts.nodes.get(&id) else {
         return StoreView { why_down: Some(why_down(facts, &info.address)), ..known };
     };
+
     let own = node.member(id).map(|own| (own.sick(), own.free_bytes));
     let (sick, free) = own.or(row.map(|row| (row.sick(), row.free_bytes))).unwrap_or((Sickness::Well, 0));
     StoreView {
@@ -223,12 +229,14 @@ fn region_view(
     };
     let peers: Vec<(&Peer, Option<&Claim<'_>>)> =
         region.peers.iter().map(|peer| (peer, claim_of(peer))).collect();
+
     let follows = |claim: &Claim<'_>, (peer, leader): (&Peer, &Claim<'_>)| {
         let is_same_term = claim.raft.zip(leader.raft).is_none_or(|(own, leader)| own.term == leader.term);
         claim.raft.is_none_or(|raft| raft.leader == peer.id)
             && is_same_term
             && facts.are_linked(claim.store, leader.store)
     };
+
     let replica = |(peer, claim): &(&Peer, Option<&Claim<'_>>)| ReplicaView {
         store: peer.store,
         votes: [members.voters.contains(&peer.id), members.voters_outgoing.contains(&peer.id)],
@@ -241,6 +249,7 @@ fn region_view(
         replicas: peers.iter().map(replica).collect(),
         ..RegionView::default()
     };
+
     // A leader that has been cut off may not know it yet, so its own word is not enough.
     let is_followed = |leader: &(&Peer, &Claim<'_>)| {
         let is_follower = |store| {
@@ -250,10 +259,12 @@ fn region_view(
         };
         view.has_majority(|replica| is_follower(replica.store))
     };
+
     let leaders = peers.iter().filter_map(|(peer, claim)| Some((*peer, claim.filter(|claim| claim.leads)?)));
     let is_reported = |store| report.is_some_and(|report| report.leader == store);
     let leader = leaders.filter(is_followed).max_by_key(|(peer, _)| is_reported(peer.store));
     view.leader = leader.map(|(peer, _)| peer.store);
+
     let leader_raft = leader.and_then(|(_, claim)| claim.raft);
     view.committed = leader_raft.map(|raft| raft.committed);
     let reported = report.and_then(|report| report.report.as_ref());
@@ -277,11 +288,14 @@ fn region_view(
             && claim.region.version > 0
             && claim.raft.is_none_or(|raft| !raft.installing);
         if let (Some(raft), Some(committed)) = (claim.raft, view.committed) {
+            // Compare with the commit index that the survey saw first. Under load, a replica may never reach
+            // the latest one.
             let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
             replica.has_log = takes_part && raft.last_index >= target;
             replica.is_caught_up = takes_part && raft.applied >= target;
             replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
         } else {
+            // The log positions cannot be compared, so rely on a probe or on the leader's report.
             let is_proven = if region.id != control::REGION && facts.can_probe() {
                 facts.probed.contains(&(region.id, peer.store))
             } else {
@@ -291,6 +305,7 @@ fn region_view(
             replica.has_log = replica.is_caught_up;
         }
     }
+
     view.replicas.sort_by_key(|replica| (Some(replica.store) != view.leader, replica.store));
     require_links(facts, &mut view.replicas);
     view

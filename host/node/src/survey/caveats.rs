@@ -33,6 +33,7 @@ impl Survey {
     /// unhealthy.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
+
         let of_lone_voters = |votes: bool| -> BTreeSet<u64> {
             let replicas =
                 self.regions.iter().filter(|view| view.voters() == 1).flat_map(|view| &view.replicas);
@@ -46,10 +47,12 @@ impl Survey {
                 list(learners),
             ));
         }
+
         let pairs = self.regions.iter().filter(|view| view.voters() == 2).count();
         if pairs > 0 {
             caveats.push(format!("{} with two voters: both must run", plural(pairs as u64, "region")));
         }
+
         for store in self.members().filter(|store| store.totals.learners_behind > 0) {
             let regions = plural(store.totals.learners_behind, "region");
             caveats.push(format!(
@@ -58,12 +61,14 @@ impl Survey {
                 self.progress_of(store, false)
             ));
         }
+
         caveats.extend(self.regions.iter().flat_map(affinity_notes));
         let old = self.ids(|store| store.is_old);
         if !old.is_empty() {
             caveats
                 .push(format!("an older release runs on {}: load and lag are unknown there", stores(&old)));
         }
+
         caveats.extend(self.members().filter(|store| store.shortened_history_ms != 0).map(|store| {
             let history = whole_seconds(store.shortened_history_ms / 1000);
             format!(
@@ -71,6 +76,7 @@ impl Survey {
                 named(store)
             )
         }));
+
         caveats
     }
 }

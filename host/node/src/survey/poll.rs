@@ -71,19 +71,23 @@ impl<N: Net> Surveyor<N> {
         let mut facts = Facts { cluster, ..Facts::default() };
         let mut seeds = [self.client.store_addresses(), hints, known].concat();
         let mut pauses = PAUSES_MS.into_iter();
+
         loop {
             let is_undecided = facts.cluster == 0;
             self.ask_nodes(&mut facts, seeds.clone()).await;
+            // The first seed to answer decides the cluster. Start again if most seeds belong to another one.
             if is_undecided && let Some(cluster) = other_majority(&facts, &seeds) {
                 facts = Facts { cluster, ..Facts::default() };
                 self.ask_nodes(&mut facts, seeds).await;
             }
+
             let mut survey = Survey::of(&facts);
             for view in &survey.regions {
                 if let Some(committed) = view.committed {
                     facts.targets.entry(view.region.id).or_insert(committed);
                 }
             }
+
             let learned = [
                 self.ask_scheduler(&mut facts, &survey).await,
                 self.probe(&mut facts, &survey).await,
@@ -92,6 +96,7 @@ impl<N: Net> Surveyor<N> {
             if learned.contains(&true) {
                 survey = Survey::of(&facts);
             }
+
             let misses_overview = facts.overview.is_none() && survey.control_leader().is_some();
             let is_done = is_enough(&survey) || survey.is_settled() && !misses_overview;
             let pause = if is_done { None } else { pauses.next() };
@@ -99,6 +104,7 @@ impl<N: Net> Surveyor<N> {
                 self.remember(&survey);
                 return survey;
             };
+
             seeds = facts.nodes.values().map(|node| node.address.clone()).collect();
             self.client.net().sleep(pause).await;
         }
@@ -181,6 +187,7 @@ impl<N: Net> Surveyor<N> {
         let mut calls = FuturesUnordered::new();
         let mut found = seeds.clone();
         let mut last_sent_ms = 0;
+
         loop {
             for address in found {
                 if asked.len() < ADDRESSES_MAX && asked.insert(address.clone()) {
@@ -192,6 +199,8 @@ impl<N: Net> Surveyor<N> {
                     });
                 }
             }
+
+            // Wait for the whole timeout only if a pending node is likely to answer.
             let short_ms = self.timeout_ms / UNHEARD_DIVISOR;
             let next = if waiting.iter().any(|address| is_expected(facts, address)) {
                 calls.next().await
@@ -199,10 +208,12 @@ impl<N: Net> Surveyor<N> {
                 let left_ms = (last_sent_ms + short_ms).saturating_sub(net.now_ms());
                 self.within(left_ms, calls.next()).await.flatten()
             };
+
             let Some((address, answer)) = next else {
                 facts.errors.extend(waiting.into_iter().map(|at| (at.clone(), timed_out(&at, short_ms))));
                 return;
             };
+
             waiting.remove(&address);
             let is_seed = seeds.contains(&address);
             if let Err(error) =
@@ -210,6 +221,7 @@ impl<N: Net> Surveyor<N> {
             {
                 facts.errors.insert(address, error);
             }
+
             let missing = facts.mentioned().filter(|store| !facts.nodes.contains_key(&store.id));
             found = missing.map(|store| &store.address).filter(|at| !asked.contains(*at)).cloned().collect();
         }
@@ -271,8 +283,10 @@ impl<N: Net> Surveyor<N> {
         let Some(node) = holders.iter().find_map(|replica| facts.nodes.get(&replica.store)) else {
             return false;
         };
+
         let address = node.address.clone();
         let before = facts.located.len();
+
         for (mut key, end) in survey.gaps() {
             while facts.located.len() < LOOKUPS_MAX {
                 // A gap that the map cannot fill stays in the survey, and is reported as such.
@@ -335,6 +349,7 @@ fn accept(
     named: Vec<StoreInfo>,
     is_seed: bool,
 ) -> Result<()> {
+    // The first member decides the cluster, so the nodes that answered before it must be checked again.
     if facts.cluster == 0 && status.cluster != 0 && is_seed {
         facts.cluster = status.cluster;
         for (id, earlier) in std::mem::take(&mut facts.nodes) {
@@ -344,11 +359,13 @@ fn accept(
             }
         }
     }
+
     check_cluster(facts.cluster, address, &status)?;
     let address = address.to_owned();
     let Some(id) = status.store.as_ref().map(|store| store.id) else {
         return Err(ClusterError::Protocol { address, what: "expected a node id" });
     };
+
     facts.named.extend(named.into_iter().map(|store| (store.id, store)));
     facts.nodes.insert(id, Answered { address, status });
     Ok(())

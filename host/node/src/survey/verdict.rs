@@ -290,6 +290,7 @@ impl Survey {
         if is_starting && (self.control_leader().is_none() || !self.gaps().is_empty()) {
             return Some("the cluster has no leader yet, or does not know all its regions".to_owned());
         }
+
         self.regions.iter().find_map(|view| {
             let own = view.replica_on(id);
             let votes = own.is_some_and(ReplicaView::is_voter);
@@ -300,6 +301,7 @@ impl Survey {
                 let voters = view.replicas.iter().filter(counts).count();
                 store.may_hold(view) && view.is_reachable() && voters < self.wanted(view)
             };
+
             let why = match own {
                 Some(own) if (votes && view.lags(own)) || (is_starting && view.is_behind(own)) => {
                     "has a replica here that is catching up"

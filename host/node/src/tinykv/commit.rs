@@ -80,6 +80,7 @@ impl RequestContext<'_> {
         if key == primary {
             return Ok(None);
         }
+
         let command = |primary: &Bytes| {
             let primary = primary.clone();
             let keys = vec![key.clone()];
@@ -91,6 +92,7 @@ impl RequestContext<'_> {
             // secondary.
             answer = self.ask(&command(primary)).await?;
         }
+
         Ok(match answer {
             Ok(_) | Err(Refused::Committed(_)) => None,
             // Unless the key has a rollback record, another client has committed the lock in the meantime.

@@ -73,10 +73,12 @@ impl RequestContext<'_> {
             if let Some(at) = self.committed_at(primary, start).await? {
                 return Ok(Ok(at));
             }
+            // Committing a primary that the request does not name needs a permission check of its own.
             if default_key(primary).is_none() || !self.caller().may(nokv_net::Level::Write, primary) {
                 return Ok(Err(abort("the primary key of the transaction is not committed")));
             }
         }
+
         let may_raise = self.may_raise_commits()?;
         // The Go gateway commits at start + 1. The prewrite always raises the minimum above that, so skip the
         // futile attempt.
@@ -89,6 +91,7 @@ impl RequestContext<'_> {
             let fresh = self.now().await?.max(least);
             decision = self.client().commit_primary(primary, start, fresh, true).await?;
         }
+
         Ok(match decision {
             Decision::Committed(at) => Ok(at),
             Decision::TooLow(minimum) => Err(commit_expired(keys::to_client_key(primary), least, minimum)),

@@ -62,6 +62,7 @@ impl Control {
         while net.now_ms() < until_ms {
             let command = Some(Command::Locate(Locate { key: key.clone() }));
             let request = Request { cluster, command, ..Request::default() };
+
             for address in &self.addresses {
                 let mut answer = self.ask(address, request.clone()).await;
                 // A store without a replica of the control region redirects to a store that has one.
@@ -77,6 +78,7 @@ impl Control {
                     return Ok(location);
                 }
             }
+
             net.sleep(PAUSE_MS).await;
         }
         Err(Status::internal("cannot locate the region: no replica of the control region responds"))
@@ -154,6 +156,7 @@ impl Control {
         let net = self.cluster.net();
         let until_ms = net.now_ms() + REQUEST_TIMEOUT_MS;
         let cluster = self.id().await?;
+
         while cluster != 0 && net.now_ms() < until_ms {
             let Location { region, stores, leader } = self.locate(cluster, &OWN_KEY).await?;
             let region = region.unwrap_or_default();
@@ -161,6 +164,7 @@ impl Control {
             // Follow the leader hints of peers that no longer lead.
             while let Some(peer) = leader.take() {
                 let Some(store) = stores.iter().find(|store| store.id == peer.store) else { break };
+
                 let request = Request {
                     cluster,
                     region: region.id,
@@ -168,6 +172,7 @@ impl Control {
                     command: Some(Command::Ids(Ids { count })),
                     ..Request::default()
                 };
+
                 match self.ask(&store.address, request).await {
                     Some(Answer::IdRange(range)) if range.count == count => return Ok(range),
                     Some(Answer::Refusal(refusal)) => {
@@ -181,6 +186,7 @@ impl Control {
                     break;
                 }
             }
+
             net.sleep(PAUSE_MS).await;
         }
         Err(Status::internal("cannot allocate ids: the control region has no leader"))

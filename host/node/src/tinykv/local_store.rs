@@ -179,11 +179,13 @@ impl LocalStore {
         let begun_ms = net.now_ms();
         let id = context.region_id;
         let mut age_ms = MAP_MS;
+
         loop {
             let map = self.map(age_ms).await?;
             let region = map.regions.get(&id).filter(|region| keys::span(region).is_some());
             let wanted = context.region_epoch.map(age_of);
             let order = region.and_then(|region| Some(wanted?.cmp(&age_of(keys::epoch(region)))));
+
             match (region, order) {
                 (Some(region), Some(Ordering::Equal)) => {
                     for key in keys.iter().filter(|key| !key.is_empty()) {
@@ -202,6 +204,8 @@ impl LocalStore {
                 }
                 // The cached region list may be stale, so refresh it and check again.
                 _ if age_ms != 0 => age_ms = 0,
+                // The client's epoch is newer, so this replica lags. Redirect to the leader, or wait to catch
+                // up.
                 (Some(region), Some(Ordering::Greater)) if !map.led.contains(&id) => {
                     let leader = self.leader(&map, region).await.filter(|peer| peer.store != map.store);
                     if leader.is_some() || net.now_ms() > begun_ms + ELECTION_MS {
@@ -305,12 +309,14 @@ impl RequestContext<'_> {
         let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
         let mut why_not = "the node is busy";
+
         loop {
             let left_ms = self.until_ms.saturating_sub(net.now_ms());
             if left_ms == 0 {
                 let what = format!("deadline exceeded, and a write may still be applied: {why_not}");
                 return Err(Status::internal(what).into());
             }
+
             let request = Request {
                 cluster: self.cluster,
                 region: self.region.id,
@@ -319,6 +325,7 @@ impl RequestContext<'_> {
                 command: Some(command.clone()),
                 ..Request::default()
             };
+
             let response = net.call(&self.store.address, request).await;
             super::unary::count(response.as_ref().map_or(0, Message::encoded_len));
             let why = match response.map(|response| response.answer) {
@@ -327,6 +334,7 @@ impl RequestContext<'_> {
                 Ok(None) => None,
                 Err(error) => return Err(Status::internal(error.to_string()).into()),
             };
+
             let mut pause_ms = PAUSE_MS;
             match why {
                 Some(Why::NotLeader(hint)) => {
@@ -379,6 +387,7 @@ impl RequestContext<'_> {
                     return Err(Status::internal("unexpected response from the node").into());
                 }
             }
+
             net.sleep(pause_ms.min(left_ms)).await;
         }
     }

@@ -98,6 +98,7 @@ impl RequestContext<'_> {
         let start = request.start_version;
         let mut errors = Errors::default();
         let mut open = Vec::with_capacity(request.mutations.len());
+
         let existing = self.failed_assertions(request).await?;
         for (at, mutation) in request.mutations.iter().enumerate() {
             match (translate(mutation), existing.get(&mutation.key)) {
@@ -111,18 +112,21 @@ impl RequestContext<'_> {
                 }
             }
         }
+
         let primary = keys::to_cluster_key(&request.primary_lock)?;
         let mut commands = commands(open);
         while let Some(command) = commands.pop() {
             if command.is_empty() {
                 continue;
             }
+
             let mutations = command.iter().map(|(_, mutation)| mutation.clone()).collect();
             let ttl_ms = match request.lock_ttl {
                 0 => LOCK_MS_MAX,
                 ttl => ttl.min(LOCK_MS_MAX),
             };
             let prewrite = Prewrite { start, primary: primary.clone(), mutations, ttl_ms };
+
             if let Err(refused) = self.ask(&Command::Prewrite(prewrite)).await? {
                 let (rest, failed) = without(&refused, command);
                 commands.extend(rest);
@@ -135,6 +139,7 @@ impl RequestContext<'_> {
                 }
             }
         }
+
         let locked: Vec<_> = request
             .mutations
             .iter()
@@ -150,6 +155,7 @@ impl RequestContext<'_> {
                 }
             }
         }
+
         if errors.by_index.len() < request.mutations.len() {
             // ORDER: raise the minimum commit timestamp after writing the locks and before responding.
             self.raise_min_commit(&primary, start, request.min_commit_ts).await?;
@@ -166,9 +172,11 @@ impl RequestContext<'_> {
         // commit while this transaction holds the lock.
         let last = self.rows().last_commit(&key, u64::MAX)?;
         let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
+
         if let Some(read_at) = self.note_lock(&key) {
             conflict = conflict.or(Some(self.rows().newest(&key)?).filter(|newest| *newest > read_at));
         }
+
         if let Some(version) = conflict {
             self.roll_back_keys(std::slice::from_ref(&key), start).await?;
             let refused = Refused::Conflict(v1::Conflict { key, version });
@@ -176,6 +184,7 @@ impl RequestContext<'_> {
                 .not_prewritten(&refused, own_key.clone(), request.primary_lock.clone(), start)
                 .map(Some);
         }
+
         if request.min_commit_ts > start.saturating_add(1) {
             let push = request.min_commit_ts - 1;
             let check = CheckTxn { primary: key, start, now: start, push, ttl_ms: u64::MAX };

@@ -93,6 +93,7 @@ impl RequestContext<'_> {
     ) -> RequestResult<()> {
         let failed = |error| GetResponse { error: Some(error), ..GetResponse::default() };
         let met = |key: &Bytes| self.rows().blocking_lock(self.caller(), key.clone(), at);
+
         let mut open = VecDeque::new();
         for key in keys {
             match met(&key)? {
@@ -100,6 +101,7 @@ impl RequestContext<'_> {
                 None => open.push_back(key),
             }
         }
+
         // Send at least one command even if no keys remain, to confirm that this store is the leader.
         loop {
             let keys: Vec<Bytes> = open.iter().take(KEYS_MAX).cloned().collect();
@@ -107,6 +109,7 @@ impl RequestContext<'_> {
             match self.ask(&Command::Get(Get { keys, at, pushed: Vec::new() })).await? {
                 Ok(Answer::Values(found)) if expected.contains(&found.values.len()) => {
                     for (key, value) in open.drain(..found.values.len()).zip(found.values) {
+                        // Check for a lock again: one may have been written while the read was in flight.
                         emit(&key, met(&key)?.map_or_else(|| response(&key, value, at), failed))?;
                     }
                 }
@@ -119,6 +122,7 @@ impl RequestContext<'_> {
                 Err(errors::Refused::RolledBack) => return Err(too_old()),
                 _ => return Err(unexpected_response()),
             }
+
             if open.is_empty() {
                 return Ok(());
             }
@@ -139,13 +143,16 @@ impl RequestContext<'_> {
                 .or_default()
                 .push(index);
         }
+
         // No value exists at version 0, so these gets only need a leadership check.
         if indexes.remove(&0).is_some() {
             self.confirm().await?;
         }
+
         let missing = GetResponse { not_found: true, ..GetResponse::default() };
         let mut responses = vec![missing; requests.len()];
         let mut size = AnswerSize::default();
+
         for (version, indexes) in indexes {
             let at = if version == NEWEST { self.now().await? } else { version };
             let emit = |key: &Bytes, response: GetResponse| {
@@ -179,6 +186,7 @@ impl RequestContext<'_> {
             0 | NEWEST => (self.now().await?, NEWEST),
             version => (version, version),
         };
+
         let Some((first, end)) = keys::span(self.region()) else { return Err(unexpected_response()) };
         let mut start = keys::to_cluster_key(&request.start_key)?;
         // NoKV 0.7 scans have no end key, so stop at the end of the range that the caller may read.
@@ -190,6 +198,7 @@ impl RequestContext<'_> {
             start = [&start[..], &[0]].concat().into();
         }
         start = start.max(first);
+
         let limit = request.limit.max(1) as usize;
         let mut kvs = Vec::new();
         let mut size = AnswerSize::default();
@@ -204,6 +213,7 @@ impl RequestContext<'_> {
                 pushed: pushed.clone(),
                 ..Scan::default()
             };
+
             let page = match self.ask(&Command::Scan(scan)).await? {
                 Ok(Answer::Pairs(page)) => page,
                 Err(errors::Refused::Locked(lock)) => {
@@ -213,6 +223,7 @@ impl RequestContext<'_> {
                 Err(errors::Refused::RolledBack) => return Err(too_old()),
                 _ => return Err(unexpected_response()),
             };
+
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
                 // Unlike a collection, this key was a plain value, so the client would miss it.
@@ -224,6 +235,7 @@ impl RequestContext<'_> {
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }
+
                 unary::count(2 * size_of::<Kv>());
                 size.add(pair.key.len() + value.value.len())?;
                 if kvs.len() == PAIRS_MAX {
@@ -235,6 +247,7 @@ impl RequestContext<'_> {
                 let value = value.value;
                 kvs.push(Kv { key, value, version, ..Kv::default() });
             }
+
             if !page.more {
                 break;
             }

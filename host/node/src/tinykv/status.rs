@@ -51,6 +51,7 @@ impl RequestContext<'_> {
             let error = Some(abort("the primary key and the lock timestamp are required"));
             return Ok(CheckTxnStatusResponse { error, ..CheckTxnStatusResponse::default() });
         }
+
         let start = request.lock_ts;
         let primary = keys::to_cluster_key(&request.primary_key)?;
         let look = CheckTxn { primary, start, now: start, push: 0, ttl_ms: NO_TIMEOUT };
@@ -70,12 +71,16 @@ impl RequestContext<'_> {
             }
             Status::AliveMs(ttl_ms) => ttl_ms,
         };
+
         let now = self.now().await?;
         let least = self.rows().lock_of(&look.primary, start)?.map_or(u64::MAX, |lock| lock.commit_min);
+        // Push only for a reader that the lock still blocks, which is one at or above its minimum commit
+        // timestamp.
         let push = if request.caller_start_ts >= least { request.caller_start_ts } else { 0 };
         if push == 0 && unix_ms(start).saturating_add(ttl_ms) > unix_ms(now) {
             return Ok(alive(ttl_ms, Action::CheckTxnStatusNoAction));
         }
+
         Ok(match self.status(CheckTxn { now, push, ..look }).await? {
             Status::Committed(at) => committed(at),
             Status::AliveMs(_) => alive(ttl_ms, Action::CheckTxnStatusMinCommitTsPushed),

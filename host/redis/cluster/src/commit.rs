@@ -32,6 +32,7 @@ impl<N: BlockingNet> Gateway<N> {
         let fenced = self.fenced(unchanged).map_err(store_error)?;
         let unchanged = fenced.as_ref().unwrap_or(unchanged);
         let mutations = self.mutations(changes, at).map_err(store_error)?;
+
         let commit = if !changes.ranges().iter().any(is_flush) {
             self.commit_mutations(changes, mutations, unchanged, 0)?
         } else if let Some(spaces) = flushed_spaces(changes)
@@ -49,6 +50,7 @@ impl<N: BlockingNet> Gateway<N> {
         } else {
             self.flush_by_rows(changes, mutations, unchanged)?
         };
+
         self.advance(commit);
         Ok(commit)
     }
@@ -130,30 +132,36 @@ impl<N: BlockingNet> Gateway<N> {
     ) -> std::result::Result<u64, CommitError> {
         let newest = unchanged.iter().map(|(.., since)| since).max().unwrap_or_default();
         let begun = self.snapshot.lock().unused.take();
+        // Reuse the timestamp of the snapshot, unless a condition refers to a later one.
         let mut txn = match begun.filter(|(start, _)| *start >= newest) {
             Some((start, begun_ms)) => cluster.txn_at(start, begun_ms),
             None => self.reader.wait(cluster.begin()).map_err(failed)?,
         };
+
         let mut earlier = Vec::new();
         for (table, key, since) in unchanged.iter() {
             if planted::is(Bug::ReadsAreNotValidated) {
                 continue;
             }
             let key = key_of(table, key).map_err(CommitError::Store)?;
+            // The commit detects only writes after its own start. Earlier ones need a separate check.
             if since < txn.start() {
                 earlier.push((key.clone(), since));
             }
             txn.check(key);
         }
+
         let holds = |txn: &mut Txn<N>| {
             Ok(self.are_unchanged(txn.start().max(self.at()?), &earlier)? && self.check_ranges(txn)?)
         };
         if !holds(&mut txn).map_err(store_error)? {
             return Err(CommitError::Conflict);
         }
+
         for mutation in mutations {
             txn.write(mutation);
         }
+
         let (deadline_ms, lease) = {
             let snapshot = self.snapshot.lock();
             (snapshot.deadline_ms, snapshot.lease)

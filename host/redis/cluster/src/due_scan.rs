@@ -81,6 +81,7 @@ impl<N: BlockingNet> Shared<N> {
                 region => by_region.entry(region).or_default().push(entry),
             }
         }
+
         let hurried = reader.cluster.until(deadline_ms);
         let is_awaited = |region| self.late_regions.lock().is_awaited(region, self.now_ms());
         let reads = by_region.iter().map(async |(region, entries)| {
@@ -89,6 +90,7 @@ impl<N: BlockingNet> Shared<N> {
             cluster.stored(at, &rows).await
         });
         let results = reader.wait(async { Ok(join_all(reads).await) })?;
+
         for (entries, result) in by_region.into_values().zip(results) {
             match result {
                 Ok(values) => {

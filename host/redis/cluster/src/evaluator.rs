@@ -48,9 +48,11 @@ impl Evaluator for Commands {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
         }
+
         let markers: [&[u8]; 2] = [packing::MARKER, MARKER];
         let marker = markers.into_iter().find(|marker| program.starts_with(marker)).unwrap_or_default();
         let RedisProgram { batches, attaches, .. } = RedisProgram::decode(program.clone()).ok()?;
+
         let mut programs = Vec::new();
         let mut bytes = 0;
         for mut batch in batches {
@@ -67,6 +69,7 @@ impl Evaluator for Commands {
                     if programs.len() == parts_max || bytes > 2 * PROGRAM_BYTES_MAX {
                         return Some(programs);
                     }
+
                     let args = args.into_iter().map(Bytes::copy_from_slice).collect();
                     let commands = vec![RedisCommand { args, ..RedisCommand::default() }];
                     let batches = vec![RedisBatch { commands, ..batch.clone() }];
@@ -112,23 +115,27 @@ fn run_batches(
 ) -> Option<(CoprocessorRows, Bytes)> {
     let now = rows.unix_ms();
     let region = Region::new(rows, program.attaches);
+
     if takes_field_expiry {
         region.allow_field_expiry();
     }
     if takes_packed {
         region.allow_packing();
     }
+
     let mut reports = Vec::new();
     let mut number = start.checked_add(2)?;
     let mut code = units::read_code(program.code)?;
     let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
     let mut spare = Vec::new();
     runner.begin_request();
+
     for batch in program.batches {
         let (mut batch, count) = units::read_batch(batch, spare)?;
         batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;
         number = numbers.end;
+
         let mut report = runner.run_units(&batch, &mut keys, (now, numbers), || region.has_budget());
         let mut lock = Bytes::new();
         match region.take_obstacle() {
@@ -138,15 +145,18 @@ fn run_batches(
             None if region.is_postponed() => report.stop = Stop::Resend,
             None => {}
         }
+
         units::append_report(&mut reports, report, &batch.caller, lock);
         code = batch.caller.code;
         spare = batch.units;
     }
+
     let (rows, hints) = region.finish()?;
     // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.
     if start == 0 && region.depends_on_time() {
         return Some((rows, Bytes::new()));
     }
+
     RedisReports { reports: Vec::new(), hints }.encode_raw(&mut reports);
     Some((rows, reports.into()))
 }

@@ -257,10 +257,13 @@ impl<N: Net> Shared<N> {
             let Some(post) = self.outbox.lock().next_post() else { return };
             let board = post.board;
             let count = post.notices.len();
+
             match self.cluster.post(post).await {
                 Ok(response) => {
                     let now_ms = self.cluster.net().now_ms();
                     let outbox = &mut *self.outbox.lock();
+                    // If the bus has changed, the events stay queued, and the next post sends them to the new
+                    // one.
                     if response.board == board && outbox.board == board {
                         outbox.posted.extend(outbox.waiting.drain(..count).map(|notice| (now_ms, notice)));
                     }
@@ -297,26 +300,31 @@ impl<N: Net> Shared<N> {
         let mut inbox = Inbox::default();
         let mut is_allowed = false;
         let mut asks_at_ms = 0;
+
         while !self.answers.is_closed() {
             let member = Some(self.member(self.member_info.lock().clone()));
             let listening = pin!(self.cluster.listen(Listen { member, ..inbox.position.clone() }));
+            // A change of the member info ends the wait, so that the next request announces it at once.
             let Either::Left((answer, _)) =
                 select(listening, pin!(self.member_info_changed.notified())).await
             else {
                 continue;
             };
+
             let Ok(response) = answer else {
                 *self.releases.lock() = Releases::Unknown;
                 let _ = self.answers.send(BusUpdate::default()).await;
                 self.cluster.net().sleep(PAUSE_MS).await;
                 continue;
             };
+
             let now_ms = self.cluster.net().now_ms();
             {
                 let outbox = &mut *self.outbox.lock();
                 outbox.follow(response.board, now_ms);
                 self.start_posting(outbox);
             }
+
             let reach = self.cluster.compare_reach(&response.members);
             self.reach.lock().clone_from(&reach);
             let has_older =
@@ -324,16 +332,19 @@ impl<N: Net> Shared<N> {
             let level = response.level;
             let response = inbox.take(response, now_ms);
             self.version.update(&self.cluster, level);
+
             let all_know = Feature::FieldExpiry.is_in(level) && inbox.older.is_empty();
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
             let all_pack = Feature::OptimizedFormat.is_in(level) && inbox.without_packing.is_empty();
             self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
+
             if Feature::RedisSpaces.is_in(level) && !std::mem::replace(&mut has_counted, true) {
                 // Regions keep counters from the first request on. If this one fails, the next `INFO` is the
                 // first.
                 let totals = crate::counts::totals(self.cluster.clone());
                 self.cluster.net().spawn(Box::pin(async { drop(totals.await) }));
             }
+
             let is_known =
                 Feature::ColocatedRows.is_in(level) && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
@@ -346,6 +357,7 @@ impl<N: Net> Shared<N> {
                 };
             }
             self.layout.set_colocates(is_known && is_allowed);
+
             *self.releases.lock() = if has_older {
                 Releases::OlderGateway
             } else if !inbox.has_gathered(now_ms) {
@@ -355,6 +367,7 @@ impl<N: Net> Shared<N> {
             } else {
                 Releases::Current
             };
+
             if let Some(response) = response {
                 let _ = self.answers.send(BusUpdate { reach, ..response }).await;
             }
@@ -393,12 +406,16 @@ impl Inbox {
             self.gathers_until_ms = now_ms + GATHER_MS;
         }
         self.position = Listen { member: None, board, next, members_version };
+
+        // A new bus may not list every gateway yet. Keep the known members until they have had time to
+        // register.
         if self.gathers_until_ms <= now_ms {
             self.members.clear();
             self.older.clear();
             self.without_packing.clear();
             self.senders.retain(|_, (_, at_ms)| *at_ms + SENDER_MS > now_ms);
         }
+
         self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
         self.without_packing
             .extend(members.iter().filter(|m| !m.card.starts_with(packing::MARKER)).map(|m| m.id));
@@ -406,6 +423,7 @@ impl Inbox {
             let (peer, knows) = messages::read_member_info(m.card)?;
             Some((m.id, (Peer { is_behind: m.is_behind, ..peer }, knows)))
         }));
+
         let mut events = Vec::new();
         for notice in notices {
             let last = self.senders.entry(notice.sender).or_default();
@@ -416,6 +434,7 @@ impl Inbox {
                 }
             }
         }
+
         self.has_caught_up |= !more;
         self.has_caught_up.then(|| BusUpdate {
             peers: Some(self.members.values().map(|(peer, _)| peer.clone()).collect()),

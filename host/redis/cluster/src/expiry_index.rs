@@ -195,6 +195,7 @@ impl<N: Net> ExpiryIndex<N> {
             if !is_overdue {
                 continue;
             }
+
             let mut rest = heard.region.map(|region| Span {
                 start: region.start,
                 end: region.end,
@@ -202,6 +203,7 @@ impl<N: Net> ExpiryIndex<N> {
                 with_attached: true,
                 ..Span::default()
             });
+
             while let Some(span) = rest {
                 let page = self.cluster.scan(0, &span, 0).await?;
                 let is_over = |time| time <= nokv_client::unix_ms(page.at);

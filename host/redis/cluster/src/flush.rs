@@ -69,9 +69,12 @@ impl<N: BlockingNet> Gateway<N> {
                 left.extend(self.delete_first_keys(range, at, &mut deletes).map_err(store_error)?);
             }
         }
+
         deletes.extend(mutations);
+        // The later steps must not delete what this commit writes.
         let own: HashSet<Bytes> = deletes.iter().map(|mutation| mutation.key.clone()).collect();
         let commit = self.commit_mutations(changes, deletes, unchanged, 0)?;
+
         // The flush has committed, so it goes on whatever becomes of the shared state.
         let rest = self.unversioned();
         let finished = || {
@@ -131,6 +134,7 @@ impl<N: BlockingNet> Gateway<N> {
             }
             Ok(())
         };
+
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
             let malformed = |m| Error::malformed("the record of a collection under construction", 0, m);
@@ -138,6 +142,7 @@ impl<N: BlockingNet> Gateway<N> {
                 split_building(records.key(), &records.entry()?.value).map_err(malformed)?;
             add(space, number)?;
         }
+
         self.layout.follow_scans();
         for range in changes.ranges().iter().filter(|range| is_flush(range)) {
             let Table::Keys(space) = range.table else { continue };
@@ -151,6 +156,7 @@ impl<N: BlockingNet> Gateway<N> {
                 }
             }
         }
+
         // No later commit depends on these scans.
         self.reader.clear();
         Ok(prefixes)

@@ -196,6 +196,7 @@ impl<N: BlockingNet> Gateway<N> {
             ahead_ms: AtomicI64::new(0),
             metrics: Mutex::default(),
         };
+
         Self::with(
             Arc::new(shared),
             Role::Standalone,
@@ -337,11 +338,13 @@ impl<N: BlockingNet> Gateway<N> {
         let is_cleanup =
             table == Table::Expiries && !span.keys_only && self.snapshot.lock().skips_late_regions;
         let at = self.at()?;
+
         let mut rest = Some(span);
         let mut limit = if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE };
         let ahead = if self.is_loader { LOADER_PAGE } else { FIRST_PAGE } as usize;
         // A cursor may outlive the transaction of a standalone gateway.
         let pin = (self.role == Role::Standalone).then(|| self.shared.cluster().pin_snapshot(at));
+
         Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             let _pin = &pin;
             let Some(span) = &rest else { return Ok(None) };
@@ -350,6 +353,7 @@ impl<N: BlockingNet> Gateway<N> {
                 None if is_cleanup => shared.scan_due(&reader, at, span, limit)?,
                 None => reader.scan(at, span, limit)?,
             };
+
             match table {
                 Table::Keys(_) => reader.note_scanned(at, span, page.rest.as_ref()),
                 Table::Expiries if !span.keys_only && !is_cleanup => {
@@ -357,6 +361,7 @@ impl<N: BlockingNet> Gateway<N> {
                 }
                 _ => {}
             }
+
             rest = page.rest;
             limit = limit.saturating_mul(PAGE_GROWTH);
             Ok(Some(page.pairs.into_iter().map(|pair| (pair.key, pair.value.unwrap_or_default())).collect()))

@@ -257,8 +257,10 @@ impl Layout {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
+
         let locations = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
         let stored = read(&locations.iter().map(|at| at.colocated.clone()).collect::<Vec<_>>())?;
+
         let mut mutations = Vec::new();
         let mut added = Vec::new();
         for (((row, put), at), old) in rows.into_iter().zip(locations).zip(stored) {
@@ -274,6 +276,7 @@ impl Layout {
                 }
                 continue;
             }
+
             if old.is_some() {
                 mutations.extend([delete(attached::hint(&at.separate)), delete(at.colocated)]);
             }
@@ -283,6 +286,7 @@ impl Layout {
                 None => {}
             }
         }
+
         // If a key already had the same expiry, that expiry has a separate row, which the co-located row now
         // replaces.
         let owners = read(

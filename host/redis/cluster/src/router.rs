@@ -199,6 +199,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
         let old = previous.as_ref().map_or(&[][..], |lease| &lease.spans);
         spans.retain(|span| !old.contains(span));
         spans.extend_from_slice(old);
+
         for start in keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()) {
             let span = Span { end: [&start[..], &[0]].concat().into(), start, ..Span::default() };
             let bytes: usize =
@@ -210,6 +211,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
                 spans.push(span);
             }
         }
+
         let cluster = self.shared.cluster().until(deadline_ms.min(self.now_ms() + 2 * LEASE_MS));
         Box::pin(async move {
             let mut lease = match previous {
@@ -225,7 +227,9 @@ impl<N: BlockingNet> Router for Gateway<N> {
                     }
                 }
             };
+
             lease.spans = spans;
+            // A lease only reduces conflicts, so the transaction goes on without it.
             let _ = cluster.lease_ranges(&lease.spans, lease.id, LEASE_MS).await;
             Some(lease)
         })

@@ -145,6 +145,7 @@ impl<N: Net> Snapshots<N> {
         while let Some(mut waiters) = self.next_batch() {
             let begun_ms = self.cluster.net().now_ms();
             let (reading, ended) = oneshot::channel();
+
             let is_alone = waiters.len() == 1 && !planted::is(Bug::SnapshotsAreStale);
             if let Some(waiter) =
                 waiters.pop_if(|waiter| is_alone && self.cluster.reads_with_timestamps(&waiter.keys))
@@ -153,11 +154,13 @@ impl<N: Net> Snapshots<N> {
                 select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
                 continue;
             }
+
             let mut left = self.begin_together(waiters, SHARED_MS, reading).await;
             if left.is_empty() {
                 select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
                 continue;
             }
+
             // The cluster may only be slow, so they get all their time, beside the next batch.
             let own = self.clone();
             self.cluster.net().spawn(Box::pin(async move {
@@ -179,6 +182,7 @@ impl<N: Net> Snapshots<N> {
         let count = waiters.len() as u32 * TIMESTAMPS;
         let deadline_ms =
             waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms.saturating_add(ms), u64::min);
+
         match self.cluster.until(deadline_ms).timestamps(count + 1).await {
             Ok(first) => {
                 self.read(waiters, first..first + u64::from(count), begun_ms, Arc::new(reading));
@@ -212,10 +216,12 @@ impl<N: Net> Snapshots<N> {
             Ok(found) => found,
             Err(error) => return drop(waiter.sender.send(Err(error))),
         };
+
         let at = start + u64::from(TIMESTAMPS);
         let Some(values) = values else {
             return self.read(vec![waiter], start..at, begun_ms, Arc::new(reading));
         };
+
         let rows = waiter.keys.into_iter().zip(values.into_iter().map(Ok)).collect();
         drop(waiter.sender.send(Ok(Begun {
             start,
@@ -238,6 +244,7 @@ impl<N: Net> Snapshots<N> {
         let at = timestamps.end;
         let current = self.cluster.shared_version();
         let at = if planted::is(Bug::SnapshotsAreStale) { at - (20 << 18) } else { at };
+
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
             let Waiter { keys, version, deadline_ms, meter, sender } = waiter;
@@ -245,6 +252,7 @@ impl<N: Net> Snapshots<N> {
                 let _ = sender.send(Err(ClusterError::StaleState(current)));
                 continue;
             }
+
             let numbers = start + 2..start + u64::from(TIMESTAMPS);
             let begun = Begun {
                 start,
@@ -255,6 +263,7 @@ impl<N: Net> Snapshots<N> {
                 meter: meter.clone(),
             };
             let gather = Arc::new(Gather { deadline_ms, meter, result: Mutex::new(Some((begun, sender))) });
+
             for key in keys {
                 let region = self.cluster.known_region(&key).map_or(0, |region| region.id);
                 let parts = regions.entry((version, region)).or_default();
@@ -264,6 +273,7 @@ impl<N: Net> Snapshots<N> {
                 }
             }
         }
+
         for ((version, _), parts) in regions {
             let cluster = version.map_or_else(|| self.cluster.clone(), |version| self.cluster.under(version));
             let reading = reading.clone();
@@ -292,6 +302,9 @@ async fn read_region<N: Net>(cluster: Cluster<N>, at: u64, parts: Parts) {
             return;
         }
     }
+
+    // There is one transaction, or the shared read has failed. Each reads its own keys, with its own
+    // deadline.
     let reads = parts.into_iter().map(async |(gather, keys): (Arc<Gather>, Vec<Bytes>)| {
         match cluster.until(gather.deadline_ms).metered(gather.meter.clone()).stored(at, &keys).await {
             Ok(values) => gather.add(keys.into_iter().zip(values.into_iter().map(Ok))),

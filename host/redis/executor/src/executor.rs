@@ -174,6 +174,7 @@ impl Executor<'_> {
         if !is_use(spec.name, spec.flags, self.site.is_no_touch()) {
             self.keys.spare_uses();
         }
+
         let stream = &self.keys.effects().stream;
         let writes_before = stream.writes;
         let changes_before = stream.changes;
@@ -182,6 +183,7 @@ impl Executor<'_> {
         } else {
             self.handle(spec, args, in_exec, ready)
         };
+
         let stream = &mut self.keys.effects().stream;
         // The commands of a script are counted one by one.
         if stream.writes != writes_before
@@ -191,6 +193,7 @@ impl Executor<'_> {
         {
             stream.changes += changes::of_write(spec.name, args, reply);
         }
+
         if self.session.is_master {
             return strictly(result, args, in_exec);
         }
@@ -211,8 +214,10 @@ impl Executor<'_> {
             let db = executor.db;
             let before = executor.keys.effects().stream.writes;
             let reply = run(executor);
+            // Take the replacement even after an error, so that it is not left for the next command.
             let replacement = executor.keys.effects().stream.replacement.take();
             let reply = reply?;
+
             let has_written = executor.keys.effects().stream.writes != before;
             if effects::is_replicated(spec, has_written) {
                 let commands = match replacement {
@@ -249,10 +254,12 @@ impl Executor<'_> {
         let Some(command) = spec.data else {
             return self.server_command(spec, args, in_exec);
         };
+
         if self.keys.is_shared() {
             prefetch::for_command(self.keys, self.db, spec, args);
         }
         self.keys.set_chunks_all_databases(self.session.settings.chunks_all_databases);
+
         let selected = self.session.selected.take();
         let keys = &mut *self.keys;
         let session = &mut *self.session;
@@ -260,6 +267,7 @@ impl Executor<'_> {
         let host = self.site.host();
         let result =
             (command.handler)(&mut data::Call { args, command, db, keys, session, host, in_exec, ready });
+
         self.db = self.session.selected.unwrap_or(self.db);
         // `SELECT` inside a script does not change the client's database.
         if self.session.in_script || self.session.selected.is_none() {

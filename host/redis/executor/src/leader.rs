@@ -94,11 +94,13 @@ impl Runner {
         let Ok(user) = self.runtime.prepare(&batch.caller) else {
             return UnitReport { stop: Stop::NeedsTransaction, ..report };
         };
+
         self.reply_bytes = 0;
         self.read_bytes = 0;
         keys.reset_transient(batch.caller.spaces, numbers);
         keys.effects().listened = batch.caller.events;
         keys.txn().leave_traces(true);
+
         for unit in &batch.units {
             if !has_room() || self.slices >= REQUEST_SLICES_MAX || self.report_bytes >= REPORT_BYTES_MAX {
                 break;
@@ -112,6 +114,7 @@ impl Runner {
                 break;
             }
         }
+
         report.expiries = keys.new_expiries();
         report
     }
@@ -133,6 +136,7 @@ impl Runner {
         let spec = catalog.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
         let is_script = spec.flags.has(Flags::SCRIPT);
         let is_compound = is_script || unit.multi.is_some();
+
         keys.effects().is_watched = is_compound && batch.reports_writes;
         keys.set_budget(Budget::unlimited().tentative(UNIT_BYTES_MAX));
         let mut session = Session::new(caller.settings, caller.protocol);
@@ -152,6 +156,7 @@ impl Runner {
             db: caller.db,
             slices_left,
         };
+
         let answer = executor.execute(Request {
             command: spec.index,
             args: &args,
@@ -159,9 +164,11 @@ impl Runner {
             ready: unit.ready.as_deref(),
         });
         self.slices += UNIT_SLICES_MAX - executor.slices_left.unwrap_or(0);
+
         if needs_server.get() {
             return Err(Stop::NeedsServer);
         }
+
         // On a storage error, fall back to a transaction on the gateway, which reports the error to the
         // client.
         let uses_local_state = journal.calls.iter().any(|(spec, _)| spec.flags.has(Flags::LOCAL));
@@ -171,12 +178,14 @@ impl Runner {
         {
             return Err(Stop::NeedsTransaction);
         }
+
         if let Some(wait) = session.wait {
             // `XREADGROUP` records its consumer before it blocks. A leader commits nothing for a blocked
             // unit, so such a write needs a transaction.
             let is_read_only = keys.txn().changes().is_empty();
             return Err(if is_read_only { Stop::Blocks(wait) } else { Stop::NeedsTransaction });
         }
+
         let has_failed = answer.is_err();
         let reply = answer.unwrap_or_else(|fail| {
             keys.effects().clear();
@@ -187,6 +196,7 @@ impl Runner {
         });
         let mut encoded = Vec::with_capacity(REPLY_BYTES);
         reply.write(caller.protocol, &mut encoded);
+
         let writes = !has_failed && !keys.txn().changes().is_empty();
         self.read_bytes = if writes { 0 } else { self.read_bytes + encoded.len() };
         let may_write = |unit: &Unit| {
@@ -195,6 +205,7 @@ impl Runner {
                     .resolve(&borrowed(&unit.args))
                     .is_ok_and(|spec| spec.flags.has(Flags::WRITE) || spec.flags.has(Flags::SCRIPT))
         };
+        // The replies of a write batch are stored, so a long read is cheaper in a batch of its own.
         if batch.writes
             && !writes
             && !report.replies.is_empty()
@@ -204,18 +215,22 @@ impl Runner {
         {
             return Err(Stop::Resend);
         }
+
         let effects = effects_of(keys, journal);
         let bytes = encoded.len() + size_of_effects(&effects);
         if bytes > 2 * REPORT_BYTES_MAX || (writes && (!batch.writes || bytes > REPORT_BYTES_MAX)) {
             return Err(Stop::NeedsTransaction);
         }
         self.reply_bytes += encoded.len();
+        // A limit of 0 means none.
         if (1..self.reply_bytes).contains(&batch.reply_bytes_max) {
             return Err(Stop::NeedsMemory(self.reply_bytes));
         }
+
         if writes && keys.commit_as_is().is_err() {
             return Err(Stop::NeedsTransaction);
         }
+
         self.report_bytes += bytes;
         report.replies.push(encoded);
         if !has_failed {
@@ -234,12 +249,14 @@ fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
     // Blocked clients are served in the order of the first writes.
     let mut seen = BTreeSet::new();
     written.retain(|key| seen.insert(key.clone()));
+    // Clients block only on lists, sorted sets and streams. A deleted key may have been one of these.
     written.retain(|(db, key)| {
         let write = keys.txn_ref().changes().get(backend::Table::Keys(keys.space(*db)), key);
         write.flatten().is_none_or(|put| {
             [Kind::List, Kind::SortedSet, Kind::Stream].map(|kind| kind as u8).contains(&put.kind)
         })
     });
+
     let notifications = keys.effects().notices.drain(..).map(|notice| match notice {
         Notice::Event(event) => Notification::Event(event.name.to_owned(), event.db, event.key),
         Notice::Message { to, channel, message } => Notification::Message(to, channel, message),

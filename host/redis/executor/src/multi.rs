@@ -62,10 +62,12 @@ impl Executor<'_> {
                 self.nested(spec, &args, Origin::Multi)
             });
             self.keys.budget().check()?;
+
             if let Some(paused) = self.site.paused().filter(|paused| paused.run.is_some()) {
                 *paused.replies = Some(replies);
                 return Ok(Vec::new());
             }
+
             let reply = match result {
                 Ok(reply) => reply,
                 // A replica applies its master's transaction completely or not at all.
@@ -76,6 +78,7 @@ impl Executor<'_> {
                     Reply::Error(line.into())
                 }
             };
+
             // Release the command's temporary memory from the budget. Only its reply and its writes stay
             // charged.
             self.keys.budget().release(before);

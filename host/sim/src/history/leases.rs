@@ -79,6 +79,7 @@ impl Lease {
             if let Some(read) = later.find(|read| read.owner.is_none() && is_early(read.answered)) {
                 return Err(("a key expires early", format!("{} ms: {write:?}, {read:?}", self.ttl_ms)));
             }
+
             let takes_over = |next: &&Write| {
                 next.owner != write.owner
                     && next.committed.is_some_and(|(at, its)| its > commit && is_early(at))
@@ -87,6 +88,7 @@ impl Lease {
                 return Err(("a lock has two owners", format!("{} ms: {write:?}, {next:?}", self.ttl_ms)));
             }
         }
+
         for read in &self.reads {
             let own = self
                 .writes

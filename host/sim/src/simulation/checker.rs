@@ -31,10 +31,12 @@ impl Simulation {
         // Wait one store heartbeat, so that stores learn that the disks of the others have free space again.
         self.clients.run(1_200);
         self.within_deadline(|mut client| async move { client.write_key().await })?;
+
         // Wait for all clients: a write after the final reads would appear to be lost.
         self.wait_until("clients do not finish", STALL_MS_MAX, |simulation| {
             Ok(simulation.clients.is_busy().then(String::new))
         })?;
+
         // With a short GC lifetime, the stores must resolve abandoned transaction locks on their own.
         // Otherwise readers resolve the locks that they encounter.
         let world = &self.clients.world;
@@ -56,6 +58,7 @@ impl Simulation {
             }
             Ok(left)
         })?;
+
         self.compare()?;
         self.within_deadline(Client::read_all)?;
         self.check_histories()?;

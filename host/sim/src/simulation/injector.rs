@@ -83,12 +83,14 @@ impl<'a> FaultInjector<'a> {
             let at = self.rng.below(self.active.len() as u64);
             return self.repair(world, at as usize);
         }
+
         let Some(part) = self.plan.pick(FAULTS, &mut self.rng) else { return };
         let any = 1 + self.rng.below(self.stores);
         let store = match phase {
             Some((_, store)) if self.rng.chance(700) => store,
             _ => any,
         };
+
         // Restore an old disk copy on only one store at a time: two such stores could not detect that the
         // other's disk is stale.
         let is_unseen = part == Part::OlderDisk
@@ -98,6 +100,7 @@ impl<'a> FaultInjector<'a> {
         if is_unseen || there.any(|(other, _)| kind_of(*other) == kind_of(part)) {
             return;
         }
+
         if is_second {
             self.recorder.count("faults of a store that had another one");
         }
@@ -114,6 +117,7 @@ impl<'a> FaultInjector<'a> {
     fn inject(&mut self, world: &mut World, part: Part, store: u64) {
         let rng = &mut self.rng;
         let next = |steps: u64| (store - 1 + steps) % self.stores + 1;
+
         match part {
             Part::Kill if self.plan.has(Part::Shutdowns) && rng.chance(500) => world.terminate(store),
             Part::Kill => world.kill(store),

@@ -74,6 +74,7 @@ impl Simulation {
         let end_ms = self.clients.world.time() + BOUND_MS;
         let gateways: Vec<_> = running.into_iter().map(|id| self.start_gateway(id, end_ms)).collect();
         self.clients.run(BOUND_MS);
+
         let now_ms = self.clients.world.time();
         let (ready, unready): (Vec<_>, Vec<_>) =
             gateways.iter().partition(|(_, until_ms)| now_ms < until_ms.load(Ordering::Relaxed));
@@ -81,17 +82,20 @@ impl Simulation {
             let ids: Vec<u64> = unready.iter().map(|(client, _)| client.id).collect();
             return Err(("gateways are not ready", format!("{ids:?}")));
         }
+
         unready.iter().for_each(|_| self.recorder.count("liveness: unready gateways"));
         for (client, _) in &ready {
             self.expect_service(client.id, serve_all(client.clone()))?;
             self.recorder.count("liveness: ready gateways");
         }
+
         let client = &ready[0].0;
         let before = self.clients.world.lost_quorums();
         self.expect_service(client.id, write_bulk(client.clone()))?;
         if must_all_serve && self.clients.world.lost_quorums() > before {
             return Err(("bulk data deposes a leader", String::new()));
         }
+
         self.repair_lasting_faults();
         Ok(())
     }
@@ -151,6 +155,7 @@ impl Simulation {
         let world = &mut self.clients.world;
         let rng = &mut self.rng;
         let mut links = 0;
+
         world.limit_bandwidth(rng.chance(400).then_some(BYTES_PER_MS));
         world.delay_messages(if rng.chance(250) { 40 } else { 0 });
         if rng.chance(500) {
@@ -158,6 +163,7 @@ impl Simulation {
                 world.set_utilization(*id, 10);
             }
         }
+
         for &store in &minority {
             for _ in 0..=rng.below(2) {
                 let other = (store + rng.below(self.stores - 1)) % self.stores + 1;
@@ -181,6 +187,7 @@ impl Simulation {
                 running.retain(|id| *id != store || fault < 10);
             }
         }
+
         let must_all_serve = links == 0 || links == 1 && minority.len() == 1;
         (running, must_all_serve)
     }

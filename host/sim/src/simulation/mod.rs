@@ -102,6 +102,7 @@ impl Plan {
         let mut rng = Rng::new(self.seed);
         let mut world = self.world(&mut rng);
         world.evaluator = workload.map(Workload::evaluator).or(world.evaluator);
+
         let plan = Arc::new(self.clone());
         let stores = world.stores;
         let mut simulation = Simulation {
@@ -114,6 +115,7 @@ impl Plan {
         if self.seed >= Self::TINY_LOG_CACHE_SEEDS {
             simulation.clients.world.retain_logs(if self.seed.is_multiple_of(2) { 0 } else { 1 << 10 });
         }
+
         let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, extra)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
@@ -134,6 +136,7 @@ impl Plan {
                 cuts.push(Vec::from(cut));
             }
         }
+
         let seed = rng.next();
         let mut old_builds = Vec::new();
         for store in 1..=stores {
@@ -141,6 +144,7 @@ impl Plan {
                 old_builds.push(store);
             }
         }
+
         WorldOptions {
             cuts,
             seed,
@@ -197,6 +201,7 @@ impl Simulation {
                 world.start(id);
             }
         }
+
         let plan = self.plan.clone();
         let mut injector =
             FaultInjector::new(&plan, self.recorder.clone(), Rng::new(self.rng.next()), self.stores);
@@ -204,12 +209,15 @@ impl Simulation {
         let copies = (extra == Extra::Copies).then(|| {
             copies::Copies::new(&mut self.clients, Rng::new(self.rng.next()), self.stores, &self.recorder)
         });
+
         match workload {
             Some(workload) => self.start_workload(workload),
             None => self.start_clients(opened),
         }
+
         self.clients.world.set_faults(self.plan.faults(&mut self.rng));
         self.inject_faults(injector, copies)?;
+
         self.clients.world.remove_copies();
         self.recorder.observed().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
@@ -218,6 +226,7 @@ impl Simulation {
             self.check_liveness()?;
             self.check_final_state(false)?;
         }
+
         let observed = self.recorder.observed();
         let world = &self.clients.world;
         let mut tally = observed.stats.clone();
@@ -268,10 +277,12 @@ impl Simulation {
                     .spawn(Client { id, rng: Rng::new(self.rng.next()), ..client.clone() }.work(pause_ms));
             }
         }
+
         for _ in 0..=self.rng.below(3) {
             let operator = self.client(0, options());
             self.clients.spawn(operator.operate(self.stores));
         }
+
         let follower = self.client(0, options());
         let reader = self.client(0, options());
         if self.plan.has(Part::Feed) {
@@ -301,18 +312,21 @@ impl Simulation {
             if self.rng.chance(200) {
                 self.compare()?;
             }
+
             let has_progress = self.answered() > before;
             let world = &mut self.clients.world;
             progress_ms = if has_progress { world.time() } else { progress_ms };
             if let Some(copies) = &mut copies {
                 copies.step(world, &self.recorder);
             }
+
             match world.time() - progress_ms {
                 ..REPAIR_AFTER_MS => injector.step(world, phase),
                 REPAIR_AFTER_MS..STALL_MS_MAX => injector.repair_all(world),
                 ms => return Err(("the cluster stands still", format!("for {ms} ms"))),
             }
         }
+
         injector.repair_all(&mut self.clients.world);
         Ok(())
     }

@@ -266,7 +266,6 @@ impl World {
             rng: Rng::new(options.seed),
             time: 0,
             due: BTreeMap::new(),
-
             nodes: (1..=options.stores).map(|id| (id, Node::new(id))).collect(),
             cuts: BTreeSet::new(),
             traffic: network::Traffic::default(),
@@ -284,6 +283,7 @@ impl World {
             bridge: copies::Bridge::default(),
             options,
         };
+
         for id in 1..=world.options.stores {
             world.start(id);
         }
@@ -439,6 +439,7 @@ impl World {
             self.run_copies();
             return false;
         };
+
         let time = *entry.key();
         let QueuedEvent { to, incarnation, event: due } =
             entry.get_mut().pop_front().expect("no list is empty");
@@ -448,6 +449,7 @@ impl World {
         self.time = time;
         self.fingerprint =
             Rng::new(self.fingerprint ^ time << 8 ^ to ^ due.fingerprint().rotate_left(17)).next();
+
         let lives =
             self.nodes.get(&to).is_some_and(|node| node.incarnation == incarnation && node.store.is_some());
         if lives && let Err(error) = self.handle(to, due) {
@@ -462,6 +464,7 @@ impl World {
             }
             self.kill(to);
         }
+
         self.end_if_crashed(to);
         true
     }

@@ -42,9 +42,11 @@ impl World {
         if self.nodes.get(&from).is_some_and(Node::has_crashed) {
             return Ok(());
         }
+
         let now = self.now(from);
         let letters =
             self.store(from).map(|store| store.take_raft_batches(now, &mut out)).unwrap_or_default();
+
         for (ticket, reply) in out.replies {
             match reply {
                 Reply::Answer(answer) => self.reply(ticket, answer),
@@ -54,20 +56,24 @@ impl World {
                 }
             }
         }
+
         for job in self.store(from).map(|store| store.take_cold_reads()).unwrap_or_default() {
             let faults = self.options.faults;
             let slowest = if self.rng.chance(faults.slow_sync) { faults.slow_sync_ms } else { 3 };
             let after = self.rng.below(slowest);
             self.push(after, from, Scheduled::ColdRead(Box::new(job)));
         }
+
         for reclaim in out.reclaims {
             reclaim.run();
         }
+
         for (region, install) in out.installs {
             self.phase = Some(("a snapshot", from));
             let after = 1 + self.rng.below(20);
             self.push(after, from, Scheduled::Install(region, Box::new(install)));
         }
+
         for (message, export) in out.snapshots {
             let mut frames = Vec::new();
             export.frames(|frame| {
@@ -77,6 +83,7 @@ impl World {
             let to = message.to.unwrap_or_default().store;
             let region = message.region;
             let peer = message.to.unwrap_or_default().id;
+
             // Delay some snapshot transfers much longer than others, to simulate large snapshots.
             let late =
                 if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };
@@ -94,6 +101,7 @@ impl World {
             };
             self.push(after, from, Scheduled::event(event));
         }
+
         for batch in letters {
             match self.has_address(from, batch.to_store) {
                 true => self.send_batch(from, batch.to_store, batch),
@@ -196,12 +204,14 @@ impl World {
 
     pub(super) fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
+
         if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < CLUSTER_VERSION)) {
             if old_build::is_too_new(&batch, self.options.old_level) {
                 self.ended.push(format!("store {from} sent {to} a message that an old build cannot handle"));
             }
             old_build::strip(&mut batch, self.options.old_level);
         }
+
         self.traffic.batches += 1;
         if self.incarnation(to).is_none() || self.traffic.refused.contains(&(from, to)) {
             // The connection is refused.
@@ -210,6 +220,7 @@ impl World {
         if self.cuts.contains(&(from, to)) {
             return;
         }
+
         let entries =
             batch.messages.iter().flat_map(|message| &message.message).flat_map(|raft| &raft.entries);
         let bytes = entries.map(|entry| entry.data.len()).sum::<usize>();
@@ -219,6 +230,7 @@ impl World {
             *idle_at_ms = self.time.max(*idle_at_ms) + bytes as u64 / rate.max(1);
             *idle_at_ms - self.time
         });
+
         let [first, double] = self.arrivals(self.options.faults.lost);
         if let Some(late) = double {
             self.push(1 + queued_ms + late, to, Scheduled::event(Event::Raft(batch.clone())));

@@ -24,6 +24,7 @@ impl World {
             self.push(TICK_MS, id, due);
             return Ok(());
         }
+
         match due {
             Scheduled::Tick => {
                 if node.disk != Disk::Stalled
@@ -106,6 +107,7 @@ impl World {
                 }
             }
         }
+
         self.turn(id)
     }
 
@@ -117,6 +119,7 @@ impl World {
         if node.is_in_turn {
             return Ok(());
         }
+
         let wait_ms = store.next_deadline_ms().map(|at_ms| at_ms.saturating_sub(now.mono_ms));
         if node.inbox.is_empty() && node.written.is_none() && !store.is_busy() && wait_ms != Some(0) {
             if wait_ms.is_some() && !std::mem::replace(&mut node.has_timer, true) {
@@ -125,12 +128,14 @@ impl World {
             }
             return Ok(());
         }
+
         let mut out = Outbox::default();
         let level = store.cluster_version();
         let mut probes = Vec::new();
         if std::mem::take(&mut node.is_terminated) {
             store.begin_shutdown(now, &mut out)?;
         }
+
         // The log writer's report has no fixed place among the other inputs.
         let mut written = node.written.take();
         for event in node.inbox.drain(..) {
@@ -146,10 +151,12 @@ impl World {
         if let Some(batch) = written {
             store.log_written(now, *batch);
         }
+
         store.work_on(&mut node.workers, now, &mut out)?;
         if store.cluster_version() > level {
             self.phase = Some(("an upgrade", id));
         }
+
         for group in store.groups() {
             let Some(term) = group.leader_term() else {
                 let led = (group.region().id, group.raft().term());
@@ -158,10 +165,12 @@ impl World {
                 }
                 continue;
             };
+
             let new = group.region();
             if new.id == control::REGION && group.serves() {
                 self.control.led(self.time);
             }
+
             let old = self.regions.entry(new.id).or_insert_with(|| new.clone());
             if (old.version, old.members_version) < (new.version, new.members_version) {
                 let growth = (new.end.is_empty(), &new.end).cmp(&(old.end.is_empty(), &old.end));
@@ -180,12 +189,14 @@ impl World {
                 self.phase = Some((phase, id));
                 old.clone_from(new);
             }
+
             let leader = *self.leaders.entry((group.region().id, term)).or_insert(id);
             if leader != id {
                 let region = group.region().id;
                 self.ended.push(format!("region {region} has two leaders in term {term}: {leader} and {id}"));
             }
         }
+
         node.is_in_turn = true;
         if let Some(batch) = store.take_log_batch() {
             let faults = self.options.faults;
@@ -200,6 +211,7 @@ impl World {
             let append_ms = if node.workers.coin() { 0 } else { sync_ms };
             self.push(append_ms, id, Scheduled::AppendLog(Box::new(batch), sync_ms - append_ms));
         }
+
         self.send_probes(id, probes);
         self.send(id, out)?;
         self.push(self.options.turn_ms, id, Scheduled::Apply);

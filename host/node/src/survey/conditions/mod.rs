@@ -85,6 +85,7 @@ impl Survey {
             let cause = format!("{node} does not answer{}: {why}", heard.unwrap_or_default());
             return vec![degraded("node_down", cause, START_NODES)];
         }
+
         let mut all = Vec::from_iter(disk_condition(&node, store.sick, store.is_unreadable));
         all.extend(reported_by(store));
         if store.is_stopping {
@@ -94,10 +95,14 @@ impl Survey {
                 "stop no other node until it is back",
             ));
         }
+
         let unheard = self.ids(|other| store.unheard.contains(&other.id()));
         if !unheard.is_empty() {
             all.push(heartbeat_condition(&node, &stores(&unheard)));
         }
+
+        // A replica that counts as behind only because of a failed link is covered by the heartbeat
+        // condition.
         let lags = self
             .regions
             .iter()
@@ -118,6 +123,7 @@ impl Survey {
                 "wait; if the lag stays, check the node's disk and network",
             ));
         }
+
         if let Some(free) = store.free_bytes
             && store.is_low_on_space()
             && store.sick < Sickness::Full
@@ -127,6 +133,7 @@ impl Survey {
             let cause = format!("{node} is low on disk space: {free} free, and full below {reserve}");
             all.push(Condition::new("disk_space", Severity::Warning, cause, FREE_SPACE));
         }
+
         if store.clock_skew_ms != 0 {
             let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
             let skew = whole_seconds(store.clock_skew_ms.unsigned_abs() / 1000);
@@ -154,6 +161,7 @@ impl Survey {
                 "wait, or add a node",
             ),
         ];
+
         let counted =
             counts.into_iter().filter(|(count, ..)| *count > 0).map(|(count, name, what, action)| {
                 degraded(name, format!("{} {what}", plural(count as u64, "region")), action)

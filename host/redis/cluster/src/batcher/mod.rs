@@ -186,6 +186,7 @@ impl<N: Net> Batcher<N> {
         let numbers = u32::try_from(batch.numbers()).unwrap_or(u32::MAX);
         let code = std::mem::take(&mut batch.caller.code);
         let encoded = units::write_batch(batch, numbers);
+
         let waiter = Waiter {
             key,
             version,
@@ -198,18 +199,21 @@ impl<N: Net> Batcher<N> {
             code,
             sender,
         };
+
         let mut state = self.state.lock();
         state.lanes[usize::from(writes)].push(region, waiter);
         let starts = !std::mem::replace(&mut state.is_running, true);
         let is_first = wake == Wake::AfterTurn && !std::mem::replace(&mut state.will_flush, true);
         let waker = if wake == Wake::Now { state.take_waker() } else { None };
         drop(state);
+
         if let Some(waker) = waker {
             waker.wake();
         }
         if starts {
             self.cluster.net().spawn(Box::pin(self.clone().drive()));
         }
+
         let flush = is_first.then(|| Flush(self.clone()));
         Box::pin(async move {
             if let Some(_flush) = flush {
@@ -237,6 +241,7 @@ impl<N: Net> Batcher<N> {
                 self.cluster.sharing_timestamps(|| {
                     while let Poll::Ready(Some(())) = requests.poll_next_unpin(context) {}
                 });
+
                 if is_over(&mut reap, context) {
                     if !self.reap() {
                         return Poll::Ready(());
@@ -244,6 +249,8 @@ impl<N: Net> Batcher<N> {
                     reap = self.timer(REAP_MS);
                     continue;
                 }
+
+                // An expired timer is dropped here, and set again below only if a lane is still held back.
                 pace.take_if(|timer| is_over(timer, context));
                 let now_ms = self.cluster.net().now_ms();
                 let mut state = self.state.lock();
@@ -252,11 +259,13 @@ impl<N: Net> Batcher<N> {
                 state.is_pacing = pace.is_some() || starts_pacing;
                 state.waker = Some(context.waker().clone());
                 drop(state);
+
                 if starts_pacing {
                     pace = Some(self.timer(PACE_MS));
                 } else if waves.iter().all(Vec::is_empty) {
                     return Poll::Pending;
                 }
+
                 for (wave, writes) in waves.into_iter().zip([false, true]) {
                     for program in wave {
                         requests.push(self.request(program, writes));
@@ -313,6 +322,7 @@ impl<N: Net> Batcher<N> {
         if planted::is(Bug::ReportsAreMisdelivered) {
             reports.reverse();
         }
+
         let mut locked = BTreeMap::<Bytes, Vec<Waiter>>::new();
         for (waiter, mut report) in waiters.into_iter().zip(reports) {
             // A locked read falls back to a transaction, which reads past the lock. A write has to wait in
@@ -325,6 +335,7 @@ impl<N: Net> Batcher<N> {
                 waiter.answer(Ok(report));
             }
         }
+
         for (lock, waiters) in locked {
             let cluster =
                 self.cluster.until(waiters.iter().map(|waiter| waiter.deadline_ms).min().unwrap_or(0));
@@ -333,6 +344,9 @@ impl<N: Net> Batcher<N> {
                     Ok(lock) => cluster.wait_for_lock(lock).await.map_err(Error::from),
                     Err(_) => Err(malformed()),
                 };
+
+                // The wait ended at the earliest deadline. Batches that have time left get an empty report,
+                // and are sent again.
                 let late_ms = cluster.net().now_ms() + REAP_MS;
                 for waiter in waiters {
                     let result = if waiter.deadline_ms > late_ms { Ok(()) } else { gone.clone() };
@@ -358,11 +372,13 @@ impl<N: Net> Batcher<N> {
         } else if self.layout.field_expiry.is_given() {
             program.extend_from_slice(field_expiry::MARKER);
         }
+
         header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
         for waiter in waiters {
             program.extend_from_slice(&waiter.encoded);
         }
+
         let deadline_ms = waiters.iter().map(|waiter| waiter.deadline_ms).min().unwrap_or(0);
         let cluster = if planted::is(Bug::LeadersIgnoreSharedVersion) {
             self.cluster.clone()
@@ -374,6 +390,7 @@ impl<N: Net> Batcher<N> {
         let key = waiters[0].key.clone();
         let numbers = waiters.iter().map(|waiter| waiter.numbers).sum();
         let program = Bytes::from(program);
+
         let needs_time = writes || waiters.iter().any(|waiter| waiter.needs_time);
         let mut reply = None;
         if !needs_time {
@@ -383,14 +400,18 @@ impl<N: Net> Batcher<N> {
         if needs_time || reply.as_ref().is_some_and(Bytes::is_empty) {
             reply = cluster.run_coprocessor(key, program, writes, numbers).await?;
         }
+
+        // The store has declined the whole request, as earlier releases do, so stop forwarding for a while.
         let Some(reply) = reply else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(Some(vec![RedisReport { declined: true, ..RedisReport::default() }; waiters.len()]));
         };
+
         let mut decoded = RedisReports { reports: Vec::with_capacity(waiters.len()), hints: Vec::new() };
         if decoded.merge(reply).is_err() || decoded.reports.len() != waiters.len() {
             return Ok(None);
         }
+
         for hint in &decoded.hints {
             self.expiry_index.want(&hint.key, hint.exists);
         }

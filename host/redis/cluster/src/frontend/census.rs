@@ -78,10 +78,12 @@ fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<
     let mut counts = Counts::default();
     let now = transaction.snapshot_ms().unwrap_or_default();
     let spaces = transaction.nonempty_spaces()?;
+
     // A database that waits for its turn must not look empty.
     for space in &spaces {
         partial.lock()[usize::from(*space) % SPACES].keys = 1;
     }
+
     for space in spaces {
         let index = usize::from(space) % SPACES;
         let mut count = KeyCount::default();
@@ -90,6 +92,7 @@ fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<
             mean_ttl_ms: u64::try_from(left_ms / u128::from(count.expiring.max(1))).unwrap_or(u64::MAX),
             ..count
         };
+
         let mut cursor = transaction.scan_keys(Table::Keys(space), &[], None)?;
         while cursor.advance()? {
             let expires_at = cursor.expires_at()?;
@@ -100,6 +103,7 @@ fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<
                 partial.lock()[index] = with_mean(count, left_ms);
             }
         }
+
         counts[index] = with_mean(count, left_ms);
         partial.lock()[index] = counts[index];
     }
@@ -132,6 +136,7 @@ impl Task {
             census.partial = Arc::default();
             (census.begun, census.partial.clone())
         };
+
         if let Some((at, totals)) = self.router.totals().await? {
             self.catch_up(self.deadline()).await?;
             let census = &mut *self.census.borrow_mut();
@@ -139,6 +144,8 @@ impl Task {
             census.last = Some(CompletedCount { number, started_ms });
             return Ok(());
         }
+
+        // The regions keep no counters at this cluster version, so scan a snapshot on a worker.
         let deadline_ms = self.deadline();
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
         self.catch_up(deadline_ms).await?;
@@ -146,6 +153,7 @@ impl Task {
         let counted =
             async { self.scheduler.worker(false).await?.run(move || count(&transaction, &partial)).await };
         let counts = counted.await.ok_or(Fail::of("ERR the count of keys ended early"))??;
+
         let now_ms = self.router.now_ms();
         let is_small = counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL;
         let census = &mut *self.census.borrow_mut();

@@ -96,6 +96,7 @@ impl Task {
             {
                 break;
             }
+
             let began_ms = self.router.now_ms();
             self.backlog.blocked_since.update(|since| since.or(Some(self.server().clock.unix_ms())));
             let expired = self.server().state.counters.expired;
@@ -106,6 +107,7 @@ impl Task {
             if matches!(result, Some(Ok(_))) {
                 self.backlog.blocked_since.set(None);
             }
+
             let due_ms = self.server().overdue_since();
             // More keys are due than one transaction deletes, or it has lost a conflict while many are.
             if let (Some(Ok(is_full)), Some(due_ms)) = (&result, due_ms)
@@ -116,6 +118,7 @@ impl Task {
                 self.pace_expiry(began_ms, due_ms, (deleted as usize).max(1)).await;
                 result = self.expire_at_leaders().await.map(|done| done.map(|()| true));
             }
+
             match result {
                 Some(Ok(true)) => {}
                 Some(Err(fail)) => {
@@ -130,6 +133,7 @@ impl Task {
                 _ => return,
             }
         }
+
         self.backlog.blocked_since.set(None);
     }
 
@@ -190,16 +194,19 @@ impl Task {
                 Ok(snapshot) => snapshot,
                 Err(fail) => return Some(Err(fail)),
             };
+
             let now_ms = snapshot.snapshot_ms()?;
             if from >= expiry_key(space, now_ms + 1, &[]) {
                 return Some(Ok(()));
             }
+
             let limit = self.step_keys().max(SCAN_KEYS);
             let scan = move || due_keys(&*snapshot, space, &from, now_ms, limit);
             let due = match self.scheduler.worker(false).await?.run(scan).await? {
                 Ok(due) => due,
                 Err(fail) => return Some(Err(fail)),
             };
+
             let patience_ms = patience_ms(self.router.now_ms() - began_ms);
             let mut done = 0;
             for step in due.chunks(self.step_keys()) {
@@ -211,10 +218,12 @@ impl Task {
                 self.pace_expiry(began_ms, step[0].time, deleted).await;
                 began_ms = self.router.now_ms();
             }
+
             // A failure is reported by the transaction that follows.
             if due.len() < SCAN_KEYS || done < due.len() / 2 {
                 return Some(Ok(()));
             }
+
             let last = due.last()?;
             from = [&expiry_key(space, last.time, &last.name)[..], &[0]].concat();
         }

@@ -62,6 +62,7 @@ impl Task {
     ) -> Next {
         let server = &mut *self.server();
         server.refresh_clock();
+
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
@@ -74,6 +75,7 @@ impl Task {
                 {
                     return Next::Any;
                 }
+
                 if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
                     client.borrow_mut().routing.clear_deadline();
                 }
@@ -85,6 +87,7 @@ impl Task {
                     report,
                     started.elapsed(),
                 );
+
                 // Others may fill every request, or lock the keys again and again.
                 if is_stuck && self.router.now_ms() >= deadline_ms { Next::Transaction } else { next }
             }
@@ -123,6 +126,7 @@ impl Frontend {
         let mut execution = server.state.execution(&server.keys, client, false);
         execution.session.hits = report.hits;
         execution.session.misses = report.misses;
+
         // A leader does not report its changes, so each successful write command counts as one.
         for (name, calls) in report.calls {
             let entry = server.state.table.by_full_name(&name);
@@ -131,10 +135,12 @@ impl Frontend {
             }
             execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
         }
+
         execution.journal.errors = report.errors;
         for (level, text) in report.logs {
             execution.journal.log(level, text);
         }
+
         server.state.counters.at_leaders += done as u64;
         server.state.counters.expired += report.expired;
         server.keys.counts().expired_fields += report.expired_fields;
@@ -148,6 +154,7 @@ impl Frontend {
         for notification in &report.notifications {
             server.state.publish_notification(notification);
         }
+
         let wakes = server.state.has_blocked();
         for (unit, reply) in units.drain(..done).zip(report.replies) {
             if unit.writes() && !unit.is_compound() {
@@ -160,8 +167,10 @@ impl Frontend {
             execution.session.selected = if unit.selects { report.selected } else { None };
             server.respond(client, &unit, &mut execution, Response::Encoded(reply), spent / done as u32);
         }
+
         server.state.wake(report.written);
         server.delete_expired(report.met);
+
         if done == count || client.borrow().close.is_some() {
             return Next::Any;
         }
@@ -231,11 +240,13 @@ fn batch<'u>(
     let first = &units[0];
     let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
     let key = (server.keys.space(db), key);
+
     let needs_time = units.iter().any(needs_time);
     let writer = first.writes().then(|| client.borrow());
     let cancellation = writer.as_ref().map(|client| client.request.cancellation.clone());
     let target =
         Target { region, key, needs_time, version: first.version, deadline_ms, client: cancellation };
+
     let batch = UnitBatch {
         caller: server.caller(client, units),
         units: units.iter().map(|unit| for_leader(server, &unit.unit)).collect(),

@@ -61,16 +61,19 @@ fn execute(
             if jobs.iter().any(calls_function) {
                 transaction.stop_guessing();
             }
+
             keys.begin(0);
             unfit.clear();
             for (at, (job, responses)) in jobs.iter_mut().zip(&mut all).enumerate() {
                 let Some(responses) = responses else { continue };
+
                 let progress =
                     |keys: &mut Keyspace| (keys.txn().changes().bytes(), keys.effects().notices.len());
                 let before = progress(keys);
                 let ranges = keys.txn().changes().ranges().len();
                 let result = job.execute(keys, Some(TRIAL_SLICES));
                 let is_clean = progress(keys) == before && keys.budget().check().is_ok();
+
                 match result {
                     // The commit would scan the range, which may be a collection of any size.
                     _ if is_mixed && keys.txn().changes().ranges().len() > ranges => unfit.push(at),
@@ -86,9 +89,12 @@ fn execute(
                 }
             }
         })?;
+
         if unfit.is_empty() {
             return Ok(all);
         }
+
+        // The changes of these members cannot be undone separately, so run the others again without them.
         for at in unfit {
             all[at] = None;
         }
@@ -102,6 +108,7 @@ impl Task {
         let (sender, mut receiver) = oneshot::channel();
         let needs_slot = self.waiters.borrow().may_mix(&member, self.router.now_ms());
         let id = self.waiters.borrow_mut().push((member, sender), ticket.clone());
+
         let turn = async {
             self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
             if needs_slot && ticket.is_granted() { self.slots.acquire().await.ok() } else { None }
@@ -111,6 +118,9 @@ impl Task {
             slot = turn => (slot, None),
             member = &mut receiver => (None, Some(member.ok()?)),
         };
+
+        // If the member is no longer waiting, another task has taken it into its group, and will hand it
+        // back.
         let own = self.waiters.borrow_mut().remove(id);
         let Some(own) = own else {
             drop(slot);
@@ -124,6 +134,7 @@ impl Task {
             }
             return self.run_alone(member, None).await;
         };
+
         let may_mix = slot.is_some() && self.waiters.borrow().may_mix(&own.0, self.router.now_ms());
         let mut group = vec![own];
         let gathered = self.gather(&mut group, may_mix);
@@ -134,6 +145,7 @@ impl Task {
             drop(slot);
             None
         };
+
         let mut work = pin!(async move {
             let mut lease = None;
             self.lead(&mut group, gathered, &mut lease).await?;
@@ -141,6 +153,7 @@ impl Task {
             let member = receiver.await.ok()?;
             self.run_alone(member, lease).await
         });
+
         if slot.is_some()
             && let Some(units) = self.router.within(SLOT_MS, work.as_mut()).await
         {
@@ -160,14 +173,17 @@ impl Task {
         let version = group[0].0.units[0].version;
         let deadline_ms = group[0].0.deadline_ms;
         let is_mixed = gathered.is_mixed;
+
         if !is_mixed && self.contention.borrow_mut().needs_lease(&gathered.keys, self.router.now_ms()) {
             *lease = self.router.lease(None, &gathered.keys, Vec::new(), deadline_ms).await;
         }
+
         while !group.is_empty() {
             if !is_mixed {
                 gathered = self.gather(group, false);
             }
             let keys = &gathered.keys;
+
             let now_ms = self.router.now_ms();
             if group.len() == 1
                 || group
@@ -176,6 +192,7 @@ impl Task {
             {
                 break;
             }
+
             for (member, _) in group.iter() {
                 self.waiters.borrow_mut().note_begin(member.regions.as_ref(), now_ms);
             }
@@ -187,10 +204,12 @@ impl Task {
             if let Some(lease) = lease.as_ref() {
                 transaction.use_lease(lease);
             }
+
             let runs_script =
                 group.iter().flat_map(|(member, _)| &member.units).any(|unit| unit.flags.has(Flags::SCRIPT));
             let worker = self.scheduler.worker(runs_script).await?;
             transaction.allow_blocking();
+
             let mut fork = self.server().keys.fork(transaction.clone(), keys.clone(), 0);
             let job = |(member, _): &mut Waiter| {
                 self.server().job(
@@ -201,6 +220,7 @@ impl Task {
                 )
             };
             let mut jobs = Vec::from_iter(group.iter_mut().map(job));
+
             let own = transaction.clone();
             let clients =
                 group.iter().map(|(member, _)| member.client.borrow().request.cancellation.clone()).collect();
@@ -211,17 +231,22 @@ impl Task {
                 });
                 (fork, jobs, outcome)
             };
+
             let (mut fork, jobs, outcome) = worker.run(work).await?;
             self.server().keys.absorb(&mut fork);
             let is_conflict = matches!(outcome, Ok((_, Err(CommitError::Conflict))));
             self.finish_group(group, &mut fork, &gathered, jobs, outcome.ok());
+
             if !is_conflict {
                 break;
             }
+            // The members of a mixed group run alone after a conflict, because it may concern only one of
+            // them.
             if is_mixed {
                 self.waiters.borrow_mut().note_conflict(keys.len());
                 break;
             }
+
             *lease = self
                 .router
                 .lease(lease.take(), &self.note_conflict(keys, &fork), transaction.scanned(), deadline_ms)
@@ -242,12 +267,14 @@ impl Task {
         let server = &mut *self.server();
         server.refresh_clock();
         let (all, committed) = outcome.unzip();
+        // `None` means that nothing was committed, so the members can run again.
         let committed = match committed {
             Some(Ok(commit)) => Some(Ok(commit)),
             Some(Err(CommitError::Conflict)) if planted::is(Bug::GroupsIgnoreConflicts) => Some(Ok(0)),
             Some(Err(CommitError::Store(error @ Error::OutcomeUnknown(_)))) => Some(Err(Fail::from(error))),
             _ => None,
         };
+
         let all = all.unwrap_or_else(|| jobs.iter().map(|_| None).collect());
         if let Some(Ok(commit)) = committed {
             self.backlog.add_rows(fork.txn_ref().changes());
@@ -255,6 +282,7 @@ impl Task {
                 let units = Vec::from_iter(jobs.iter().flat_map(|job| &job.units));
                 self.note_commit(fork.read_keys().chain(fork.written_keys()), &gathered.keys, &units, true);
             }
+
             for (((member, _), job), _) in
                 group.iter().zip(&jobs).zip(&all).filter(|(_, responses)| responses.is_some())
             {
@@ -268,9 +296,11 @@ impl Task {
                 client.routing.clear_deadline();
                 client.hold_pushes();
             }
+
             server.state.publish_effects(fork.effects(), commit, None);
             server.delete_expired(fork.take_met());
         }
+
         for (((mut member, sender), mut job), responses) in
             std::mem::take(group).into_iter().zip(jobs).zip(all)
         {

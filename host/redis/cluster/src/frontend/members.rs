@@ -133,16 +133,19 @@ impl Frontend {
         status.own.is_behind = reach.is_behind;
         if peers.is_some() {
             self.note_contact();
+            // The bus is back after an outage, during which a change may have been missed.
             if server.state.remote_status.peers.is_none() {
                 self.shared.borrow_mut().invalidate();
             }
         }
+
         if server.state.set_peers(peers) {
             // The gateway that left may have died between a change and its event.
             self.members.expiries_polled.set(None);
             self.shared.borrow_mut().invalidate();
         }
         self.update_peers(&mut server.state);
+
         let mut written = Vec::new();
         for event in events {
             match event {
@@ -156,6 +159,7 @@ impl Frontend {
                 }
             }
         }
+
         // A signal may have made keys ready too.
         if !server.state.common.waiting.is_empty() {
             // Blocked clients are served in the order of the first writes.
@@ -165,6 +169,7 @@ impl Frontend {
             server.refresh_clock();
             server.serve_waiting();
         }
+
         self.poll_shared_state(&server.state);
     }
 
@@ -174,6 +179,7 @@ impl Frontend {
         self.router.release_snapshot();
         self.backlog.tick(now_ms);
         self.serve_late_regions();
+
         let late_ms = self.router.late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
         if keys.next_due() > clock.unix_ms() || state.is_replica() || !state.config.active_expire {
             // No further attempt would clear it.
@@ -182,10 +188,12 @@ impl Frontend {
         let blocked_ms = self.backlog.blocked_since.get().map(|time| clock.unix_ms().saturating_sub(time));
         let blocked_ms = blocked_ms.filter(|ms| *ms > super::backlog::BEHIND_MS);
         state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms);
+
         let rewinds = self.router.late_regions().take_rewinds();
         for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {
             keys.expect_expiry(space, time);
         }
+
         // A scan from the start would pass all the keys of a lost region again, while newer keys wait.
         let poll_ms =
             if self.router.late_regions().has_overflow() { RARE_EXPIRY_POLL_MS } else { EXPIRY_POLL_MS };
@@ -197,6 +205,7 @@ impl Frontend {
                 keys.expect_expiry(space, 0);
             }
         }
+
         let every_ms =
             if state.remote_status.peers.is_some() { BLOCKED_POLL_MS } else { BLOCKED_POLL_WITHOUT_BUS_MS };
         if !state.common.waiting.is_empty() && is_due(&self.members.blocked_polled, now_ms, every_ms) {

@@ -76,12 +76,14 @@ impl Task {
                 }
                 Step::Rejoin => return,
             };
+
             // A deletion that times out may still commit, and then has no event. So a lost region gets only
             // reads.
             if !answers {
                 answers = self.answers_read(region, &keys[0]).await;
                 continue;
             }
+
             // The requests' own deadlines end the wait, so that they do not pile up.
             match self.expire_in_region(region, &keys, 2 * self.router.timeout_ms()).await {
                 Ok(handled) => {
@@ -131,12 +133,14 @@ impl Task {
         wait_ms: u64,
     ) -> Result<usize, Failure> {
         let Some(space) = keys.first().map(|key| key.space) else { return Ok(0) };
+
         let short_names = |keys: &[DueKey]| {
             Vec::from_iter(
                 keys.iter().filter(|key| key.name.len() <= KEY_BYTES_MAX).map(|key| key.name.clone()),
             )
         };
         let mut unsent = Vec::from_iter(keys.chunks(REQUEST_KEYS).map(short_names));
+
         let mut handled = 0;
         for _ in 0..ROUNDS_MAX {
             let sent_ms = self.router.now_ms();
@@ -198,6 +202,7 @@ fn expiry_batch<'k>(
     let key = (space, &keys.first()?[..]);
     let version = server.state.remote_status.version;
     let spaces = server.keys.spaces();
+
     let caller = Caller {
         db: spaces.iter().position(|other| *other == space)? as u8,
         spaces,
@@ -208,11 +213,13 @@ fn expiry_batch<'k>(
         code: Vec::new(),
         audience: Audience::default(),
     };
+
     // No expiry time is less than 0, so the condition never holds.
     let unit = |key: &Vec<u8>| Unit {
         args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
         ..Unit::default()
     };
+
     let batch = UnitBatch {
         caller,
         units: keys.iter().map(unit).map(Cow::Owned).collect(),

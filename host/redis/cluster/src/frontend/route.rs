@@ -122,6 +122,7 @@ impl Task {
         // The number of units left, and when the grace period of the first one ends.
         let mut grace = (0, 0);
         let mut is_full = false;
+
         while !units.is_empty() && client.borrow().close.is_none() {
             client.borrow_mut().set_expected_reply(Some(units[0].entry));
             let wants_memory = client.borrow_mut().end_attempt();
@@ -132,6 +133,7 @@ impl Task {
             {
                 break;
             }
+
             if units[0].needs_server && self.has_peers() {
                 Box::pin(self.query_peers(client, &units[0])).await;
             }
@@ -142,6 +144,7 @@ impl Task {
             if units[0].needs_server && nokv_redis::replication::is_replicaof(units[0].entry.command) {
                 Box::pin(self.prepare_replicaof(&units[0])).await;
             }
+
             let now_ms = self.router.now_ms();
             let deadline_ms =
                 client.borrow_mut().routing.deadline_or_start(now_ms + self.router.timeout_ms());
@@ -149,6 +152,7 @@ impl Task {
                 grace = (units.len(), now_ms + GRACE_MS);
             }
             let deadline_ms = deadline_ms.max(grace.1);
+
             // Such a script may need no row, and then nothing else would check the version.
             let tries_inline = next == Next::Any && self.is_keyless_script(&units[0]);
             if tries_inline && is_current.is_none() {
@@ -158,6 +162,7 @@ impl Task {
             // elsewhere. So if the cluster is slow, a function takes a route that checks the version.
             let tries_inline = tries_inline
                 && (is_current == Some(true) || Source::of(units[0].entry.command.name) != Source::Function);
+
             match self.prepare(client, &mut units, deadline_ms).await {
                 Ok(true) => {}
                 Ok(false) => continue,
@@ -166,10 +171,12 @@ impl Task {
                     continue;
                 }
             }
+
             if tries_inline && try_inline(&mut self.server(), client, &units[0]) {
                 units.remove(0);
                 continue;
             }
+
             let mut admitted = Ok(units.len());
             if limits_data(&self.server().state, client) {
                 admitted = Box::pin(self.admit_growth(&mut units, &mut is_full)).await;
@@ -184,9 +191,11 @@ impl Task {
                     continue;
                 }
             };
+
             let (Route::Leader { count, .. } | Route::Transaction { count, .. }) = route;
             self.note_admitted(&units[..count]);
             self.let_owners_finish(&units[..count], matches!(route, Route::Leader { .. })).await;
+
             let before = units.len();
             next = match route {
                 Route::Leader { region, .. } => {
@@ -198,6 +207,7 @@ impl Task {
                     if client.borrow().lacks_memory() { Next::Transaction } else { next }
                 }
             };
+
             let mut own = client.borrow_mut();
             own.routing.note_finished(before - units.len());
             drop(own);
@@ -264,6 +274,7 @@ impl Task {
         } else if !concerns_peers(unit.entry, &borrowed(&unit.unit.args)) {
             self.update_shared_state(FRESH_WAIT_MS).await;
         }
+
         let fetched = self.fetch_scripts(&unit, self.deadline()).await;
         self.host.until_resumed(false).await;
         let args = borrowed(&unit.unit.args);
@@ -274,6 +285,7 @@ impl Task {
             {
                 return server.fail(client, &unit, fail);
             }
+
             client.borrow_mut().hold_pushes();
             let before = self.last_request();
             self.census.borrow_mut().is_exact = is_counted;
@@ -282,9 +294,11 @@ impl Task {
             let Ok(answer) = ran else {
                 return server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK);
             };
+
             self.report_subscriptions(&mut server.state);
             (answer, Some(self.last_request()).filter(|last| *last != before))
         };
+
         // What it has changed holds at all gateways before the reply. `is_asking` holds back messages
         // meanwhile.
         if let Some(request) = sent
@@ -292,6 +306,7 @@ impl Task {
         {
             self.await_peers(request, PEER_WAIT_MS).await;
         }
+
         self.server().write_response(client, &unit, Response::Answer(answer));
     }
 }
@@ -329,12 +344,14 @@ impl Frontend {
                 if client.borrow().routing.may_share() { shareable(server, &units[..alike]) } else { 0 };
             return Route::Transaction { reason: Reason::Tracking, count: shared.max(1) };
         }
+
         let units = &units[..untracked];
         let first = self.region_of(server, &units[0]).and_then(|region| {
             let is_declined = next != Next::Any || self.detours.borrow_mut().skips(&units[0], region);
             if is_declined { Err(Reason::Declined) } else { Ok(region) }
         });
         let run = first.map_or(0, |region| self.run_length(server, units, region));
+
         let keys = || declared_keys(&units[..1], &server.keys);
         let joins = || {
             units[0].writes()
@@ -348,6 +365,7 @@ impl Frontend {
                 count: related(server, client, units),
             };
         }
+
         let shared =
             if client.borrow().routing.may_share() && run < RUN_MIN { shareable(server, units) } else { 0 };
         // Two runs take four rounds, and a transaction that writes takes five.
@@ -358,6 +376,7 @@ impl Frontend {
             }
             Err(_) => true,
         };
+
         let reason = first.err().unwrap_or(Reason::Regions);
         match first {
             Ok(region) if shared <= run || !jumps(&units[run..shared]) => {
@@ -376,6 +395,7 @@ impl Frontend {
         let is_traced =
             unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
         let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
+
         match () {
             () if unit.needs_server || unit.needs_transaction => return Err(Reason::Command),
             () if invalidates(state, unit) => return Err(Reason::Tracking),
@@ -384,6 +404,7 @@ impl Frontend {
             () if unit.size() > BATCH_BYTES_MAX => return Err(Reason::Size),
             () => {}
         }
+
         let mut keys = unit.space_keys(&server.keys);
         // A script without declared keys is tried where the keys of its database begin.
         let (space, key) = keys.next().unwrap_or((server.keys.space(unit.db), &[]));
@@ -393,6 +414,7 @@ impl Frontend {
             .filter(|route| route.has_elements || !unit.needs_elements)
             .ok_or(Reason::Regions)?
             .region;
+
         keys.all(|(space, key)| self.router.locate(space, key).is_some_and(|route| route.region == region))
             .then_some(region)
             .ok_or(Reason::Regions)

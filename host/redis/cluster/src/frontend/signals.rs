@@ -127,6 +127,7 @@ impl Frontend {
         let Some(signal) = Signal::decode(bytes) else {
             return self.receive_from_peer(&mut server.state, bytes);
         };
+
         match signal {
             Signal::Flushed(commit) => self.flush_caches(&mut server.state, commit),
             Signal::Size(size) => self.receive_size(&mut server.state, size),

@@ -258,6 +258,7 @@ impl Task {
             }
         };
         let feed = slot.insert(feed);
+
         loop {
             let changes = feed.next().await?;
             // The feed can be faster than the reply to a commit of this gateway.
@@ -267,12 +268,14 @@ impl Task {
             if !owned.is_empty() {
                 self.router.within(OWNER_WAIT_MS, owners.enqueue(&owned).granted()).await;
             }
+
             let is_caught_up = changes.is_caught_up;
             self.apply_changes(&mut self.server().state, changes);
             if is_caught_up {
                 break;
             }
         }
+
         // SWAPDB changes no key.
         self.catch_up(self.deadline()).await?;
         if opened.is_some() {

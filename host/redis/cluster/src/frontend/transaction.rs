@@ -73,12 +73,14 @@ impl Task {
         let keys = declared_keys(&all[..count], &self.server().keys);
         let ticket =
             all[..count].iter().any(Pending::writes).then(|| Rc::new(self.scheduler.owners.enqueue(&keys)));
+
         // The commands of a plain pipeline have nothing in common. Under contention their leaders are faster.
         let is_pipeline = count > 1 && !all[..count].iter().any(Pending::is_compound);
         if is_pipeline && ticket.as_ref().is_some_and(|ticket| ticket.longest_queue() >= HOT_QUEUE) {
             client.borrow_mut().routing.isolate(UNSHARED);
             return Some(Next::Any);
         }
+
         // A blocking command must not take what an earlier unit in the queue pushes for clients that are
         // already blocked.
         let is_newcomer = all[..count].iter().any(|unit| {
@@ -93,12 +95,14 @@ impl Task {
                 return Some(Next::Any);
             }
         }
+
         let units: Vec<Pending> = all.drain(..count).collect();
         let joins = ticket.is_some() && units.iter().all(|unit| may_join(client, unit));
         let regions = if joins { self.mixable_regions(&self.server(), &units, &keys) } else { None };
         let touches_overflow = self.touches_overflow(&keys);
         let member =
             Member { client: client.clone(), units, keys, regions, is_pipeline, deadline_ms, started };
+
         let with_expiries = self.backlog.transactions.get();
         let again = match &ticket {
             Some(ticket) if joins => self.share(member, ticket).await?,
@@ -109,6 +113,7 @@ impl Task {
             None => self.run_alone(member, None).await?,
         };
         all.splice(..0, again);
+
         let may_have_added = ticket.is_some() && self.backlog.transactions.get() != with_expiries;
         drop(ticket);
         if may_have_added && self.backlog.slows_writers() {
@@ -126,13 +131,17 @@ impl Task {
         if count == 0 {
             return Some(units);
         }
+
         self.waiters.borrow_mut().note_begin(regions.as_ref(), self.router.now_ms());
         for attempt in 1.. {
+            // A late attempt fails below. A stale one returns its units, to be admitted again under the new
+            // shared state.
             let is_late = attempt > 1 && self.router.now_ms() >= deadline_ms;
             let is_stale = self.router.shared_version() > units[0].version && !is_late;
             if is_stale || client.borrow().is_cancelled() || client.borrow().lacks_memory() {
                 break;
             }
+
             if attempt > 1 {
                 client.borrow_mut().end_attempt();
             }
@@ -146,9 +155,11 @@ impl Task {
                 let meter = is_charged.then(|| rows_of(self.server().state.meter(&mut client.borrow_mut())));
                 self.router.begin(keys.clone(), Some(units[0].version), reads_end_ms, meter).await
             };
+
             let transaction = match begun {
                 Ok(transaction) => transaction,
                 Err(Error::Conflict) if !is_late => continue,
+                // The shared reads have failed with time left, so each command tries alone.
                 Err(_) if !is_late && reads_end_ms < deadline_ms => {
                     client.borrow_mut().routing.isolate(count);
                     break;
@@ -161,23 +172,28 @@ impl Task {
                     return Some(Vec::new());
                 }
             };
+
             if client.borrow().lacks_memory() {
                 break;
             }
             if let Some(lease) = &lease {
                 transaction.use_lease(lease);
             }
+
             let user = if units[0].needs_server { client.borrow().user.clone() } else { None };
             let mut ended = self.attempt(client, &transaction, units, &keys).await?;
+            // A failed attempt must not leave the client logged in as another user.
             if ended.committed.is_err() || ended.ran.responses.is_err() {
                 restore_login(&self.server().state, client, user.as_ref());
             } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {
                 self.waiters.borrow_mut().note_commit(regions.as_ref());
             }
+
             if ended.committed.is_ok() {
                 self.backlog.add_rows(ended.ran.keys.txn_ref().changes());
             }
             self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
+
             let Ran { keys: fork, units: ran, .. } = &ended.ran;
             let mut contended = Vec::new();
             match ended.committed {
@@ -191,6 +207,7 @@ impl Task {
                 Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
                 Err(CommitError::Store(_)) => {}
             }
+
             let unprotected = self.deliver_owed(client, &*transaction, &ended, &keys).await;
             let again = self.finish_transaction(&mut self.server(), client, &*transaction, ended, started);
             for (db, key) in unprotected {
@@ -198,13 +215,16 @@ impl Task {
                     watch.is_dirty = true;
                 }
             }
+
             match again {
                 Some(again) => units = again,
                 None => return Some(Vec::new()),
             }
+
             if client.borrow().lacks_memory() || client.borrow().is_cancelled() {
                 break;
             }
+            // A pipeline that keeps failing stops sharing a transaction, and its commands are routed again.
             if count > 1 && ((attempt > 1 && contended.is_empty()) || !client.borrow().routing.may_share()) {
                 let routing = &mut client.borrow_mut().routing;
                 if routing.may_share() {
@@ -212,6 +232,7 @@ impl Task {
                 }
                 break;
             }
+
             lease = self.router.lease(lease, &contended, transaction.scanned(), deadline_ms).await;
         }
         Some(units)
@@ -235,11 +256,13 @@ impl Task {
         let Ok(at) = committed.as_ref() else {
             return Vec::new();
         };
+
         let mut versions = transaction.versions_read();
         if watch.is_some() {
             let watched = HashSet::<_>::from_iter(keys);
             versions.retain(|(_, key)| watched.contains(key));
         }
+
         let is_delivered = watch.is_none() || self.deliver_at_peers(&versions, *at).await;
         self.deliver_changes(&mut self.server().state, versions);
         if is_delivered {
@@ -265,6 +288,7 @@ impl Task {
         keys: &[SpaceKey],
     ) -> Option<Ended> {
         let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
+
         let first = &units[0];
         let is_small =
             !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
@@ -273,6 +297,7 @@ impl Task {
             if client.borrow().lacks_memory() {
                 return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
             }
+            // A storage error fails only its own command if each runs alone.
             if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
                 client.borrow_mut().routing.isolate(ran.units.len());
                 return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
@@ -284,6 +309,7 @@ impl Task {
         } else {
             (fork, units)
         };
+
         let worker = self.scheduler.worker(units[0].flags.has(Flags::SCRIPT)).await?;
         let control = self.scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         transaction.allow_blocking();
@@ -291,12 +317,14 @@ impl Task {
         let job = self.server().job(client, &mut fork, units, control.control.clone());
         let begin_commit = self.commit_for(client, transaction);
         let transaction = transaction.clone();
+
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
             let committed = begin_commit().and_then(|()| commit(&mut ran));
             Ended { ran, committed, rewatched: Rewatched::new() }
         };
         let mut ended = worker.run(work).await?;
+
         if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
@@ -335,6 +363,7 @@ impl Task {
         let needs_server = units[0].needs_server;
         // A scan starts over after each page that is fetched for it. After this many rounds its reads block.
         const SCAN_FETCHES_MAX: usize = 16;
+
         let shows_counts = needs_server
             && units[0].unit.commands().iter().any(|args| {
                 args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"))
@@ -343,6 +372,7 @@ impl Task {
         if shows_counts {
             self.update_census(super::route::FRESH_WAIT_MS).await;
         }
+
         let mut fetches = 0;
         let mut blocks = false;
         let user = if needs_server { client.borrow().user.clone() } else { None };
@@ -371,6 +401,7 @@ impl Task {
                 let answers = answers.and_then(|answers| Ok(keys.check_numbers().map(|()| answers)?));
                 (execution, answers)
             };
+
             while self.server().state.scripts.paused.is_some() {
                 let args = borrowed(&units[0].unit.args);
                 self.server()
@@ -389,6 +420,7 @@ impl Task {
                     self.scheduler.resumed.notify_waiters();
                 }
             }
+
             let rewatched = {
                 let state = &mut self.server().state;
                 // Changed libraries are loaded again once they are committed.
@@ -402,6 +434,7 @@ impl Task {
                 state.scripts.lacks_room = false;
                 std::mem::take(&mut state.rewatched)
             };
+
             if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
                 fetches += 1;
                 let may_fetch = (fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT))
@@ -419,6 +452,7 @@ impl Task {
                     continue;
                 }
             }
+
             let responses = answers.map(|all| all.into_iter().map(Response::Answer).collect());
             return Some((Ran { keys, units, execution, responses }, rewatched));
         }
@@ -518,10 +552,12 @@ impl Frontend {
         let Ended { ran: Ran { mut keys, units, mut execution, responses }, committed, rewatched } = ended;
         server.refresh_clock();
         server.keys.absorb(&mut keys);
+
         let has_deleted = is_watch(&units[0]) && !keys.txn().changes().is_empty();
         let failure = match (committed, responses) {
             (Err(CommitError::Conflict), _) => return Some(units),
             (Err(CommitError::Store(error)), _) => commit_failure(&keys, error),
+            // This attempt of `WATCH` has only deleted expired keys. The next one watches them.
             (Ok(seq), Err(_)) if has_deleted => {
                 server.state.publish_effects(keys.effects(), seq, None);
                 return Some(units);
@@ -545,11 +581,13 @@ impl Frontend {
                 return None;
             }
         };
+
         // One command may have made the shared transaction fail. Alone, only that one does.
         if units.len() > 1 && !matches!(failure, Fail::Store(Error::OutcomeUnknown(_))) {
             client.borrow_mut().routing.isolate(units.len());
             return Some(units);
         }
+
         execution.session.selected = None;
         for unit in &units {
             server.respond(

@@ -161,6 +161,7 @@ impl Frontend {
         let waiters = &mut *self.waiters.borrow_mut();
         let now_ms = self.router.now_ms();
         let mut keys: BTreeSet<SpaceKey> = group.iter().flat_map(|(member, _)| member.keys.clone()).collect();
+
         let add = |size: (usize, usize), member: &Member| {
             member.units.iter().fold(size, |(units, bytes), unit| (units + 1, bytes + unit.bytes))
         };
@@ -168,11 +169,13 @@ impl Frontend {
         let mut taken = Vec::new();
         let mut is_mixed = group[0].0.is_pipeline;
         let mut is_full = false;
+
         for (id, ((member, _), ticket)) in waiters.queue.iter().take(CANDIDATES_MAX) {
             if size.0 >= UNITS_MAX || size.1 >= BYTES_MAX {
                 is_full = true;
                 break;
             }
+
             let mixes = is_mixed || member.is_pipeline || !member.keys.iter().any(|key| keys.contains(key));
             let all_may_mix = may_mix && waiters.may_mix(member, now_ms);
             if member.units[0].version != group[0].0.units[0].version || (mixes && !all_may_mix) {
@@ -182,6 +185,7 @@ impl Frontend {
                 is_full = true;
                 continue;
             }
+
             let added =
                 member.keys.iter().filter(|key| !keys.contains(*key)).map(|(space, key)| (*space, &key[..]));
             if self.scheduler.owners.owned_by_others(added, Some(&**ticket)).is_empty() {
@@ -192,6 +196,7 @@ impl Frontend {
                 taken.push(*id);
             }
         }
+
         group.extend(taken.into_iter().filter_map(|id| waiters.remove(id)));
         Gathered { keys: keys.into_iter().collect(), is_mixed, is_full }
     }

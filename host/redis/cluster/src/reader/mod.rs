@@ -251,16 +251,19 @@ impl<N: BlockingNet> Reader<N> {
                 cache.trial.hit_span(span);
                 return Ok(page);
             }
+
             let before = ranges.rows_before(span);
             let rows = (PAGE_GROWTH * before).clamp(ahead, PAGE_ROWS_MAX) as u32;
             let wide = match span.reverse {
                 true => Span { start: whole.start.clone(), ..span.clone() },
                 false => Span { end: whole.end.clone(), ..span.clone() },
             };
+
             if cache.trial.guesses(std::slice::from_ref(first), before >= LARGE_READ_ROWS)? {
                 cache.missing.ranges.insert((span.reverse, first.clone()), (at, wide, rows));
                 return Ok(Page { at, pairs: Vec::new(), rest: None });
             }
+
             cache.forget_if_full();
             drop(cache);
             let page = self.wait(self.cluster.scan(at, &wide, rows))?;
@@ -281,6 +284,7 @@ impl<N: BlockingNet> Reader<N> {
                 (*entry.key(), keys)
             });
             rows.retain(|_, keys| !keys.is_empty());
+
             let cluster = self.cluster.until(self.cluster.net().now_ms() + wait_ms);
             let rows = keys.map(async |(at, keys)| {
                 let values = cluster.stored(at, &keys).await;
@@ -291,6 +295,7 @@ impl<N: BlockingNet> Reader<N> {
             });
             let (rows, pages) = join(join_all(rows), join_all(pages)).await;
             rows.into_iter().chain(pages).collect::<ClusterResult<()>>()?;
+
             let before = std::mem::replace(&mut cached_bytes, self.cache.lock().bytes);
             let round_bytes = (cached_bytes.saturating_sub(before) / factor).max(1);
             factor = (CACHE_BYTES_MAX.saturating_sub(cached_bytes) / round_bytes).clamp(1, ROUND_FACTOR_MAX);

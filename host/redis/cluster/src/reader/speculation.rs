@@ -91,6 +91,7 @@ impl<N: BlockingNet> Reader<N> {
             self.cache.lock().trial = next;
             let panic = catch_unwind(AssertUnwindSafe(&mut *run)).err();
             let expected = std::mem::take(&mut self.cache.lock().trial).first_miss;
+
             let has_panicked = panic.is_some();
             // Guesses can contradict each other, which may fail an assertion. Nothing else may unwind
             // unnoticed.
@@ -99,12 +100,15 @@ impl<N: BlockingNet> Reader<N> {
             {
                 resume_unwind(panic);
             }
+
             if expected.is_none() {
                 break;
             }
+
             let missing = std::mem::take(&mut self.cache.lock().missing);
             let pays = trials < FREE_TRIALS || (missing.len() >= trials && trials < TRIALS_MAX);
             self.wait(self.fetch_guessed(missing, FETCH_MS))?;
+            // After a panic, the next trial runs without guesses, so that a real bug shows.
             let is_on = pays && !has_panicked && self.cache.lock().bytes <= CACHE_BYTES_MAX;
             next = Trial { is_on, expected, ..Trial::default() };
         }

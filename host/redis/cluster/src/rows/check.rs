@@ -69,10 +69,12 @@ fn row_of(table: Table, key: &[u8], stored: &Value) -> Row {
         Table::Elements | Table::Scores => None,
     };
     let homed = reference.and_then(|reference| reference.homed(stored));
+
     let kind = match homed_kind(stored) {
         Some(kind) if homed.is_some() => kind,
         _ => stored.meta as u8,
     };
+
     let (home, value) =
         homed.map_or((None, stored.value.clone()), |(_, home, plain)| (Some(home.to_vec()), plain));
     let is_wanted = !matches!(table, Table::Keys(_)) || has_head(kind);

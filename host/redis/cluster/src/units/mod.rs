@@ -62,6 +62,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
         count: count as u64,
         sharded: to == Listeners::Shards,
     };
+
     let header = RedisBatch {
         commands: Vec::new(),
         db: db.into(),
@@ -91,6 +92,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
             has_all_subscribers: audience.is_complete,
         }),
     };
+
     let units = || units.iter().map(Borrow::borrow);
     let len = header.encoded_len() + units().map(|unit| fields::size(fields::unit_len(unit))).sum::<usize>();
     let mut out = Vec::with_capacity(fields::size(len));
@@ -117,14 +119,17 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
     if !caller.spaces.is_empty() {
         spaces = decode_spaces(&caller.spaces).ok()?;
     }
+
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let channels =
         caller.channels.into_iter().map(|of| (listeners(of.sharded), of.name.into(), size(of.count)));
     let patterns = caller.patterns.into_iter().map(|of| (of.name.into(), size(of.count)));
+
     units.resize_with(batch.commands.len(), Unit::default);
     for (command, unit) in batch.commands.into_iter().zip(&mut units) {
         read_unit(command, unit)?;
     }
+
     let units = UnitBatch {
         caller: Caller {
             db,
@@ -212,6 +217,7 @@ fn without_replies(report: UnitReport, caller: &Caller) -> RedisReport {
     let (own, others): (Vec<_>, Vec<_>) =
         report.expiries.into_iter().partition(|(space, _)| *space == own_space);
     let calls = |(name, Calls { calls, failed, rejected, .. })| RedisCalls { name, calls, failed, rejected };
+
     RedisReport {
         replies: Vec::new(),
         declined: !matches!(report.stop, Stop::Resend),
@@ -257,6 +263,7 @@ pub(crate) fn read_report(report: RedisReport, (db, own_space): (u8, u8)) -> Opt
     let calls = |RedisCalls { name, calls, failed, rejected }| {
         (name, Calls { calls, failed, rejected, spent: Duration::ZERO })
     };
+
     Some(UnitReport {
         replies: each(report.replies),
         stop: match report.wait {

@@ -18,6 +18,7 @@ pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
         word if is(word, "px") => Some(1),
         _ => None,
     };
+
     match (name.to_ascii_lowercase().as_slice(), rest) {
         (name @ (b"expire" | b"pexpire"), [time, options @ ..]) => {
             let time = ends(time, if name == b"expire" { 1000 } else { 1 })?;

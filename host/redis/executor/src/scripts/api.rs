@@ -142,6 +142,7 @@ fn api(lua: &mut Lua) -> TableId {
             lua.heap.set_field(redis, name, value);
         }
     }
+
     let functions: [(&str, nokv_lua::Function); 6] = [
         ("breakpoint", |args| {
             args.give(false);
@@ -156,6 +157,7 @@ fn api(lua: &mut Lua) -> TableId {
         ("sha1hex", sha1hex),
         ("status_reply", |args| reply(args, "ok")),
     ];
+
     for (name, function) in functions {
         let function = lua.function(name, function);
         lua.heap.set_field(redis, name, function);
@@ -209,6 +211,7 @@ fn protect(heap: &mut Heap, table: TableId) {
         }
         heap.set_readonly(table, true);
         open.extend(heap.meta_of(Value::Table(table)));
+
         let mut key = Value::Nil;
         while let Some((next, value)) = heap.next(table, key)
             && !next.is_nil()
@@ -219,6 +222,8 @@ fn protect(heap: &mut Heap, table: TableId) {
             key = next;
         }
     }
+
+    // The metatable of strings is not reachable from the table.
     if let Some(texts) = {
         let text = heap.text(b"");
         heap.meta_of(text)

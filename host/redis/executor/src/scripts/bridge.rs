@@ -78,6 +78,7 @@ fn format_numbers(args: &mut Args<'_>) -> Result<Vec<u8>, Error> {
     if args.is_empty() {
         return Err(api::error(args.heap, "Please specify at least one argument for this redis lib call"));
     }
+
     let mut numbers = Vec::new();
     for at in 0..args.len() {
         match args.get(at) {
@@ -175,11 +176,13 @@ impl Bridge<'_, '_> {
             };
             drop(words);
             self.executor.share_budget(args.heap);
+
             match result {
                 Ok(reply) => {
                     let protocol = self.context.protocol;
                     Ok(to_value(args.heap, reply, protocol))
                 }
+                // These errors end the script even under `pcall`.
                 Err(fail)
                     if !fail.is_of_command() || is_master || self.executor.keys.budget().check().is_err() =>
                 {
@@ -194,6 +197,7 @@ impl Bridge<'_, '_> {
                 }
             }
         });
+
         match result {
             Ok(value) => args.give(value),
             Err(Error::Value(error)) if !throws => args.give(error),
@@ -261,6 +265,7 @@ impl Bridge<'_, '_> {
         if flags.has(Flags::NO_SCRIPT) && !site.scripts().may_run_all {
             return Err(Fail::of("ERR This Redis command is not allowed from script"));
         }
+
         if !site.allows(spec, args) {
             // Only the server can log the refusal.
             let Site::Server(server) = site else { return Err(site.need_server()) };
@@ -272,12 +277,14 @@ impl Bridge<'_, '_> {
                 ))
             });
         }
+
         if context.is_read_only && writes(spec) {
             return Err(Fail::of("ERR Write commands are not allowed from read-only scripts."));
         }
         if context.lacks_room && !context.has_written && flags.has(Flags::GROWS) {
             return Err(NO_ROOM);
         }
+
         match site {
             Site::Server(server) => server.check_role_in_script(spec, context.has_written),
             Site::Detached(detached) if detached.denies_writes && flags.has(Flags::WRITE) => {

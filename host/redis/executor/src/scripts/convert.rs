@@ -66,6 +66,7 @@ pub fn to_value(heap: &mut Heap, reply: Reply, protocol: Protocol) -> Value {
         heap.set_field(table, tag, value);
         Value::Table(table)
     };
+
     match reply {
         Reply::Ok => tagged(heap, "ok", b"OK"),
         Reply::Status(text) => tagged(heap, "ok", text.as_bytes()),

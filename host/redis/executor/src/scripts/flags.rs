@@ -71,6 +71,7 @@ pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
     let Some(end) = body.iter().position(|byte| *byte == b'\n') else {
         return Err(Fail::of("ERR Invalid script shebang"));
     };
+
     let mut flags = ScriptFlags::default();
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     for (at, word) in body[..end].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).enumerate() {
@@ -80,6 +81,7 @@ pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
             }
             continue;
         }
+
         let Some(list) = word.strip_prefix(b"flags=") else {
             return Err(Fail::text(format!("ERR Unknown lua shebang option: {}", shown(word))));
         };
@@ -93,6 +95,7 @@ pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
             flags = flags.and(flag);
         }
     }
+
     Ok((flags, &body[end..]))
 }
 
@@ -107,6 +110,7 @@ pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
     let Some(end) = code.iter().position(|byte| *byte == b'\n') else {
         return Err(Fail::of("ERR Invalid library metadata"));
     };
+
     let mut engine = None;
     let mut name = None;
     for word in code[..end].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()) {
@@ -115,6 +119,7 @@ pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
             engine = Some(word[2..].to_owned());
             continue;
         }
+
         match word.split_at_checked(5) {
             Some((key, value)) if key.eq_ignore_ascii_case("name=") => {
                 let value = value.trim_matches(['"', '\'']).to_owned();
@@ -127,6 +132,7 @@ pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
             _ => return Err(Fail::text(format!("ERR Invalid metadata value given: {word}"))),
         }
     }
+
     let name = name.ok_or(Fail::of("ERR Library name was not given"))?;
     check_name(&name)?;
     match engine.as_deref() {

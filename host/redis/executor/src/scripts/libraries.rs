@@ -222,6 +222,7 @@ impl Libraries {
         if !replaces && self.by_name.contains_key(&name) {
             return Err(Fail::text(format!("ERR Library '{name}' {NAME_TAKEN}")));
         }
+
         let functions = self.register(source)?;
         let others = self.by_name.iter().filter(|(other, _)| **other != name);
         let mut others = others.flat_map(|(_, library)| &library.functions);
@@ -235,6 +236,7 @@ impl Libraries {
             self.release(functions);
             return Err(fail);
         }
+
         self.texts.insert(name.clone(), code.into());
         let old = self.by_name.insert(name.clone(), Library { code: code.to_vec(), functions });
         if let Some(old) = old {
@@ -289,12 +291,14 @@ impl Libraries {
             let message = String::from_utf8_lossy(&error.message).into_owned();
             Fail::text(format!("ERR Error compiling function: user_function:{}: {message}", error.line))
         })?;
+
         lua.set_globals(program, globals.own);
         globals.choose(&mut lua.heap, true);
         let started = self.slices_max.is_none().then(Instant::now);
         let mut slices = 0..self.slices_max.unwrap_or(0);
         lua.start(program, &[]);
         let mut loader = Loader { functions: BTreeMap::new(), bytes: 0 };
+
         let result = loop {
             match lua.run(&mut loader, STEPS) {
                 Ok(Step::Done(_)) => break Ok(()),
@@ -313,11 +317,13 @@ impl Libraries {
                 Err(failure) => break Err(message(lua, failure.value)),
             }
         };
+
         lua.end();
         if result.is_err() {
             lua.collect_now();
         }
         globals.choose(&mut lua.heap, false);
+
         match result {
             Ok(()) => Ok(loader.functions),
             Err(message) => {
@@ -371,18 +377,21 @@ impl Host for Loader {
                 "redis.call/pcall can only be called inside a script invocation",
             ));
         }
+
         let given = read(args).map_err(|message| api::error(args.heap, message))?;
         args.has_room(LINE_FACTOR * given.name.as_ref().map_or(0, Vec::len))?;
         let name = String::from_utf8_lossy(&given.name.unwrap_or_default()).into_owned();
         if let Err(fail) = flags::check_name(&name) {
             return Err(api::error(args.heap, fail.line().trim_start_matches("ERR ")));
         }
+
         self.bytes += 2 * name.len() + given.description.as_ref().map_or(0, Vec::len);
         args.has_room(self.bytes)?;
         let key = name.to_ascii_lowercase();
         if self.functions.contains_key(&key) {
             return Err(api::error(args.heap, "Function already exists in the library"));
         }
+
         let callback = args.heap.keep(given.callback.unwrap_or_default());
         let function = Function { name, callback, flags: given.flags, description: given.description };
         self.functions.insert(key, function);
@@ -429,6 +438,7 @@ fn read_named(args: &Args<'_>, table: TableId) -> Result<Given, &'static str> {
         key = next;
         let name =
             text(args, next).ok_or("named argument key given to redis.register_function is not a string")?;
+
         match name.to_ascii_lowercase().as_slice() {
             b"function_name" => {
                 const WHY: &str = "function_name argument given to redis.register_function must be a string";
@@ -457,6 +467,7 @@ fn read_named(args: &Args<'_>, table: TableId) -> Result<Given, &'static str> {
             _ => return Err("unknown argument given to redis.register_function"),
         }
     }
+
     if given.name.is_none() {
         return Err("redis.register_function must get a function name argument");
     }

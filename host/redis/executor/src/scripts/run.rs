@@ -96,6 +96,7 @@ impl Executor<'_> {
         if let Some(run) = self.site.paused().and_then(|paused| paused.run.take()) {
             return self.run_script(run, args);
         }
+
         let source = Source::of(command);
         let scripts = self.site.scripts();
         let (found, name) = match source {
@@ -111,6 +112,7 @@ impl Executor<'_> {
                 (scripts.libraries.find(args[1]), String::from_utf8_lossy(args[1]).into_owned())
             }
         };
+
         let is_function = source == Source::Function;
         let is_read_only = flags.has(Flags::READ);
         let (function, flags) = found.ok_or_else(|| match (&self.site, source) {
@@ -118,6 +120,7 @@ impl Executor<'_> {
             (_, Source::Function) => Fail::of("ERR Function not found"),
             _ => Fail::of("NOSCRIPT No matching script. Please use EVAL."),
         })?;
+
         let request =
             Request { function, flags, name, is_function, is_read_only, lists: lists(args, source)? };
         self.begin_script(request, args, in_exec)
@@ -129,15 +132,18 @@ impl Executor<'_> {
         if is_read_only && !flags.are_unsaid() && !flags.is_read_only() {
             return Err(Fail::of("ERR Can not execute a script with write flag using *_ro command."));
         }
+
         let scripts = self.site.scripts();
         let lua = if is_function { scripts.libraries.take() } else { scripts.cache.take() };
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
         scripts.cache.bytes_before = lua.heap.bytes_used();
         let lacks_room = flags.are_unsaid() && scripts.lacks_room;
+
         // Raise the budget by the size of the arguments. `EXEC` has already done so for all its commands.
         if !in_exec {
             self.keys.budget().allow(args.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
         }
+
         let lists = lists.map(|items| {
             let list = lua.heap.table();
             for (at, item) in items.iter().enumerate() {
@@ -146,6 +152,7 @@ impl Executor<'_> {
             }
             Value::Table(list)
         });
+
         if is_function {
             lua.start(function, &lists);
         } else {
@@ -154,6 +161,7 @@ impl Executor<'_> {
             lua.heap.set_field(globals, "ARGV", lists[1]);
             lua.start(function, &[]);
         }
+
         let context = Context {
             db: self.db,
             protocol: Protocol::V2,
@@ -192,6 +200,7 @@ impl Executor<'_> {
                 Err(failure) => break Err(Some(failure)),
                 Ok(Step::Paused) => {}
             }
+
             if self.after_slice(&mut run, args)
                 && turn.get_or_insert_with(Instant::now).elapsed() >= TURN
                 && let Some(paused) = self.site.paused()
@@ -200,16 +209,19 @@ impl Executor<'_> {
                 return Ok(Reply::None);
             }
         };
+
         if let Some(control) = self.site.control() {
             control.set_slow(None);
             control.is_killed.store(false, Relaxed);
             control.has_written.store(false, Relaxed);
         }
+
         self.keys.budget().set_script_values(0);
         let reply = match run.context.failure.take() {
             Some(fail) => Err(fail),
             None => self.reply_of(&mut run, result),
         };
+
         run.lua.end();
         self.site.scripts().put_back(run);
         reply
@@ -225,13 +237,16 @@ impl Executor<'_> {
             }
             return false;
         }
+
         if let Site::Server(server) = &self.site {
             return server.busy_after().is_some_and(|threshold| run.started.elapsed() >= threshold);
         }
+
         self.share_budget(&mut run.lua.heap);
         if let Err(fail) = self.keys.budget().draw() {
             run.context.failure.get_or_insert(fail);
         }
+
         let Some(control) = self.site.control() else { return false };
         // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
         let waited = if self.keys.is_shared() {
@@ -244,6 +259,7 @@ impl Executor<'_> {
             *control.command.lock() = args.iter().map(|arg| arg.to_vec()).collect();
             control.set_slow(Some((run.name.clone(), run.is_function, run.started)));
         }
+
         run.is_killed = control.is_killed.load(Relaxed);
         // The script may have written after `SCRIPT KILL` checked, and partial writes must not commit.
         if run.is_killed && run.context.has_written {

@@ -144,10 +144,13 @@ impl<'a> Graph<'a> {
             for &(to, edge) in self.edges[node].iter().filter(|(_, edge)| *edge <= up_to) {
                 match edge {
                     Edge::Then => near.push_front((node, edge, to)),
+                    // Anti-dependencies wait until all other edges are tried, so the cycle has the fewest of
+                    // them.
                     Edge::ReadWrite => far.push_back((node, edge, to)),
                     _ => near.push_back((node, edge, to)),
                 }
             }
+
             node = loop {
                 if near.is_empty() {
                     std::mem::swap(&mut near, &mut far);
@@ -159,6 +162,7 @@ impl<'a> Graph<'a> {
                 }
             };
         }
+
         let back = |(node, _): &(usize, Edge)| if *node == start { None } else { reached_by[*node] };
         let steps = std::iter::successors(reached_by[start], back);
         let mut cycle: Cycle = steps.filter(|(_, edge)| *edge != Edge::Then).collect();

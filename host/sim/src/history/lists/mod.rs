@@ -119,6 +119,8 @@ fn check_with(history: &[Txn], serial: Option<&Constraints>) -> Result<(), Anoma
             lists.entry(key).or_insert_with(|| List { history, key, ..List::default() }).note(at, step)?;
         }
     }
+
+    // A transaction with an unknown outcome counts as committed if a read has seen one of its appends.
     let mut committed: Vec<bool> = history.iter().map(|txn| matches!(txn.end, End::Committed(_))).collect();
     for list in lists.values_mut() {
         list.find_order()?;
@@ -127,17 +129,20 @@ fn check_with(history: &[Txn], serial: Option<&Constraints>) -> Result<(), Anoma
             committed[*writer] = true;
         }
     }
+
     let mut graph = Graph::new(history, serial.is_some());
     for list in lists.values() {
         list.check_losses(&committed)?;
         list.add_edges(&committed, &mut graph);
     }
+
     for session in serial.iter().flat_map(|constraints| &constraints.sessions) {
         let session: Vec<usize> = session.iter().copied().filter(|txn| committed[*txn]).collect();
         for pair in session.windows(2) {
             graph.add(Graph::commit(pair[0]), Edge::Session, Graph::snapshot(pair[1]));
         }
     }
+
     for &(reader, key) in serial.iter().flat_map(|constraints| &constraints.listed) {
         let list = lists.get(&key);
         let may_exist = |list: &List<'_>| {
@@ -154,6 +159,7 @@ fn check_with(history: &[Txn], serial: Option<&Constraints>) -> Result<(), Anoma
             }
         }
     }
+
     graph.check()
 }
 
@@ -290,6 +296,7 @@ impl<'a> List<'a> {
         for pair in self.order.windows(2).filter(|pair| pair[0] != pair[1]) {
             graph.add(Graph::commit(pair[0]), Edge::WriteWrite, Graph::snapshot(pair[1]));
         }
+
         // Add a helper node to the dependency graph. It orders every snapshot that read this key before the
         // commit of every append that no read returned.
         let beyond = graph.add_auxiliary_node();
@@ -301,6 +308,7 @@ impl<'a> List<'a> {
                 graph.add(Graph::commit(*last), Edge::WriteWrite, Graph::snapshot(writer));
             }
         }
+
         for &(reader, list) in &self.reads {
             if let Some(writer) = self.order[..list.len()].last() {
                 graph.add(Graph::commit(*writer), Edge::WriteRead, Graph::snapshot(reader));

@@ -53,6 +53,7 @@ pub fn is_linearizable(history: &[Op]) -> bool {
         events.extend(op.ended.map(|ended| (ended.max(op.begun), true, at)));
     }
     events.sort_unstable();
+
     let mut states = vec![State::default()];
     for (now, is_end, at) in events {
         ahead.now = now;

@@ -49,6 +49,7 @@ impl Client {
         let now = unix_ms(txn.start());
         let value = txn.get(key('e', lock)).await?;
         let is_ending = value.as_ref().is_some_and(|value| value.expires_at < now + 50);
+
         let owner = match self.saw(lock, sent, value) {
             None => self.recorder.observed().tick(),
             Some(owner) if is_ending && self.rng.chance(700) => {
@@ -57,6 +58,7 @@ impl Client {
             }
             Some(_) => return Ok(()),
         };
+
         txn.write(Mutation {
             expires_at: now + TTL_MS[lock as usize],
             ..put(key('e', lock), bytes_of(owner))
@@ -64,6 +66,7 @@ impl Client {
         if self.rng.chance(400) {
             txn.put(guarded(lock), bytes_of(owner));
         }
+
         let result = txn.commit().await;
         if result.as_ref().err().is_none_or(is_outcome_unknown) {
             let committed = result.as_ref().ok().map(|commit| (self.now_ms(), *commit));

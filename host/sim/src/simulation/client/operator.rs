@@ -24,8 +24,10 @@ impl Client {
             let Some(region) = rng.pick(&overview.regions).and_then(|region| region.region.as_ref()) else {
                 continue;
             };
+
             let from = rng.pick(&region.peers).map_or(0, |peer| peer.store);
             let to = 1 + rng.below(stores);
+
             // Ignore the result of the admin operation: whether or not it succeeds, the checks at the end of
             // the simulation require consistent regions and replicas.
             let _ = match operation {

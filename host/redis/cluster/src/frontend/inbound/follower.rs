@@ -142,6 +142,7 @@ impl Follower {
     async fn hold(&self, lease: Lease, mut rows: Rows, pause: &mut Pause) -> Duration {
         rows.status.link = LinkState::Connecting;
         self.show(&rows, Some(&lease));
+
         let stop = StopOnDrop(Arc::new(Retry::while_held(self.task.router.clone(), lease.clone(), u64::MAX)));
         let (ended, needs_full_sync) = tokio::select! {
             Err(ended) = self.follow(&lease, &stop.0, rows) => {
@@ -152,6 +153,7 @@ impl Follower {
         };
         drop(stop);
         self.task.is_following.set(false);
+
         let (wait, error) = {
             let link = &mut self.task.server().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
@@ -166,6 +168,7 @@ impl Follower {
             link.failure = Some(error.clone());
             (wait, error)
         };
+
         let release =
             self.blocking(None, move |loader| rows::release(loader, &lease, Some(&error), needs_full_sync));
         if let Err(fail) = release.await {
@@ -224,20 +227,24 @@ impl Follower {
             state.replication.link.copied = Some(Instant::now());
             state.dir().map_err(|error| error.to_string())?
         };
+
         let file = snapshot::unnamed_file(&dir).map_err(|error| not_stored(&dir, &error))?;
         let file = receive(&self.task.host.shared, wire, &dir, BulkFile::new(file)).await?.file;
+
         let skips = self.task.server().state.config.skips_unsupported();
         let retry = retry.clone();
         let position = Followed { offset, db: 0, history };
         let load = self.blocking(Some(lease), move |loader| {
             snapshot::replace_all(&loader, &file, position, &retry, skips)
         });
+
         let mut load = std::pin::pin!(load);
         // Without the master the snapshot is still worth storing: the stream may continue from it.
         let (loaded, link) = match wire.meanwhile(&mut load).await {
             Ok(loaded) => (loaded, Ok(())),
             Err(error) => (load.await, Err(error)),
         };
+
         let position = loaded.map_err(|fail| text(&fail))?;
         id.clone_into(&mut self.task.server().state.replication.id);
         let swapped = (0..SPACES as u8).map(|db| (db, db)).collect();
@@ -279,6 +286,7 @@ impl Follower {
             link.failure = None;
         }
         tracing::info!(target: LOG_TARGET, offset = position.offset, "this gateway follows the cluster's master");
+
         let up_since = Instant::now();
         let mut heard = Instant::now();
         let mut decoder = Decoder::default();
@@ -290,9 +298,11 @@ impl Follower {
                     up_since.elapsed(),
                 )
             };
+
             // The read below reports a broken connection, once all that it has brought is applied.
             let offset = position.offset.to_string();
             let _ = wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", offset.as_bytes()]).await;
+
             loop {
                 read_ready(wire);
                 if units.is_empty() {
@@ -306,6 +316,7 @@ impl Follower {
                 if !units.is_empty() {
                     break;
                 }
+
                 wire.input.reserve(READ_BYTES);
                 match tokio::time::timeout(ACK_EVERY, wire.stream.read_buf(&mut wire.input)).await {
                     Ok(Ok(0)) => return Err("the master ended the connection".to_owned().into()),
@@ -317,6 +328,7 @@ impl Follower {
                     Err(_) => break,
                 }
             }
+
             if units.is_empty() {
                 continue;
             }
@@ -327,6 +339,7 @@ impl Follower {
                 }
                 Err(fail) => return Err(text(&fail).into()),
             };
+
             position = applied.position;
             units = rest;
             heard = Instant::now();
@@ -335,6 +348,7 @@ impl Follower {
                 link.heard = Some(heard);
                 link.failure = None;
             }
+
             keep_alive(wire, self.publish(&position, applied.effects, applied.commit)).await?;
         }
     }
@@ -359,6 +373,7 @@ impl Follower {
                 skips: state.config.skips_unsupported(),
             }
         };
+
         let retry = retry.clone();
         let work = self.blocking(Some(lease), move |loader| {
             let applied = stream::apply(&loader, &units, &context, &retry)?;

@@ -42,6 +42,7 @@ pub(crate) fn import<R: Read>(
     let run_id = new_id();
     let plain = cluster.loader(None);
     snapshot::check_sizes(reopen()?, &*plain)?;
+
     // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
     cluster.bus().register(&Peer { run_id: run_id.clone(), ..Peer::default() });
     let _member = LeaveOnDrop(&**cluster);
@@ -52,6 +53,7 @@ pub(crate) fn import<R: Read>(
         pause(cluster, &*plain, RELEASES_POLL_MS);
     }
     check_gateways(&**cluster)?;
+
     let lease = Lease::new(&run_id, "nokv import");
     let fenced = cluster.loader(Some(lease.fence()));
     claim(cluster, &plain, &lease)?;
@@ -63,6 +65,7 @@ pub(crate) fn import<R: Read>(
         let _done = SetOnDrop(&is_done);
         snapshot::store(&fenced, input, reopen, now, Expired::LeftOut, loaded, &retry)
     });
+
     // A failed import does not wait for the cluster again.
     let retry = if stored.is_ok() { retry } else { Retry::new(|_| false) };
     let announced = if loaded.functions > 0 { retry.run(|| announce_functions(&plain)) } else { Ok(()) };
@@ -71,6 +74,8 @@ pub(crate) fn import<R: Read>(
         Err(fail) if stored.is_ok() && is_transient(&fail) => Ok(true),
         released => released,
     };
+
+    // A lost lease explains the failure better than the error of the store.
     if stored.is_err() && matches!(released, Ok(false)) {
         return Err(Fail::of("ERR REPLICAOF or another import has taken over the cluster").into());
     }

@@ -84,11 +84,15 @@ impl Follower {
             tracing::info!(target: LOG_TARGET, "the setting replicaof was applied to this cluster before, and is ignored");
             return Ok(());
         }
+
         self.task.wait_for_releases().await;
         check_releases(self.task.router.bus().releases())?;
         let lease = new_lease(&self.task.server().state);
+
         let start = self.blocking(None, move |loader| {
             let ((), version) = rows::transact(loader.clone(), |txn, rows| {
+                // Check again within the transaction, because another gateway may have applied the setting
+                // meanwhile.
                 if txn.get(Table::System, &key)?.is_none() {
                     txn.set(Table::System, &key, Vec::new());
                     if rows.role.as_ref().is_none_or(|role| role.master != master) {
@@ -141,16 +145,19 @@ pub(in crate::frontend) fn apply_role(server: &mut Server, rows: &BTreeMap<Vec<u
     // If the row is corrupt, assume that the data is partial.
     let damaged = |_| Role { master: (String::new(), 0), is_partial: true };
     let role = rows.get(ROLE).map(|row| Role::decode(row).unwrap_or_else(damaged));
+
     let state = &mut server.state;
     if role.as_ref().is_some_and(|role| role.is_partial) {
         state.loading.get_or_insert_default();
     } else {
         state.loading = None;
     }
+
     let master = role.map(|role| role.master);
     if master == state.config.replicated.master {
         return;
     }
+
     state.config.replicated.master = master;
     state.replication.link = Link::default();
     state.replication.changed.notify_one();
@@ -158,6 +165,7 @@ pub(in crate::frontend) fn apply_role(server: &mut Server, rows: &BTreeMap<Vec<u
         state.unblock_for_master();
     } else {
         state.replication.begin_history();
+        // The cluster deletes expired keys itself again, so scan each expiry index from its start.
         for space in 0..SPACES as u8 {
             server.keys.expect_expiry(space, 0);
         }

@@ -142,6 +142,7 @@ pub(super) fn store<R: Read>(
     // All attempts share the keyspace, which knows the unfinished collections of the failed ones.
     let mut keys = retry.run(|| keyspace(loader.clone()))?;
     let spaces = keys.spaces();
+
     let mut input = Some(input);
     let mut stored = Loaded::default();
     retry.run_on_dump(|| {
@@ -150,7 +151,9 @@ pub(super) fn store<R: Read>(
             None => Box::new(reopen()?),
         };
         let mut ahead = ReadAhead { reader: Some(FileReader::new(reopen()?)?), names: VecDeque::new() };
+
         loaded.clone_from(&stored);
+        // A retry continues after the last batch that was stored.
         let from = stored.bytes;
         load_from(input, from, &mut keys, (now, expired), loaded, &mut |progress| {
             if progress.bytes > from {
@@ -163,6 +166,7 @@ pub(super) fn store<R: Read>(
                 .map_err(|trouble| Fail::text(format!("ERR {trouble}")))
         })
     })?;
+
     Ok(retry.run(|| sweep(&mut keys))?)
 }
 

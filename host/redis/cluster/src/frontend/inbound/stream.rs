@@ -81,6 +81,7 @@ impl Decoder {
                     break;
                 }
             };
+
             let args: Vec<&[u8]> = self.parser.args(rest).collect();
             let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
             match args.first() {
@@ -94,6 +95,7 @@ impl Decoder {
                 }
                 _ => {}
             }
+
             self.parser.clear();
             at += len;
             commands += 1;
@@ -102,6 +104,7 @@ impl Decoder {
                 units.push(std::mem::take(&mut self.open));
             }
         }
+
         input.drain(..at);
         Ok(units)
     }
@@ -156,6 +159,7 @@ pub(super) fn apply(
 fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &Retry) -> Answer<Applied> {
     let transaction = loader.transaction()?;
     let fetch = || transaction.clone().fetch_missing().map(|fetch| loader.wait(fetch)).is_some();
+    // The transaction does not block yet. Fetch the rows that the reads have missed, and repeat them.
     let (mut keys, rows) = loop {
         let mut txn = Txn::new(transaction.clone());
         match (keyspace(transaction.clone()), Rows::read(&mut txn)) {
@@ -164,11 +168,13 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
             (Err(fail), _) | (_, Err(fail)) => return Err(fail),
         }
     };
+
     if rows.position.as_ref() != Some(&context.from) {
         // Neither waiting nor a full sync is called for: the next connection starts at the stored position.
         let why = "the cluster's position in the stream has changed";
         return Err(Error::InvalidArgument(why.to_owned()).into());
     }
+
     let mut runner = Runner::new(context)?;
     transaction.allow_blocking();
     let mut db = Ok(0);
@@ -182,6 +188,7 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     rows.set_position(keys.txn(), if is_flush { None } else { Some(&position) });
     mark_changes(&mut keys);
     let changes_state = keys.txn().changes().has_written(Table::System, GUARD);
+
     // A commit with an unknown outcome would discard them.
     let effects = std::mem::take(keys.effects());
     let commit = match committed(keys.commit()) {
@@ -194,6 +201,7 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
             Ok(commit)
         }
         Err(fail @ Fail::Store(Error::OutcomeUnknown(_))) => {
+            // The position is committed with the batch, so it shows whether the commit has happened.
             let (stored, settled) = retry.run(|| settle_position(loader.clone()))?;
             let is_applied = stored.as_ref() != Some(&context.from);
             if is_applied && is_flush {
@@ -211,6 +219,7 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
         }
         Err(fail) => return Err(fail),
     };
+
     retry.run(|| sweep(&mut keys))?;
     Ok(Applied { units: units.len(), position, effects, commit: commit? })
 }
@@ -241,11 +250,13 @@ impl<'c> Runner<'c> {
         keys.effects().is_watched = true;
         // Clients of any gateway may watch keys.
         keys.txn().leave_traces(true);
+
         let table = self.state.table;
         let commands = units.iter().flat_map(|unit| &unit.commands);
         if !is_trial && commands.clone().any(|args| is(&args[0], "function") || is(&args[0], "fcall")) {
             self.state.scripts.libraries.restore(keys.txn().backend().as_ref())?;
         }
+
         let mut execution = self.state.execution(keys, &self.client, false);
         execution.session.settings = self.context.settings;
         let skips = self.context.skips;
@@ -257,12 +268,14 @@ impl<'c> Runner<'c> {
                         true => Err(nokv_redis::internal::WOULD_BLOCK),
                         false => executor.execute(Request::command(entry, &args)),
                     });
+
                 let result = result.or_else(|fail| match unsupported::after_failure(&args, &fail) {
                     Some(instead) if skips => {
                         executor.execute(Request::command(table.resolve(&instead)?, &instead))
                     }
                     _ => Err(unsupported::refusal(&args).unwrap_or(fail)),
                 });
+
                 match result {
                     Ok(_) => {}
                     Err(fail) if is_trial => missed = Some(fail),

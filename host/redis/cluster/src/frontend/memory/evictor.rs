@@ -97,6 +97,7 @@ impl Task {
         if !self.server().state.remote_status.peers().is_empty() {
             self.router.sleep(ELECTION_MS).await;
         }
+
         let mut progress = Progress {
             measured: self.with_memory(|memory| {
                 let Size { at, bytes, .. } = memory.size;
@@ -106,6 +107,7 @@ impl Task {
             keys_max: FIRST_KEYS,
             ..Progress::default()
         };
+
         let mut has_warned = false;
         while self.is_evictor(evictor) {
             let result = self.evictor_step(evictor, &mut progress).await;
@@ -140,8 +142,10 @@ impl Task {
             }
             progress.counters_ms = self.router.now_ms() + COUNTERS_RETRY_MS;
         }
+
         let recent = if began_ms < progress.rescan_ms { progress.measured } else { None };
         let Some(Measurement { at, bytes }) = recent else {
+            // A scan can take long, so it is abandoned if this gateway stops being the evictor.
             let replaced = async {
                 while self.is_evictor(evictor) {
                     evictor.wake.notified().await;
@@ -160,6 +164,7 @@ impl Task {
                 self.router.now_ms() + RESCAN_MS.max((self.router.now_ms() - began_ms) * RESCAN_FACTOR);
             return Ok(None);
         };
+
         let read = async {
             let mut feed = match progress.feed.take() {
                 Some(feed) => feed,
@@ -173,6 +178,7 @@ impl Task {
                 progress.measured = None;
             }
         })?;
+
         let at = changes.until;
         let bytes = bytes.saturating_add_signed(changes.growth);
         progress.measured = Some(Measurement { at, bytes });
@@ -190,6 +196,7 @@ impl Task {
 
         let MaxMemory { limit, policy } = self.with_memory(|memory| memory.settings);
         let excess = bytes.saturating_sub(limit - (limit / SLACK_PARTS).min(SLACK_BYTES_MAX));
+        // Eviction starts above the limit, and continues until the slack is free too.
         progress.is_evicting = bytes > limit || (progress.is_evicting && excess > 0);
         let mut size = Size { evictor: evictor.id, at, bytes, limit, is_behind, ..Size::default() };
         let mut has_work = is_behind;
@@ -203,6 +210,7 @@ impl Task {
             has_work = evicted.is_some();
             progress.is_evicting = has_work;
         }
+
         self.with_memory(|memory| memory.adopt(size, self.router.now_ms()));
         self.signal(&Signal::Size(size));
         Ok(has_work)
@@ -219,11 +227,13 @@ impl Task {
             let state = &self.server().state;
             (state.remote_status.version, state.config.eviction)
         };
+
         let wanted = excess.div_ceil(progress.key_bytes.max(1)).clamp(1, progress.keys_max);
         let keys = self.choose_victims(evictor, &mut progress.victims, eviction, wanted as usize).await?;
         if keys.is_empty() {
             return Ok(None);
         }
+
         match self.evict_keys(keys, version, eviction.policy, excess).await {
             Ok((0, _)) => progress.misses = progress.misses.saturating_add(1),
             Ok((keys, bytes)) => {
@@ -238,6 +248,7 @@ impl Task {
             }
             Err(fail) => return Err(fail),
         }
+
         Ok((progress.misses < MISSES_MAX).then_some((0, 0)))
     }
 
@@ -251,6 +262,7 @@ impl Task {
         let transaction = self.router.begin(victims.clone(), Some(version), self.deadline(), None).await?;
         transaction.allow_blocking();
         self.host.until_resumed(false).await;
+
         let mut keys = {
             let server = &mut *self.server();
             if !server.may_evict() {
@@ -261,6 +273,7 @@ impl Task {
             keys.effects().is_watched = true;
             keys
         };
+
         let work = move || {
             let committed = keys.evict_keys(&victims, policy, excess).and_then(|bytes| match keys.commit() {
                 Ok(commit) => Ok((commit, bytes)),
@@ -271,6 +284,7 @@ impl Task {
         };
         let worker = self.scheduler.worker(false).await.ok_or(WORKER_FAILED)?;
         let (mut keys, committed) = worker.run(work).await.ok_or(WORKER_FAILED)?;
+
         self.host.until_resumed(false).await;
         let server = &mut *self.server();
         server.keys.absorb(&mut keys);

@@ -181,6 +181,7 @@ impl Frontend {
         let memory = &mut *self.memory.borrow_mut();
         let now_ms = self.router.now_ms();
         memory.other_gateways = remote_status.peers().len() as u64;
+
         let settings = MaxMemory { limit: config.eviction.bytes_max, policy: config.eviction.policy };
         if std::mem::replace(&mut memory.settings, settings) != settings {
             memory.is_outdated = true;
@@ -189,16 +190,19 @@ impl Frontend {
                 evictor.wake.notify_one();
             }
         }
+
         if settings.limit == 0 {
             memory.size = Size::default();
             memory.signal_ms = None;
             memory.evictor = None;
             return;
         }
+
         let period_ms = if memory.evictor.is_some() { HEARTBEAT_MS } else { SILENT_MS };
         if memory.signal_ms.is_some_and(|last_ms| now_ms < last_ms + period_ms) {
             return;
         }
+
         let evictor = memory.evictor.get_or_insert_with(|| {
             let evictor = Rc::new(Evictor::new(run_id));
             let own = evictor.clone();
@@ -272,12 +276,15 @@ impl Task {
             self.router.within(WAIT_MS, wait).await;
             *is_full = self.with_memory(|memory| memory.size.is_full);
         }
+
         let state = &mut self.server().state;
         if may_grow(&units[0]) && *is_full {
             refuse_growth(state, &mut units[0])?;
         }
+
         // These units may free space.
         *is_full = false;
+
         let Some(memory) = self.cluster_memory() else { return Ok(units.len()) };
         let mut more = 0;
         let now_ms = self.router.now_ms();

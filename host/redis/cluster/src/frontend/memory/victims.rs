@@ -67,10 +67,13 @@ fn sample(
     count: usize,
 ) -> Answer<(Vec<(u64, SpaceKey)>, SpaceKey)> {
     let mut spaces = transaction.nonempty_spaces()?;
+    // `volatile-ttl` needs the earliest expiries, so it does not continue the walk.
     let (first, from) = if policy == Policy::VolatileTtl { SpaceKey::default() } else { position };
+    // Start at the position and wrap around, ending with the keys before it in the same space.
     spaces.sort_by_key(|space| space.wrapping_sub(first));
     let start = |space: u8| if space == first && !from.is_empty() { Some(&from[..]) } else { None };
     let ranges = spaces.iter().map(|space| (*space, start(*space), None));
+
     let mut seen = Vec::new();
     let mut bytes = 0;
     for (space, lower, upper) in ranges.chain(start(first).map(|from| (first, None, Some(from)))) {
@@ -80,6 +83,7 @@ fn sample(
         } else {
             transaction.scan_keys(Table::Keys(space), lower.unwrap_or_default(), upper)?
         };
+
         let before = seen.len();
         while cursor.advance()? {
             // A hash is not volatile because its fields are.
@@ -88,6 +92,7 @@ fn sample(
             {
                 continue;
             }
+
             if policy == Policy::VolatileTtl {
                 // The keys that expire next are the first ones of each space.
                 if seen.len() - before == count {
@@ -96,6 +101,7 @@ fn sample(
             } else if seen.len() == count || bytes >= BYTES_MAX {
                 return Ok((seen, (space, cursor.key().to_vec())));
             }
+
             let (time, key) =
                 if policy.is_volatile() { split_expiry_key(cursor.key())? } else { (0, cursor.key()) };
             bytes += key.len();
@@ -154,12 +160,14 @@ impl Task {
         if victims.policy != policy {
             *victims = Victims { policy, ..Victims::default() };
         }
+
         let goes_by_use = policy.is_lru() || policy.is_lfu();
         let count = match policy {
             Policy::VolatileTtl => wanted,
             _ if goes_by_use && victims.pool.is_empty() => KEYS_MAX,
             _ => (wanted * samples).clamp(SAMPLE_MIN, KEYS_MAX),
         };
+
         let transaction = self.begin_transaction(Vec::new(), self.deadline()).await?;
         transaction.allow_blocking();
         let position = victims.position.clone();
@@ -167,6 +175,7 @@ impl Task {
         let sampled = worker.run(move || sample(&transaction, policy, position, count)).await;
         let (mut ranked, position) = sampled.ok_or(WORKER_FAILED)??;
         victims.position = position;
+
         if goes_by_use {
             // Keys of the pool may have been used since, so the best ones are ranked again.
             let best = victims.pool.drain(..victims.pool.len().min(2 * wanted));
@@ -179,6 +188,7 @@ impl Task {
                 *rank = if policy == Policy::VolatileTtl { u64::MAX - *rank } else { random.hash_one(key) };
             }
         }
+
         ranked.sort_by_key(|(coldness, _)| Reverse(*coldness));
         let rest = ranked.split_off(wanted.min(ranked.len()));
         if goes_by_use {

@@ -106,6 +106,7 @@ impl Task {
         if owed.peek().is_none() && swapped.is_none() {
             return true;
         }
+
         while self.peers.borrow().links.values().any(Link::may_track) {
             let mut words = vec![WATCHED.to_vec(), swapped.unwrap_or(0).to_be_bytes().to_vec()];
             let mut bytes = 0;
@@ -113,6 +114,7 @@ impl Task {
                 bytes += 64 + key.len();
                 words.extend([version.to_be_bytes().to_vec(), key.clone()]);
             }
+
             let query = nokv_redis::internal::borrowed(&words);
             let answers = self.ask_peers(&query, PEER_WAIT_MS).await.unwrap_or_default();
             let is_silent =
@@ -120,10 +122,12 @@ impl Task {
             if self.peers.borrow().links.iter().any(is_silent) {
                 return false;
             }
+
             if owed.peek().is_none() {
                 break;
             }
         }
+
         self.router.now_ms() >= self.peers.borrow().caches.departed_until_ms
     }
 }

@@ -41,6 +41,7 @@ fn take_bytes(rest: &mut &[u8]) -> Option<Vec<u8>> {
 impl Message {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = numbers(TAG, [self.from, self.request]);
+
         match &self.body {
             Body::Counts(counts) => {
                 bytes.push(1);
@@ -70,6 +71,7 @@ impl Message {
         let mut rest = bytes.strip_prefix(&[TAG])?;
         let from = take_number(&mut rest)?;
         let request = take_number(&mut rest)?;
+
         let body = match *rest.split_off_first()? {
             1 => {
                 let mut counts = Vec::new();
@@ -93,6 +95,7 @@ impl Message {
             5 => Body::Resend { to: take_number(&mut rest)? },
             _ => return None,
         };
+
         Some(Self { from, request, body })
     }
 }

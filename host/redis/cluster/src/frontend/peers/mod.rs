@@ -252,6 +252,7 @@ impl Frontend {
     pub(super) fn receive_from_peer(&self, state: &mut State, bytes: &[u8]) {
         let Some(Message { from, request, body }) = Message::decode(bytes) else { return };
         self.link_peers(state, [from]);
+
         let mut guard = self.peers.borrow_mut();
         let peers = &mut *guard;
         let held: usize = peers.links.values().map(|link| link.mirror.bytes).sum();
@@ -259,6 +260,7 @@ impl Frontend {
         if !matches!(body, Body::Answer { .. } | Body::Resend { .. }) {
             link.mirror.note_request(request);
         }
+
         let mut query = None;
         match body {
             Body::Counts(counts) => {
@@ -299,16 +301,20 @@ impl Frontend {
                 return;
             }
         }
+
         drop(guard);
         let mut text = query.map_or_else(String::new, |(words, acts)| {
             let words = borrowed(&words);
             self.answer_for_caches(state, from, request, &words)
                 .unwrap_or_else(|| state.answer_peer(&words, acts))
         });
+
+        // Cut an oversized answer at the end of a line.
         if let Some(fitting) = text.as_bytes().get(..ANSWER_BYTES_MAX) {
             let end = fitting.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             text.truncate(end);
         }
+
         self.send_to_peers(request, Body::Answer { to: from, text });
     }
 }

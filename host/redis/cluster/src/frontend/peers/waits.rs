@@ -38,6 +38,7 @@ impl Task {
             self.router.bus().register(&state.remote_status.own);
             self.update_peers(state);
         }
+
         // A peer sends its counts before its first answer.
         let request = self.last_request();
         let exchange = async {

@@ -132,6 +132,7 @@ impl SharedState {
         let mut owner = rows::ownership(stored, name);
         let own = self.own.user(name);
         let row = new.as_ref().map(rows::encode_user);
+
         let mut replaced = Vec::new();
         if is_in_file {
             owner.hand_to_files(now);
@@ -150,26 +151,31 @@ impl SharedState {
         } else if old.is_none() && new.is_some() {
             owner.visible_until = ALWAYS;
         }
+
         // A file that says `off` takes the user away only while it says so.
         let is_created_off = is_in_file && old.is_none() && new.as_ref().is_some_and(|new| !new.is_on);
         let before = if is_created_off { new.as_ref() } else { old.as_deref() };
         owner.note_change(own.map(|(user, _)| user), before, new.as_ref(), now);
+
         for (definition, until) in replaced {
             self.store_row(call, rows::adopted_key(&definition), Some(Vec::new()));
             if let Some(dropped) = owner.replace(definition, until) {
                 self.store_row(call, rows::adopted_key(&dropped), None);
             }
         }
+
         // A user that only the cluster has ever had leaves no row behind.
         let is_forgotten = new.is_none() && old.is_some() && !owner.has_files();
         self.store_row(call, rows::owner_key(name), (!is_forgotten).then(|| owner.encode()));
         if old.is_none() || new.is_none() {
             self.store_row(call, rows::created_key(name), new.is_some().then(|| now.to_be_bytes().to_vec()));
         }
+
         if name == DEFAULT && new.as_ref().is_some_and(|user| !rows::is_open(user)) {
             self.store_row(call, rows::PROTECTED.to_vec(), row.clone());
         }
         self.store_row(call, key, row);
+
         match new {
             Some(user) => drop(call.state.acl.insert(user)),
             None => drop(call.state.acl.remove(name)),
@@ -203,15 +209,18 @@ impl SharedState {
             Ok(users) => users,
             Err(what) => return Ok(Err(what)),
         };
+
         for user in users.iter() {
             self.check_user(user)?;
         }
+
         let mut gone: BTreeSet<String> = call.state.acl.all().map(|user| user.name.clone()).collect();
         let now = call.keys.txn().since();
         let Some(stored) = &self.staged else { return Ok(Ok(())) };
         // Other gateways may have users that this one lacks.
         gone.extend(rows::user_names(stored).map(str::to_owned));
         gone.remove(DEFAULT);
+
         let has_default = users.iter().any(|user| user.name == DEFAULT);
         let loaded = [now, if has_default { now } else { rows::loaded_at(stored, DEFAULT) }];
         for user in users {
@@ -221,6 +230,7 @@ impl SharedState {
         for name in gone {
             self.delete_user(call, &name);
         }
+
         self.store_row(call, rows::LOADED.to_vec(), Some(loaded.map(u64::to_be_bytes).concat()));
         Ok(Ok(()))
     }

@@ -258,6 +258,7 @@ impl Task {
             let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
             let snapshot = read_all(&transaction, || read_snapshot(&*transaction, None)).await?;
             let stored = snapshot.changed.map(|stored| stored.rows).unwrap_or_default();
+
             let mut keys = self.server().keys.fork(transaction.clone(), Vec::new(), 0);
             let now = keys.txn().since();
             for name in self.shared.borrow().own.unclaimed(&stored) {
@@ -267,6 +268,7 @@ impl Task {
             }
             keys.txn().require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: now });
             mark_changes(&mut keys);
+
             transaction.allow_blocking();
             let commit = async { self.scheduler.worker(false).await?.run(move || keys.commit()).await };
             match commit.await.ok_or(Fail::of("ERR the worker has failed"))? {
@@ -315,6 +317,7 @@ impl Frontend {
             shared.own.started = self.router.newest_timestamp();
             shared.own.warn_of_restrictions(&new);
         }
+
         let old = std::mem::replace(&mut shared.rows, new);
         let own = &shared.own;
         let new = &shared.rows;
@@ -322,16 +325,19 @@ impl Frontend {
             state.scripts.flush();
             shared.notes.forget();
         }
+
         let is_recreated = |name: &String| {
             let created = rows::created_key(name);
             old.get(&created) != new.get(&created) && own.follows(&old, name)
         };
         let recreated: BTreeSet<_> =
             state.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();
+
         let events = rows::setting_key("notify-keyspace-events");
         let stored = new.get(&events).and_then(|row| nokv_redis::notify::parse(str::from_utf8(row).ok()?));
         state.remote_status.events = stored.unwrap_or_default();
         shared.follows_events = own.overriding(new, &events).is_none();
+
         shared.show_rows(state);
         drop(cell);
         self.update_clients(state, &recreated, was_open);
@@ -342,6 +348,7 @@ impl Frontend {
         let Snapshot { guard, is_restoring, spaces, changed } = snapshot;
         server.state.remote_status.version = version;
         self.shared.borrow_mut().guard = Some(guard);
+
         if let Some(StoredState { libraries, rows }) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
             let was_loading = server.state.loading.is_some();
@@ -357,12 +364,15 @@ impl Frontend {
             }
             self.apply_rows(&mut server.state, rows);
         }
+
         if is_restoring {
             // Refused requests do not poll.
             self.shared.borrow_mut().due_ms.get_or_insert(self.router.now_ms() + POLL_MS);
         }
+
         self.note_contact();
         self.maintain_evictor(server);
+
         let old = server.keys.spaces();
         if old != spaces {
             self.flush_caches(&mut server.state, guard);

@@ -154,14 +154,17 @@ impl Ownership {
             Some(_) if old.is_some() && !was_on => self.status,
             Some(_) => Status::Off,
         };
+
         if is_on && !was_on {
             self.enabled_at = now;
         }
+
         // Those of the file go last, so that they are the last to be dropped.
         for password in old.into_iter().chain(in_file).flat_map(credentials) {
             self.revoked.retain(|known| *known != password);
             self.revoked.push(password);
         }
+
         self.revoked.retain(|password| new.is_none_or(|new| credentials(new).all(|kept| kept != *password)));
         self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_MAX));
     }

@@ -159,10 +159,12 @@ impl Task {
                 return Ok(were_missing);
             }
             were_missing = true;
+
             let epoch = self.with_shared_state(|shared| shared.script_epoch());
             let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
             let texts = read_all(&transaction, || read_scripts(&transaction, &epoch, &names)).await?;
             self.host.until_resumed(false).await;
+
             match texts {
                 Some(texts) if epoch == self.with_shared_state(|shared| shared.script_epoch()) => {
                     for text in &texts {
@@ -170,6 +172,7 @@ impl Task {
                     }
                     return Ok(true);
                 }
+                // A `SCRIPT FLUSH` has changed the epoch. Load the shared state, and look again.
                 _ => self.reload(deadline_ms).await?,
             }
         }

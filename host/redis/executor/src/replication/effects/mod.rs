@@ -98,6 +98,7 @@ pub(crate) fn rewrite(
     if spec.is_subcommand {
         return Ok(vec![words(args)]);
     }
+
     let call = &mut Ran { keys, name: spec.name, db, args };
     let key = args.get(1).copied().unwrap_or_default();
     let del = |key: &[u8]| vec![words(&[b"DEL", key])];
@@ -126,6 +127,7 @@ pub(crate) fn rewrite(
         }
         "getset" => vec![words(&[b"SET", key, args[2]])],
         "incrbyfloat" => vec![words(&[b"SET", key, &text(reply), b"KEEPTTL"])],
+        // The handlers of these commands have emitted their replication form already.
         "hexpire" | "hexpireat" | "hpexpire" | "hpexpireat" | "hpersist" | "hgetdel" | "hgetex"
         | "hsetex" | "hincrbyfloat" => Vec::new(),
         "restore" if args[2] != b"0" => match call.keys.expiry_of(call.db, key)? {

@@ -15,10 +15,12 @@ pub(super) fn replication_form(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<
     if call.name == "xclaim" {
         return claimed(call, reply);
     }
+
     let args = call.args;
     let key = args[1];
     let group = args[2];
     let [_, given, deleted @ ..] = items(reply) else { return Ok(Vec::new()) };
+
     let mut out = Vec::new();
     if items(given).is_empty() {
         out.push(consumer(key, group, args[3]));
@@ -30,6 +32,7 @@ pub(super) fn replication_form(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<
         }
         out.push(claim);
     }
+
     if let Some(deleted) = deleted.first().map(items).filter(|deleted| !deleted.is_empty()) {
         let mut ack = words(&[b"XACK", key, group]);
         ack.extend(deleted.iter().map(text));
@@ -57,6 +60,7 @@ fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
     let key = args[1];
     let group = args[2];
+
     // Entries deleted from the stream leave the pending list.
     let mut ack = words(&[b"XACK", key, group]);
     if let Some(of) = call.keys.collection(call.db, key, Kind::Stream)? {
@@ -68,6 +72,7 @@ fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
         }
     }
     let ack = Some(ack).filter(|ack| ack.len() > 3);
+
     let ids: Vec<Vec<u8>> = items(reply).iter().map(id_of).collect();
     if ids.is_empty() {
         // No entry has the id 0-0, so this claim only advances the group's last delivered id.
@@ -76,6 +81,7 @@ fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
             last.map(|pair| words(&[b"XCLAIM", key, group, args[3], b"0", b"0-0", b"LASTID", pair[1]]));
         return Ok(std::iter::once(consumer(key, group, args[3])).chain(last).chain(ack).collect());
     }
+
     let mut out = claim(key, group, args[3], ids.into_iter());
     let is_option = |word: &&[u8]| {
         ["idle", "time", "retrycount", "force", "justid", "lastid"].iter().any(|w| is(word, w))
@@ -97,6 +103,7 @@ fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
             out.extend([word.to_vec(), value.to_vec()]);
         }
     }
+
     out.extend([b"TIME".to_vec(), number(time)]);
     Ok(std::iter::once(out).chain(ack).collect())
 }

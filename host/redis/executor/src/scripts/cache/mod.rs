@@ -127,6 +127,8 @@ impl Contents {
                 script.used_at = self.clock;
                 skips += 1;
             }
+
+            // A script that was used since it was queued goes to the back of the queue instead.
             if script.used_at == script.queued_at {
                 self.remove(&name);
                 evicted += 1;
