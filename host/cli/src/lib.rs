@@ -11,7 +11,9 @@
 //! | `commands` | one folder per task, with the arguments of its commands |
 //! | `session`, `store` | the state of an invocation; databases and backup locations |
 //! | `records`, `output` | record formats; text, JSON and progress bars |
-//! | `process` | logging, metrics, signals, memory budget, the process list |
+//! | `process` | logging, signals, the process list |
+//!
+//! The package `nokv-server` resolves the settings and assembles the servers.
 
 mod args;
 mod commands;
@@ -56,7 +58,7 @@ pub mod internal {
 pub fn main() -> ExitCode {
     process::arguments::hide_secrets();
     #[cfg(any(feature = "redis", feature = "cluster"))]
-    process::memory::heap::own_process();
+    nokv_server::memory::heap::own_process();
     // The main thread has 1 or 2 MiB of stack on Windows, and 8 MiB elsewhere.
     if cfg!(windows)
         && let Ok(thread) =
@@ -93,8 +95,8 @@ pub fn run(
     #[cfg(feature = "redis")]
     let args = commands::redis::settings::take(&command, args);
     let mut args = args;
-    let file = match node_file::apply(&command, &typed, &mut args) {
-        Ok(file) => file,
+    let sources = match node_file::apply(&command, &typed, &mut args) {
+        Ok(sources) => sources,
         Err(failure) => return name.report_failure(&failure, err),
     };
     let earlier_configs = args::config_files::earlier(&args);
@@ -123,7 +125,7 @@ pub fn run(
             Some(addresses) => cluster::run(&addresses, &cli, out, err, draw),
             None if cli.command.read_time().is_some() => Err(moment::needs_cluster()),
             None => {
-                Session { has_go_flags, file, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
+                Session { has_go_flags, sources, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
             }
         }
     });

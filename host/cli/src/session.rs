@@ -4,11 +4,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use nokv_db::Options;
+use nokv_server::settings::{Settings, Source, Sources, resolve};
 
-use crate::args::{Cli, Command, config_files};
-use crate::commands::monitor::options;
-#[cfg(feature = "redis")]
-use crate::commands::redis;
+use crate::args::node_file::ServeFlags;
+use crate::args::{Cli, Command};
 use crate::output;
 use crate::process::hangup;
 use crate::store::{Access, Backend, Failure, Result, Store, db};
@@ -16,6 +15,24 @@ use crate::store::{Access, Backend, Failure, Result, Store, db};
 /// The error for a command that needs `--workdir` and did not get it.
 pub(crate) fn unnamed() -> Failure {
     Failure::new("no database specified", "command line", "pass its directory with --workdir DIR")
+}
+
+fn read_sources(cli: &Cli) -> Result<Sources> {
+    let files = cli.config_files();
+    let mut flags = ServeFlags::default();
+    #[cfg(feature = "redis")]
+    if let Command::Redis(args) = &cli.command {
+        let mut sources = Sources::of_redis(&files, &args.setting, &mut flags)?;
+        args.add_flags(&mut sources);
+        return Ok(sources);
+    }
+
+    let mut sources = Sources::default();
+    let refuses_node_keys = hangup::is_server(&cli.command) && !matches!(cli.command, Command::Serve(_));
+    for (index, file) in files.into_iter().enumerate() {
+        sources.read_toml(file, Source::File(index), &mut flags, refuses_node_keys)?;
+    }
+    Ok(sources)
 }
 
 /// The state of one command invocation.
@@ -29,16 +46,14 @@ pub(crate) struct Session<'a, B> {
     pub has_go_flags: bool,
     /// The database options loaded from `--config`.
     pub config: Option<Options>,
-    /// The TOML files that they came from, merged.
-    pub file: Option<options::Loaded>,
+    /// The files and arguments, once they are read, and the settings that they give.
+    pub sources: Option<Sources>,
+    pub settings: Settings,
     /// The Redis server runs on a cluster.
     #[cfg(feature = "redis")]
     pub is_gateway: bool,
     #[cfg(feature = "cluster")]
     pub config_paths: Vec<PathBuf>,
-    /// The Redis settings loaded from `--config` and the arguments.
-    #[cfg(feature = "redis")]
-    pub redis_config: Option<nokv_redis::Config>,
 }
 
 impl<'a, B: Backend> Session<'a, B> {
@@ -57,60 +72,30 @@ impl<'a, B: Backend> Session<'a, B> {
             draw,
             has_go_flags: false,
             config: None,
-            file: None,
+            sources: None,
+            settings: Settings::default(),
             #[cfg(feature = "redis")]
             is_gateway: false,
             #[cfg(feature = "cluster")]
             config_paths: Vec::new(),
-            #[cfg(feature = "redis")]
-            redis_config: None,
         }
     }
 
-    /// Loads the `--config` files and returns the database directory that they name, if any.
+    /// Resolves the settings, and returns the database directory that they name, if any.
     pub(crate) fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
-        #[cfg(feature = "redis")]
-        if let Command::Redis(args) = &cli.command
-            && let Some(settings) = redis::load(&cli.config_files(), &args.setting)?
-        {
-            let files = config_files::of_server(cli, settings.config.options_file.as_deref(), &args.setting);
-            self.load_options(&files, &cli.command)?;
-            let dir = settings.database(self.file.as_ref());
-            self.redis_config = Some(settings.config);
-            return Ok(dir);
-        }
-        let files = cli.config_files();
+        let sources = self.sources.take().map_or_else(|| read_sources(cli), Ok)?;
+        self.settings = resolve(self.sources.insert(sources))?;
+        self.config.clone_from(&self.settings.options);
         #[cfg(feature = "cluster")]
         {
-            self.config_paths = files.iter().copied().map(Path::to_path_buf).collect();
+            self.config_paths = cli.config_files().into_iter().map(Path::to_path_buf).collect();
         }
-        self.load_options(&files, &cli.command)
-    }
 
-    /// Loads TOML files, unless that has been done, and returns the database directory that they name.
-    fn load_options(&mut self, paths: &[&Path], command: &Command) -> Result<Option<PathBuf>> {
-        let mut merged = self.file.take();
-        if merged.is_none() {
-            for path in paths {
-                let file = options::load(path)?;
-                if hangup::is_server(command) && !matches!(command, Command::Serve(_)) {
-                    file.node.refuse()?;
-                }
-                merged = Some(match merged {
-                    Some(earlier) => config_files::merge(earlier, file, path)?,
-                    None => file,
-                });
-            }
+        #[cfg(feature = "redis")]
+        if matches!(cli.command, Command::Redis(_)) {
+            return Ok(nokv_server::redis::database_of(&self.settings));
         }
-        let Some(file) = merged else { return Ok(None) };
-        self.config = Some(file.options.clone());
-        Ok(self.file.insert(file).work_dir.clone())
-    }
-
-    /// Returns the names of the database options that the user has set.
-    #[cfg(any(feature = "redis", feature = "cluster"))]
-    pub(crate) fn explicit_options(&self) -> std::collections::BTreeSet<String> {
-        self.file.as_ref().map(|file| file.keys.clone()).unwrap_or_default()
+        Ok(self.settings.work_dir.clone())
     }
 
     /// Returns the database directory, or an error if none was specified.

@@ -393,7 +393,8 @@ impl Config {
     }
 
     /// The value of a setting, as `CONFIG GET` shows it.
-    pub(crate) fn text_of(&self, name: &str) -> String {
+    #[doc(hidden)]
+    pub fn text_of(&self, name: &str) -> String {
         crate::settings::find(name).map_or_else(String::new, |setting| setting.get(self))
     }
 

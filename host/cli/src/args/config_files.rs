@@ -4,11 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use nokv_db::{OPTION_FIELDS, Options};
-
 use super::{Cli, Command};
-use crate::commands::monitor::options::Loaded;
-use crate::store::{Failure, Result};
 
 /// Returns the values of all `--config` flags but the last.
 pub(crate) fn earlier(args: &[OsString]) -> Vec<PathBuf> {
@@ -56,38 +52,4 @@ impl Cli {
         }
         self
     }
-}
-
-/// Adds the options of `earlier` that `later` does not set. `later` was read from `path`.
-pub(crate) fn merge(earlier: Loaded, mut later: Loaded, path: &Path) -> Result<Loaded> {
-    let mut lines = Vec::new();
-    for field in OPTION_FIELDS {
-        let source = if later.keys.contains(field.name) { &later } else { &earlier };
-        lines.push(format!("{} = {}", field.name, field.value(&source.options)));
-    }
-    later.options = Options::from_toml_str(&lines.join("\n"), "the merged options").map_err(|error| {
-        let next = "this file conflicts with an earlier one: set related options in one file";
-        Failure::new(error.to_string(), path.display().to_string(), next)
-    })?;
-    later.work_dir = later.work_dir.or(earlier.work_dir);
-    later.work_dir_files.extend(earlier.work_dir_files);
-    later.keys.extend(earlier.keys);
-    Ok(later)
-}
-
-/// Returns the TOML files of a Redis server, lowest precedence first. `named` is the value of `nokv-options`,
-/// and `settings` are those of the command line.
-#[cfg(feature = "redis")]
-pub(crate) fn of_server<'a>(cli: &'a Cli, named: Option<&'a Path>, settings: &[String]) -> Vec<&'a Path> {
-    let mut files = cli.config_files();
-    files.retain(|file| crate::commands::redis::is_toml(file));
-    let Some(named) = named else { return files };
-    // The command line overrides a `redis.conf`.
-    if settings.iter().any(|line| line.starts_with("nokv-options ")) {
-        files.retain(|file| *file != named);
-        files.push(named);
-    } else if !files.contains(&named) {
-        files.insert(0, named);
-    }
-    files
 }

@@ -7,7 +7,9 @@
 //! number := Unix seconds | Unix milliseconds | cluster timestamp        told apart by their size
 //! ```
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
+
+pub(crate) use nokv_server::backup::{millis_of, now_unix_ms, period, retention_note};
 
 use crate::store::Failure;
 
@@ -109,51 +111,12 @@ pub(crate) fn exact_date(unix_ms: u64) -> String {
     format!("{}.{:03}Z", date(unix_ms).trim_end_matches('Z'), unix_ms % 1000)
 }
 
-pub(crate) fn now_unix_ms() -> u64 {
-    millis_of(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-pub(crate) fn millis_of(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Parses a retention period, or the interval of base backups.
-pub(crate) fn period(text: &str) -> Result<Duration, String> {
-    // Case matters only between `m` for minutes and `M` for months. `1D30M` must not become 30 months.
-    let text = if text.contains('M') { text.to_owned() } else { text.to_ascii_lowercase() };
-    let text = if text.ends_with("mo") { text + "nths" } else { text };
-    let time = humantime::parse_duration(&text).ok().filter(|time| time.as_secs() > 0);
-    time.ok_or_else(|| "write a time of at least 1s with its unit, such as 12h or 7d".to_owned())
-}
-
-/// A period with its unit spelled out, because `6m` is easily taken for months.
-fn in_words(ms: u64) -> String {
-    let seconds = ms / 1000;
-    let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
-    let fits = |(size, _): &(u64, &str)| seconds.is_multiple_of(*size) || seconds >= 10 * size;
-    let (size, unit) = units.into_iter().find(fits).unwrap_or((1, "second"));
-    crate::output::plural(seconds / size, unit)
-}
-
-/// Says how a retention period was understood.
-pub(crate) fn retention_note(ms: u64) -> String {
-    format!("backups are kept for {}", in_words(ms))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// 2026-03-01T14:05:00Z.
     const MS: u64 = 1_772_373_900_000;
-
-    #[test]
-    fn a_retention_is_echoed_with_its_unit_in_words() {
-        let echoed = ["6m", "6M", "36h", "1s"].map(|text| in_words(millis_of(period(text).unwrap())));
-        assert_eq!(echoed, ["6 minutes", "182 days", "36 hours", "1 second"]);
-        assert_eq!(["6mo", "7D"].map(period), ["6M", "7d"].map(period));
-        assert!(period("1D30M").is_err());
-    }
 
     #[test]
     fn the_usual_ways_to_write_a_time_are_understood() {

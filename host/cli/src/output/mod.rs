@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use nokv_core::wal::{Position, own_record};
+pub use nokv_net::internal::units::exact_bytes as bytes;
 pub use nokv_net::internal::units::plural;
 use serde_json::{Map, Value as Json};
 
@@ -147,21 +148,6 @@ fn scalar(name: &str, value: &Json) -> String {
         Json::Array(items) => items.iter().map(|i| scalar(name, i)).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     }
-}
-
-/// Formats a size in the largest fitting binary unit, followed by the exact count: `1.5 KiB (1536)`.
-pub fn bytes(n: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let mut shown = n as f64 / 1024.0;
-    let mut unit = 0;
-    if shown < 1.0 {
-        return format!("{n} B");
-    }
-    while shown >= 1024.0 && unit + 1 < UNITS.len() {
-        shown /= 1024.0;
-        unit += 1;
-    }
-    format!("{shown:.1} {} ({n})", UNITS[unit])
 }
 
 /// Prints one record of a log.

@@ -1,8 +1,7 @@
 //! Metrics and logging flags shared by long-running commands.
 
 use clap::Args;
-use nokv_metrics::internal::{Listener, Source};
-use nokv_metrics::{MetricsOptions, MetricsServer, ServeError};
+use nokv_metrics::{MetricsOptions, MetricsServer};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::log;
@@ -110,29 +109,6 @@ impl ServiceArgs {
         }
         text.parse().map_err(|_| wrong())
     }
-}
-
-/// Converts a metrics server error into a failure with a hint.
-pub(crate) fn not_served(error: &ServeError) -> Failure {
-    let next = match error {
-        ServeError::NotLoopback(_) => "use 127.0.0.1, or add --metrics-allow-remote: there is no password",
-        ServeError::Listen { .. } => "use another port; 0 picks a free one",
-        _ => "use HOST:PORT, or PORT for 127.0.0.1",
-    };
-    Failure::new(error.to_string(), "--metrics-addr", next)
-}
-
-/// Serves the metrics of an embedded database, and of this process's certificates.
-pub(crate) fn serve_source(
-    source: impl Source + 'static,
-    addr: &str,
-    options: MetricsOptions,
-) -> Result<MetricsServer> {
-    #[cfg(any(feature = "tls", feature = "cluster"))]
-    let source = super::certificates::WithCertificates(source);
-    Listener::bind(addr, options)
-        .and_then(|listener| MetricsServer::start(listener, Box::new(source)))
-        .map_err(|error| not_served(&error))
 }
 
 impl<B: Backend> Session<'_, B> {

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
+use nokv_core::formats::redis::families::NAMES as REDIS_FAMILIES;
 use nokv_db::{IterOptions, Options};
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use serde_json::Value as Json;
@@ -110,6 +111,13 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+#[doc(hidden)]
+impl From<nokv_server::Error> for Failure {
+    fn from(error: nokv_server::Error) -> Self {
+        Self::new(error.what, error.place, error.next)
+    }
+}
 
 /// The mode in which a command opens the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -329,8 +337,20 @@ pub trait Store {
     /// # Errors
     /// Fails on corruption or an I/O error.
     fn export_note(&self) -> Result<Option<String>> {
-        let others = self.other_families().join(", ");
-        Ok((!others.is_empty()).then(|| {
+        let (of_redis, others): (Vec<String>, _) =
+            self.other_families().into_iter().partition(|family| REDIS_FAMILIES.contains(&family.as_str()));
+        let mut left_out = Vec::new();
+        if !of_redis.is_empty() {
+            left_out.push(
+                "Redis's collections, its databases above 0 and expiry times (--format rdb has them)"
+                    .to_owned(),
+            );
+        }
+        if !others.is_empty() {
+            left_out.push(others.join(", "));
+        }
+        Ok((!left_out.is_empty()).then(|| {
+            let others = left_out.join(", nor ");
             format!("only the column family default is exported, not {others}: use nokv checkpoint to copy everything")
         }))
     }

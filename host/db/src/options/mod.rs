@@ -47,6 +47,7 @@ pub struct OptionField {
     /// The option's documentation, line by line.
     pub doc: &'static [&'static str],
     show: fn(&Options, OptionKind) -> String,
+    copy: fn(&Options, &mut Options),
     #[cfg(not(nokv_lite))]
     parse: fn(&mut Options, &DeValue<'_>, OptionKind) -> Result<(), String>,
 }
@@ -60,6 +61,12 @@ impl OptionField {
     /// The option's value in `options`, formatted as TOML.
     pub fn value(&self, options: &Options) -> String {
         (self.show)(options, self.kind)
+    }
+
+    /// Gives the option the value that it has in `from`.
+    #[doc(hidden)]
+    pub fn copy(&self, from: &Options, to: &mut Options) {
+        (self.copy)(from, to);
     }
 
     /// The option's default value, formatted as TOML.
@@ -145,6 +152,7 @@ macro_rules! options {
                 original: $original,
                 doc: &[$($doc),+],
                 show: |options, kind| options.$name.show(kind),
+                copy: |from, to| to.$name.clone_from(&from.$name),
                 #[cfg(not(nokv_lite))]
                 parse: |options, value, kind| {
                     options.$name = Setting::parse(value, kind)?;

@@ -287,14 +287,27 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(file) = &config.file else {
         return Err(Fail::of("ERR The server is running without a config file"));
     };
-    let fail = |error: std::io::Error| Fail::text(format!("ERR Rewriting config file: {error}"));
+    let fail = |error: std::io::Error| {
+        tracing::warn!(%error, file = %file.display(), "CONFIG REWRITE has failed: a restart loses a changed role");
+        Fail::text(format!("ERR Rewriting config file: {error}"))
+    };
     let text = std::fs::read(file).or_else(|error| match error.kind() {
         std::io::ErrorKind::NotFound => Ok(Vec::new()),
         _ => Err(fail(error)),
     })?;
-    let lines = conf_file::user_lines(&config, &call.state.acl, &users)
-        .map_err(|what| Fail::text(format!("ERR Rewriting config file: {what}")))?;
+    let lines = match conf_file::user_lines(&config, &call.state.acl, &users) {
+        Ok(lines) => lines,
+        Err(what) => {
+            // Sentinel ignores the reply, and a restart with the old role would lose writes.
+            if let Some(text) = conf_file::with_role(&text, &config) {
+                conf_file::replace(file, &text).map_err(fail)?;
+            }
+            return Err(Fail::text(format!("ERR Rewriting config file: {what}")));
+        }
+    };
+
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
+    call.state.config.note_rewritten(&config);
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }

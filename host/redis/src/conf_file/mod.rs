@@ -2,8 +2,7 @@
 //!
 //! 1. An unsupported line is an error, because refusing to start is safer than ignoring the configuration.
 //!    Settings that affect no reply are accepted ([`settings::noted`]).
-//! 2. `CONFIG REWRITE` updates settings in place, keeps other lines, and appends the remaining chosen
-//!    settings. Its output parses back to exactly the same settings and users.
+//! 2. `CONFIG REWRITE` stores the settings and users that have changed, and keeps all other lines.
 //! 3. The file is replaced atomically and durably: a crash leaves the old or the new one. It keeps its mode;
 //!    a new file is owner-only, since it may hold passwords.
 //! 4. There are limits on total size, line length, the files and directory entries visited by `include`, and
@@ -21,12 +20,14 @@ use super::settings;
 use nokv_db::text;
 
 mod include;
+mod replace;
 mod rewrite;
 mod sources;
 mod users;
 
-pub(crate) use rewrite::record;
-pub use rewrite::{quoted, replace, rewritten};
+pub use replace::replace;
+pub use rewrite::{quoted, rewritten};
+pub(crate) use rewrite::{record, with_role};
 pub(crate) use sources::Source;
 use sources::Sources;
 pub(crate) use users::user_lines;
@@ -34,6 +35,7 @@ pub(crate) use users::user_lines;
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110
 /// KiB.
 const BYTES_MAX: usize = 16 << 20;
+const DIRECTIVES_MAX: usize = 500_000;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Maximum total size of the `save` lines, because each new line reparses all earlier ones.
 const SAVE_BYTES_MAX: usize = 1024;
@@ -95,10 +97,17 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// # Errors
 /// [`ConfError`].
 pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
+    read_file(path, config, None).map(drop)
+}
+
+fn read_file(
+    path: &Path,
+    config: &mut Config,
+    directives: Option<Vec<Directive>>,
+) -> Result<Vec<Directive>, ConfError> {
     let bytes = read_bounded(path, 0).map_err(ConfError::whole)?;
-    config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
-    let mut reader = Reader::new(config, Source::File)?;
-    reader.sources.start_next_file();
+    let mut reader = Reader::of_file(config, path)?;
+    reader.directives = directives;
     reader.files.push(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));
     reader.text(&bytes);
     reader.finish()
@@ -114,6 +123,64 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
     reader.finish()?;
     resolve_paths(config);
     Ok(())
+}
+
+/// A valid line of settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Directive {
+    /// The name, in lower case.
+    pub name: String,
+    pub words: Vec<Vec<u8>>,
+    /// The file, if it was included.
+    pub file: Option<PathBuf>,
+    /// The line, from 1.
+    pub line: usize,
+}
+
+/// Returns the lines of a file, with those of the included files in their place. They are checked by applying
+/// them to `checked`.
+///
+/// # Errors
+/// [`ConfError`].
+pub fn directives_of_file(path: &Path, checked: &mut Config) -> Result<Vec<Directive>, ConfError> {
+    read_file(path, checked, Some(Vec::new()))
+}
+
+/// As [`directives_of_file`], for a line that stands in no file.
+///
+/// # Errors
+/// [`ConfError`].
+pub fn directives_of_line(line: &str, checked: &mut Config) -> Result<Vec<Directive>, ConfError> {
+    let mut reader = Reader::new(checked, Source::Flag)?;
+    reader.directives = Some(Vec::new());
+    reader.text(line.as_bytes());
+    reader.finish()
+}
+
+/// Applies lines of `file`, or of the command line, without reading any file. Relative paths stay so until
+/// [`resolve_paths`].
+///
+/// # Errors
+/// A line conflicts with an earlier one.
+pub fn apply(
+    config: &mut Config,
+    file: Option<&Path>,
+    directives: &mut dyn Iterator<Item = &Directive>,
+) -> Result<(), ConfError> {
+    let mut reader = match file {
+        Some(file) => Reader::of_file(config, file)?,
+        None => Reader::new(config, Source::Flag)?,
+    };
+    for Directive { name, words, file: included, line } in directives {
+        reader.files = Vec::from_iter(file.map(Path::to_owned));
+        if let Some(included) = included {
+            reader.files = vec![file.map(Path::to_owned).unwrap_or_default(), included.clone()];
+        }
+        if let Err(what) = reader.directive(name, words.clone()) {
+            reader.note(*line, what);
+        }
+    }
+    reader.finish().map(drop)
 }
 
 /// Returns whether a `user default` line disagrees with `requirepass`.
@@ -138,6 +205,8 @@ struct Reader<'c> {
     bytes: usize,
     paths: usize,
     wrong: Vec<ConfError>,
+    /// The valid lines, if the caller wants them.
+    directives: Option<Vec<Directive>>,
 }
 
 impl<'c> Reader<'c> {
@@ -154,7 +223,16 @@ impl<'c> Reader<'c> {
             bytes: 0,
             paths: 0,
             wrong: Vec::new(),
+            directives: None,
         })
+    }
+
+    /// Starts the file that `CONFIG REWRITE` changes, unless another one follows.
+    fn of_file(config: &'c mut Config, path: &Path) -> Result<Self, ConfError> {
+        config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
+        let mut reader = Self::new(config, Source::File)?;
+        reader.sources.start_next_file();
+        Ok(reader)
     }
 
     fn text(&mut self, bytes: &[u8]) {
@@ -167,21 +245,24 @@ impl<'c> Reader<'c> {
             if self.wrong.len() >= ERRORS_MAX {
                 return;
             }
-            if let Err(what) = check_line(line).and_then(|()| self.line(line)) {
+            if let Err(what) = check_line(line).and_then(|()| self.line(line, number)) {
                 self.note(number, what);
             }
         }
     }
 
     fn note(&mut self, line: usize, what: String) {
-        let file = self.files.get(1..).and_then(<[PathBuf]>::last).cloned();
-        self.wrong.push(ConfError { file, line, what, others: Vec::new() });
+        self.wrong.push(ConfError { file: self.included_file(), line, what, others: Vec::new() });
     }
 
-    fn finish(self) -> Result<(), ConfError> {
+    fn included_file(&self) -> Option<PathBuf> {
+        self.files.get(1..).and_then(<[PathBuf]>::last).cloned()
+    }
+
+    fn finish(self) -> Result<Vec<Directive>, ConfError> {
         self.sources.store(self.config);
         let mut wrong = self.wrong.into_iter();
-        let Some(first) = wrong.next() else { return Ok(()) };
+        let Some(first) = wrong.next() else { return Ok(self.directives.unwrap_or_default()) };
         Err(ConfError { others: wrong.collect(), ..first })
     }
 
@@ -199,14 +280,29 @@ impl<'c> Reader<'c> {
         Ok(())
     }
 
-    fn line(&mut self, line: &[u8]) -> Result<(), String> {
-        let Some((name, values)) = words(line)? else { return Ok(()) };
+    fn line(&mut self, line: &[u8], number: usize) -> Result<(), String> {
+        let Some((name, words)) = words(line)? else { return Ok(()) };
+        if self.directives.is_none() || name == "include" {
+            return self.directive(&name, words);
+        }
+
+        self.directive(&name, words.clone())?;
+        let file = self.included_file();
+        let directives = self.directives.get_or_insert_default();
+        if directives.len() >= DIRECTIVES_MAX {
+            return Err(format!("the configuration has more than {DIRECTIVES_MAX} settings and users"));
+        }
+        directives.push(Directive { name, words, file, line: number });
+        Ok(())
+    }
+
+    fn directive(&mut self, name: &str, values: Vec<Vec<u8>>) -> Result<(), String> {
         if name == "user" {
             return self.user(values);
         }
         let text = |word| String::from_utf8(word).map_err(|_| format!("{name}: this is no UTF-8"));
         let values = values.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
-        match (name.as_str(), &values[..]) {
+        match (name, &values[..]) {
             ("include", [pattern]) => return self.include(pattern),
             ("include", _) => return Err("include takes one value".to_owned()),
             ("rename-command", [old, new]) => return rename(self.config, old, new),
@@ -220,7 +316,7 @@ impl<'c> Reader<'c> {
             }
             _ => {}
         }
-        let setting = settings::find(&name).ok_or_else(|| unknown(&name))?;
+        let setting = settings::find(name).ok_or_else(|| unknown(name))?;
         // A bare `save` means no save points.
         if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list) {
             return Err(format!("{name} takes {} value", if setting.is_list { "a" } else { "one" }));
@@ -260,7 +356,7 @@ fn unknown(name: &str) -> String {
 
 /// Resolves relative paths against `dir`, as if it were the working directory. They become absolute, so
 /// `CONFIG REWRITE` can write them unchanged.
-fn resolve_paths(config: &mut Config) {
+pub fn resolve_paths(config: &mut Config) {
     if config.dir.as_os_str().is_empty() {
         return;
     }

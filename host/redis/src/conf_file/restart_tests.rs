@@ -174,3 +174,79 @@ fn a_default_that_replaces_a_derived_value_is_stored() {
     config.record_source(settings::find("appendfsync").expect("a setting"), Source::ConfigSet);
     assert_eq!(rewritten(b"", &config, &[]), b"appendfsync everysec\n");
 }
+
+/// A server whose last file is `redis.conf` in `dir`.
+fn started_in(dir: &Path) -> Bench {
+    let mut bench = Bench::new();
+    load(&dir.join("first.conf"), &mut bench.server.state.config).expect("settings");
+    load(&dir.join("redis.conf"), &mut bench.server.state.config).expect("settings");
+    bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
+    bench
+}
+
+#[test]
+fn an_edit_of_any_file_applies_as_without_the_rewrite() {
+    const FILES: [&str; 3] = ["first.conf", "local.conf", "redis.conf"];
+    for seed in 0..96 {
+        let rng = &mut Rng::new(seed);
+        let main = format!("{}include local.conf\n{}user a on\n", draw_text(rng), draw_text(rng));
+        let texts = [draw_text(rng), draw_text(rng), main];
+        let edited = rng.below(3) as usize;
+        let edit =
+            format!("{}acl-pubsub-default allchannels\n", draw_text(rng).replace("replicaof", "# replicaof"));
+        let is_edit_first = rng.one_in(2);
+
+        let [with, without] = [true, false].map(|rewrites| {
+            let dir = tempfile::tempdir().expect("a directory");
+            for (name, text) in FILES.iter().zip(&texts) {
+                fs::write(dir.path().join(name), text).expect("a file");
+            }
+            let mut bench = started_in(dir.path());
+            assert_eq!(bench.run("CONFIG SET slowlog-max-len 7"), "+OK");
+            for is_first in [true, false] {
+                if is_first == is_edit_first {
+                    let file = dir.path().join(FILES[edited]);
+                    fs::write(&file, edit.clone() + &fs::read_to_string(&file).expect("a file"))
+                        .expect("a file");
+                } else if rewrites {
+                    assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
+                }
+            }
+            started_in(dir.path()).server.state.config
+        });
+
+        assert_eq!(with.slow_kept, 7, "seed {seed}");
+        for setting in settings::all().filter(|setting| setting.name != "slowlog-max-len") {
+            assert_eq!(setting.get(&with), setting.get(&without), "seed {seed}: {}", setting.name);
+        }
+        assert_eq!(users_of(&with), users_of(&without), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_value_that_returns_to_that_of_the_start_is_stored_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("first.conf"), "hz 20\n").expect("a file");
+    fs::write(dir.path().join("redis.conf"), "timeout 1\n").expect("a file");
+    let mut bench = started_in(dir.path());
+    for (hz, timeout, master) in [(30, 2, "a 1"), (20, 1, "no one")] {
+        assert_eq!(bench.run(&format!("CONFIG SET hz {hz} timeout {timeout}")), "+OK");
+        assert_eq!(bench.run(&format!("REPLICAOF {master}")), "+OK");
+        assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
+        let restarted = started_in(dir.path()).server.state.config;
+        assert_eq!((restarted.text_of("hz"), restarted.timeout), (hz.to_string(), timeout));
+        assert_eq!(restarted.replicated.master, bench.server.state.config.replicated.master);
+    }
+}
+
+#[test]
+fn a_changed_role_is_stored_although_a_user_cannot_be() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("first.conf"), "user app on >a +get\nreplicaof old 1\n").expect("a file");
+    fs::write(dir.path().join("redis.conf"), "user own on\n").expect("a file");
+    let mut bench = started_in(dir.path());
+    assert_eq!(bench.run("ACL DELUSER app"), ":1");
+    assert_eq!(bench.run("REPLICAOF NO ONE"), "+OK");
+    assert!(bench.run("CONFIG REWRITE").contains("user 'app'"));
+    assert_eq!(fs::read(dir.path().join("redis.conf")).expect("a file"), b"user own on\nreplicaof no one\n");
+}

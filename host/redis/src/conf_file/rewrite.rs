@@ -1,46 +1,135 @@
-//! `CONFIG REWRITE`: generates the new text and replaces the file atomically.
+//! The new text of `CONFIG REWRITE`. It stores what has changed, and nothing else:
+//!
+//! 1. A restart gives the chosen settings and users.
+//! 2. The lines of all other settings stay as they are, also if they were edited since the start. So an edit
+//!    of any file applies as it would have without the rewrite.
 
-use std::fs::{self, File, OpenOptions};
-use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Write};
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::{fs, io};
 
-use super::sources::{Source, Sources};
-use super::words;
-use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
-use crate::rdb::save::sync_dir;
-use crate::settings;
 use nokv_db::text;
 
-/// The line with the value that the user has chosen, which a derived one may have replaced.
-fn chosen_line(setting: &settings::Setting, config: &Config, sources: &Sources) -> String {
-    match sources.line(setting.name, Source::Derived) {
-        Some(replaced) if sources.current(setting.name) == Source::Derived => replaced.to_owned(),
-        _ => setting_line(setting, config),
-    }
+use super::sources::{Source, Sources};
+use super::{Directive, apply, replace, words};
+use crate::acl::Acl;
+use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
+use crate::settings::{self, Setting};
+
+/// The server makes these absolute at its start, which is no change.
+const PATHS: [&str; 5] = ["aclfile", "dir", "logfile", "pidfile", "unixsocket"];
+const ROLE: &str = "replicaof";
+
+/// The arguments of a `user` line.
+type UserLine = Vec<Vec<u8>>;
+
+/// Compares the running settings with the lines of the file.
+struct Changes<'c> {
+    config: &'c Config,
+    default: Config,
+    sources: Sources,
+    /// What the file's own lines say now.
+    in_text: Sources,
+    /// The settings were not read from this text, or the file is gone. Then every chosen value is stored.
+    stores_all: bool,
 }
 
-/// Returns whether a restart would lose the chosen value unless the rewritten file has a line for it.
-fn needs_line(setting: &settings::Setting, config: &Config, default: &Config, sources: &Sources) -> bool {
-    let source = sources.current(setting.name);
-    if setting.name == "dir" {
-        // Without `--dir`, the program has filled in the directory that it happens to use.
-        return source == Source::Flag;
+impl<'c> Changes<'c> {
+    fn new(config: &'c Config, lines: &[&[u8]]) -> Self {
+        let directives = lines.iter().filter_map(|line| words(line).ok().flatten());
+        let directives = directives.filter(|(name, _)| settings::find(name).is_some());
+        let directives =
+            Vec::from_iter(directives.map(|(name, words)| Directive { name, words, file: None, line: 0 }));
+        let mut of_text = Config::default();
+        // An invalid line is an edit that the next start reports. The other lines still apply.
+        let _ = apply(&mut of_text, None, &mut directives.iter());
+
+        Self {
+            config,
+            default: Config::default(),
+            sources: Sources::of(config),
+            in_text: Sources::of(&of_text),
+            stores_all: config.file.is_none() || lines.iter().all(|line| line.trim_ascii().is_empty()),
+        }
     }
-    if setting.name == "nokv-options" && source == Source::Default {
-        // The value shows a file of `--config`, which is passed at each start.
-        return false;
+
+    /// The line with the value that the user has chosen, which a derived one may have replaced.
+    fn chosen_line(&self, setting: &Setting) -> String {
+        match self.sources.line(setting.name, Source::Derived) {
+            Some(replaced) if self.sources.current(setting.name) == Source::Derived => replaced.to_owned(),
+            _ => setting_line(setting, self.config),
+        }
     }
-    let line = chosen_line(setting, config, sources);
-    if let Some(inherited) = sources.line(setting.name, Source::OtherFile) {
-        // Also a default must override it: otherwise a promoted replica would follow its old master again.
-        return line != inherited;
+
+    fn is_inherited(&self, setting: &Setting) -> bool {
+        self.sources.line(setting.name, Source::OtherFile).is_some()
     }
-    let is_chosen = !matches!(source, Source::Default | Source::Derived);
-    let was_derived = sources.line(setting.name, Source::Derived).is_some();
-    let is_automatic_if_absent =
-        was_derived || [CLIENTS_LIMIT, CLUSTER_ENABLED, CHUNK_ALL_DATABASES].contains(&setting.name);
-    (is_chosen && is_automatic_if_absent) || line != setting_line(setting, default)
+
+    fn must_store(&self, setting: &Setting) -> bool {
+        let name = setting.name;
+        let source = self.sources.current(name);
+        let in_text = self.in_text.line(name, Source::Flag);
+        if self.stores_all && in_text.is_some() {
+            return true;
+        }
+        // Without a source, `dir` shows the directory that the program happens to use, and `nokv-options` a
+        // file of `--config`.
+        if source == Source::Default && ["dir", "nokv-options"].contains(&name) {
+            return false;
+        }
+        if PATHS.contains(&name) && matches!(source, Source::File | Source::OtherFile) {
+            return self.stores_all && source == Source::File;
+        }
+
+        // Also a default must override another file: a promoted replica would follow its old master again.
+        let stored = if self.stores_all {
+            self.sources.line(name, Source::OtherFile)
+        } else {
+            self.sources.line_of_files(name)
+        };
+        let differs = match stored {
+            Some(stored) => self.chosen_line(setting) != stored,
+            None => self.chosen_line(setting) != setting_line(setting, &self.default),
+        };
+        let is_automatic_if_absent = self.sources.line(name, Source::Derived).is_some()
+            || [CLIENTS_LIMIT, CLUSTER_ENABLED, CHUNK_ALL_DATABASES].contains(&name);
+        let is_chosen = !matches!(source, Source::Default | Source::Derived);
+        // A value that has returned to that of the start may meet the line of an earlier rewrite.
+        let is_line_outdated = (source == Source::ConfigSet || name == ROLE)
+            && in_text != self.sources.line(name, Source::File)
+            && in_text != Some(&self.chosen_line(setting));
+        differs || is_line_outdated || (stored.is_none() && is_chosen && is_automatic_if_absent)
+    }
+
+    fn text_of(&self, setting: &Setting) -> Vec<u8> {
+        // A `save` line adds to the earlier ones.
+        let reset = if setting.name == "save" && self.is_inherited(setting) { "save \"\"\n" } else { "" };
+        format!("{reset}{}", self.chosen_line(setting)).into_bytes()
+    }
+
+    /// Returns `lines` with a line for each of `changed`.
+    fn store(&self, lines: &[&[u8]], changed: Vec<&Setting>) -> Vec<Vec<u8>> {
+        let mut lines: Vec<_> = lines.iter().map(|line| (directive(line), line.to_vec())).collect();
+        for setting in changed {
+            let is_own = |name: &Option<String>| {
+                name.as_deref().and_then(settings::find).is_some_and(|of| of.name == setting.name)
+            };
+            let own = lines.iter().rposition(|(name, _)| is_own(name));
+            let is_include = |(name, _): &(Option<String>, Vec<u8>)| name.as_deref() == Some("include");
+            let first_include = lines.iter().position(is_include);
+            let is_before_include = own.is_none_or(|own| lines[own..].iter().any(is_include));
+
+            // Only a line that has to override an included file stands behind it.
+            let at = match own {
+                _ if is_before_include && (self.is_inherited(setting) || setting.name == ROLE) => None,
+                Some(own) => Some(own),
+                None => first_include,
+            };
+            lines.insert(at.unwrap_or(lines.len()), (None, self.text_of(setting)));
+            lines.retain(|(name, _)| !is_own(name));
+        }
+        lines.into_iter().map(|(_, line)| line).collect()
+    }
 }
 
 fn directive(line: &[u8]) -> Option<String> {
@@ -48,55 +137,54 @@ fn directive(line: &[u8]) -> Option<String> {
 }
 
 /// Returns `text` updated with `config` and `users`. Each user is the argument list of a `user` line.
-pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8> {
-    let default = Config::default();
-    let sources = Sources::of(config);
-    let is_inherited = |name: &str| sources.line(name, Source::OtherFile).is_some();
-    let line_of = |setting: &settings::Setting| {
-        // A `save` line adds to the earlier ones.
-        let reset = if setting.name == "save" && is_inherited("save") { "save \"\"\n" } else { "" };
-        format!("{reset}{}", chosen_line(setting, config, &sources))
-    };
-    // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
-    let text = text::settings(text).unwrap_or(text.into());
-    let mut out = Vec::new();
-    let mut add = |line: &[u8]| out.extend_from_slice(&[line, b"\n"].concat());
-    let mut written: Vec<&str> = Vec::new();
-    let mut moved: Vec<&str> = Vec::new();
-    let lines: Vec<&[u8]> = text::lines(&text).collect();
-    let last_include =
-        lines.iter().rposition(|line| directive(line).as_deref() == Some("include")).unwrap_or(0);
-    for (index, line) in lines.into_iter().enumerate() {
-        let name = directive(line);
-        if name.as_deref() == Some("user") {
-            continue;
-        }
-        match name.as_deref().and_then(settings::find) {
-            Some(setting) if written.contains(&setting.name) => {}
-            // The included file would override the line here.
-            Some(setting) if index < last_include && is_inherited(setting.name) => moved.push(setting.name),
-            Some(setting) => {
-                written.push(setting.name);
-                add(line_of(setting).as_bytes());
-            }
-            None => add(line),
-        }
-    }
-    let more = settings::all()
-        .filter(|s| !written.contains(&s.name))
-        .filter(|s| moved.contains(&s.name) || needs_line(s, config, &default, &sources))
-        .map(line_of);
-    let users = users.iter().map(|words| {
-        let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
-        format!("user {}", words.join(" "))
-    });
-    for line in more.chain(users) {
-        add(line.as_bytes());
-    }
-    out
+pub fn rewritten(text: &[u8], config: &Config, users: &[UserLine]) -> Vec<u8> {
+    let mut lines = with_changes(text, config, |_| true);
+    store_users(&mut lines, config, users);
+    joined(lines)
 }
 
-pub(super) fn setting_line(setting: &settings::Setting, config: &Config) -> String {
+/// Returns `text` updated with only the role, if that has changed.
+pub(crate) fn with_role(text: &[u8], config: &Config) -> Option<Vec<u8>> {
+    let updated = with_changes(text, config, |name| name == ROLE);
+    (updated != with_changes(text, config, |_| false)).then(|| joined(updated))
+}
+
+fn with_changes(text: &[u8], config: &Config, is_wanted: fn(&str) -> bool) -> Vec<Vec<u8>> {
+    // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
+    let text = text::settings(text).unwrap_or(text.into());
+    let lines: Vec<&[u8]> = text::lines(&text).collect();
+    let changes = Changes::new(config, &lines);
+    changes.store(
+        &lines,
+        settings::all().filter(|setting| is_wanted(setting.name) && changes.must_store(setting)).collect(),
+    )
+}
+
+/// Keeps the line of each user that is still as it defines, and replaces the other `user` lines.
+fn store_users(lines: &mut Vec<Vec<u8>>, config: &Config, users: &[UserLine]) {
+    let lines_at_start = BTreeSet::from_iter(&config.users);
+    let users_at_start = Acl::of_lines(config).ok();
+    let mut missing = BTreeSet::from_iter(users);
+    lines.retain(|line| {
+        let Some((_, rules)) = words(line).ok().flatten().filter(|(name, _)| name == "user") else {
+            return true;
+        };
+        let name = String::from_utf8_lossy(rules.first().map_or(&[][..], Vec::as_slice));
+        let defined = users_at_start.as_ref().and_then(|acl| acl.get(&name));
+        lines_at_start.contains(&rules) && defined.is_some_and(|user| missing.remove(&user.words()))
+    });
+
+    for user in users.iter().filter(|user| missing.contains(user)) {
+        let words: Vec<String> = user.iter().map(|word| quoted(word)).collect();
+        lines.push(format!("user {}", words.join(" ")).into_bytes());
+    }
+}
+
+fn joined(lines: Vec<Vec<u8>>) -> Vec<u8> {
+    lines.into_iter().flat_map(|line| line.into_iter().chain([b'\n'])).collect()
+}
+
+pub(super) fn setting_line(setting: &Setting, config: &Config) -> String {
     let value = setting.get(config);
     let value = if setting.name == "replicaof" && value.is_empty() {
         // Redis refuses an empty value.
@@ -147,50 +235,4 @@ pub fn quoted(word: &[u8]) -> String {
     }
     out.push('"');
     out
-}
-
-/// Replaces a file's contents atomically and durably.
-///
-/// # Errors
-/// An I/O error. The file then has either the old or the new contents.
-pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
-    // Replace a symlink's target, not the link.
-    let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-    let mut beside = file.clone().into_os_string();
-    beside.push(format!(".{:016x}.new", RandomState::new().hash_one(0)));
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut new = options.open(&beside)?;
-    let mut install = || {
-        new.write_all(text)?;
-        match fs::metadata(&file) {
-            Ok(old) => keep_owner_and_mode(&new, &old)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-        // ORDER: sync the contents before the rename.
-        new.sync_all()?;
-        fs::rename(&beside, &file)
-    };
-    if let Err(error) = install() {
-        let _ = fs::remove_file(&beside);
-        return Err(error);
-    }
-    // ORDER: sync the directory before reporting success.
-    sync_dir(file.parent())
-}
-
-fn keep_owner_and_mode(new: &File, old: &fs::Metadata) -> io::Result<()> {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::{MetadataExt, fchown};
-        let mine = new.metadata()?;
-        if (mine.uid(), mine.gid()) != (old.uid(), old.gid()) {
-            // Changing the owner needs privileges. Without them, this process's user keeps the file.
-            let _ = fchown(new, Some(old.uid()), Some(old.gid()));
-        }
-    }
-    new.set_permissions(old.permissions())
 }

@@ -115,6 +115,12 @@ impl Sources {
         self.0.get(name).and_then(|records| records.last()).map_or(Source::Default, |record| record.source)
     }
 
+    /// The line that all files together gave `name`.
+    pub(super) fn line_of_files(&self, name: &str) -> Option<&str> {
+        let is_of_file = |record: &&Record| matches!(record.source, Source::File | Source::OtherFile);
+        Some(&self.0.get(name)?.iter().rfind(is_of_file)?.line)
+    }
+
     /// The last line that was recorded for `name` from `source`.
     pub(super) fn line(&self, name: &str, source: Source) -> Option<&str> {
         let record = self.0.get(name)?.iter().rfind(|record| record.source == source)?;
@@ -130,8 +136,20 @@ impl Config {
         sources.store(self);
     }
 
+    /// Records that the files now give the values that `CONFIG SET` has chosen in `stored`.
+    pub(crate) fn note_rewritten(&mut self, stored: &Self) {
+        let mut sources = Sources::of(self);
+        for setting in settings::all() {
+            if sources.current(setting.name) == Source::ConfigSet {
+                sources.record(setting, Source::File, stored);
+            }
+        }
+        sources.store(self);
+    }
+
     /// Returns whether a line of settings or `CONFIG SET` gave the setting `name` its value.
-    pub(crate) fn is_chosen(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_chosen(&self, name: &str) -> bool {
         !matches!(Sources::of(self).current(name), Source::Default | Source::Derived)
     }
 

@@ -1,13 +1,15 @@
 use std::time::Duration;
 
 use clap::FromArgMatches;
+use nokv_db::OptionField;
+use nokv_server::settings::Settings;
 
 use super::*;
 use crate::args::{self, Cli, go_flags};
 use crate::commands::cluster::ServeArgs;
 
 /// Parses `nokv serve --config FILE` and `more`.
-fn parse(file: impl AsRef<[u8]>, more: &str) -> Result<(Option<PathBuf>, ServeArgs, Loaded)> {
+fn parse(file: impl AsRef<[u8]>, more: &str) -> Result<(Option<PathBuf>, ServeArgs, Settings)> {
     parse_files(&[("node.toml", file)], more)
 }
 
@@ -15,7 +17,7 @@ fn parse(file: impl AsRef<[u8]>, more: &str) -> Result<(Option<PathBuf>, ServeAr
 fn parse_files(
     files: &[(&str, impl AsRef<[u8]>)],
     more: &str,
-) -> Result<(Option<PathBuf>, ServeArgs, Loaded)> {
+) -> Result<(Option<PathBuf>, ServeArgs, Settings)> {
     let dir = tempfile::tempdir().unwrap();
     let mut start = vec!["nokv".to_owned(), "serve".to_owned()];
     for (name, content) in files {
@@ -26,10 +28,10 @@ fn parse_files(
     let line = start.iter().map(String::as_str).chain(more.split_whitespace());
     let (typed, command): (Vec<OsString>, _) = (line.map(OsString::from).collect(), help::command());
     let mut args = go_flags::take(&command, typed.clone());
-    let file = apply(&command, &typed, &mut args)?.unwrap();
+    let file = resolve(&apply(&command, &typed, &mut args)?.unwrap())?;
     let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
     let args::Command::Serve(serve) = cli.command else { panic!("another command") };
-    Ok((cli.workdir, serve, file))
+    Ok((cli.workdir.or(file.work_dir.clone()), serve, file))
 }
 
 const FILE: &str = r#"# A node.
@@ -67,9 +69,9 @@ fn a_file_sets_flags_options_and_redis_settings_however_it_was_saved() {
         );
         assert_eq!((args.node.history, args.node.insecure), (Some(Duration::from_secs(7200)), true));
         assert_eq!(args.node.join, ["a:1", "b:1"]);
-        assert_eq!(file.options.block_cache_bytes, 1 << 30);
-        assert!(file.keys.iter().eq(["block_cache_bytes"]));
-        let redis = file.node.redis.unwrap();
+        assert_eq!(file.options.as_ref().unwrap().block_cache_bytes, 1 << 30);
+        assert!(file.explicit.iter().eq(["block_cache_bytes"]));
+        let redis = file.redis.unwrap();
         assert_eq!((redis.password.as_deref(), redis.clients_max), (Some("a \"b\" #c"), 7));
         assert_eq!((redis.is_protected, redis.bind.len(), redis.users.len()), (false, 2, 2));
     }
@@ -93,8 +95,8 @@ fn all_files_apply_and_later_keys_win() {
     assert_eq!(dir.or(file.work_dir), Some(PathBuf::from("other")));
     assert_eq!((args.store_id, args.split_bytes, args.node.insecure), (3, Some(64 << 20), false));
     assert_eq!(args.node.join, ["c:1"]);
-    assert_eq!(file.options.block_cache_bytes, 1 << 30);
-    let redis = file.node.redis.unwrap();
+    assert_eq!(file.options.as_ref().unwrap().block_cache_bytes, 1 << 30);
+    let redis = file.redis.unwrap();
     assert_eq!(redis.password.as_deref(), Some("a \"b\" #c"));
     assert_eq!((redis.clients_max, redis.users.len()), (9, 3));
 }
@@ -104,10 +106,11 @@ fn a_later_file_closes_what_an_earlier_one_opened() {
     let open = "insecure = true\nredis_addr = '0.0.0.0:1'\nredis_password_file = 'old'\n[redis]\nuser = 'default on nopass'";
     let closed = "[redis]\nbind = '127.0.0.1'\nrequirepass = 'new'\nprotected-mode = true";
     let (_, _, file) = parse_files(&[("a.toml", open), ("b.toml", closed)], "").unwrap();
-    assert!(file.node.flags.is_empty(), "{:?}", file.node.flags);
-    let redis = file.node.redis.unwrap();
+    assert!(file.node_flags.is_empty(), "{:?}", file.node_flags);
+    let redis = file.redis.unwrap();
     assert_eq!(redis.password.as_deref(), Some("new"));
     assert!(redis.users.is_empty());
+    assert_eq!(file.overridden.len(), 4, "{:?}", file.overridden);
 }
 
 #[test]

@@ -4,8 +4,9 @@
 
 use std::path::Path;
 
+use nokv_server::directory::{Contents, contents};
+
 use crate::args::Command;
-use crate::store::db::contents::{Contents, contents};
 use crate::store::db::not_a_database;
 use crate::store::{Failure, Result};
 

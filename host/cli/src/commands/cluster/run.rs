@@ -9,15 +9,15 @@ use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_node::internal::node_count;
 use nokv_node::local::{FILE, Local, read_nodes};
 use nokv_proto::v1::StoreInfo;
+use nokv_server::directory::contents;
+use nokv_server::memory::Budget;
 
 use super::client::store::Clusters;
 use super::monitor::page;
 use super::{ClusterArgs, hints, takes_cluster};
 use crate::args::{Cli, Command};
-use crate::process::memory::Budget;
 use crate::process::signals::{self, Signals};
 use crate::session::Session;
-use crate::store::db::contents::contents;
 use crate::store::db::{Files, locate, refuse_backup};
 use crate::store::{Backend, Exit, Failure, Result};
 
@@ -185,7 +185,7 @@ impl<B: Backend> Session<'_, B> {
         let program = std::env::current_exe().map_err(system)?;
         let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
         #[cfg(feature = "redis")]
-        let bound = crate::commands::redis::bind(&args.redis_addr, dir, budgets.gateway)?;
+        let (listener, bound) = nokv_server::gateway::bind_local(&args.redis_addr, dir, budgets.gateway)?;
         let configs: Vec<&Path> = self.config_paths.iter().map(AsRef::<Path>::as_ref).collect();
         let mut local =
             Local::start_within(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
@@ -199,7 +199,7 @@ impl<B: Backend> Session<'_, B> {
         let mut text = format!("nokv cluster: {nodes} nodes in {}; Ctrl-C stops them\n", dir.display());
         #[cfg(feature = "redis")]
         {
-            let at = bound.local_addrs().first().map_or_else(|| args.redis_addr.clone(), ToString::to_string);
+            let at = listener.address();
             let (host, port) = at.rsplit_once(':').unwrap_or((&at, ""));
             text += &format!("  redis-cli -h {host} -p {port} set hello world\n");
             local.set_redis(at.clone()).map_err(system)?;

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use nokv_archive::plan::Pruned;
-use nokv_archive::{Archive, Catalog, ENCRYPTED, Policy, STAGING_DIR, UNMOUNTED, Writer};
-use nokv_core::vfs::IoErrorKind;
+use nokv_archive::{Catalog, Policy, STAGING_DIR, Writer};
 use nokv_db::{Error, Options, StdFs};
+use nokv_server::backup::{BackupTarget, require_outside};
 use serde_json::{Value as Json, json};
 
 use super::args::{Backup, Backups, Restore};
@@ -17,88 +17,34 @@ use crate::output::meter::Meter;
 use crate::output::progress::Unit;
 use crate::output::units::whole_seconds;
 use crate::session::Session;
-use crate::store::location::{KEY_HINT, Location, is_url, location_failure, open_location};
+use crate::store::location::is_url;
 use crate::store::{Access, Backend, Failure, Result, Store};
 
-/// The backups of an embedded database at one address.
-pub(crate) struct BackupTarget {
-    address: String,
-    location: Location,
-    pub(crate) archive: Archive<Location>,
+fn no_backup(place: &BackupTarget) -> Failure {
+    Failure::new(
+        "there is no finished backup",
+        &place.address,
+        "check the address; for a cluster, use nokv cluster backups",
+    )
 }
 
-impl BackupTarget {
-    pub(crate) fn open(address: &str, key_file: Option<&Path>) -> Result<Self> {
-        let location = open_location(address, key_file)?;
-        Ok(Self { address: address.to_owned(), archive: Archive::new(location.clone(), address), location })
-    }
-
-    pub(crate) fn fail(&self, error: &Error) -> Failure {
-        let (what, next) = match error {
-            Error::InvalidArgument(what) => (what.clone(), ""),
-            Error::Unsupported { what, .. } if what == ENCRYPTED => {
-                ("this backup is encrypted".to_owned(), KEY_HINT)
+fn not_covered(place: &BackupTarget, catalog: &Catalog, at: u64) -> Failure {
+    let mut what = format!("the stored changes do not cover {}", exact_date(at));
+    what.extend(catalog.damage.first().map(|error| format!(" ({error})")));
+    let ends =
+        catalog.plan.base_times().chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
+    let next = match ends.filter(|end| *end < at).max() {
+        Some(end) => {
+            format!("the last moment before it is --at {}; nokv backups lists all", exact_date(end))
+        }
+        None => match catalog.plan.base_times().min().filter(|first| *first > at) {
+            Some(first) => {
+                format!("the first moment is --at {}; nokv backups lists all", exact_date(first))
             }
-            Error::Io { source, file, .. } if source.kind == IoErrorKind::WouldBlock => {
-                (format!("another process holds {file}"), "each server needs an address of its own")
-            }
-            Error::Io { op: UNMOUNTED, .. } => (
-                "this database has had a backup here, but it is gone".to_owned(),
-                "mount it; to start a new one, create the subdirectory pieces there",
-            ),
-            Error::Busy(what) => ((*what).to_owned(), "try again later"),
-            error if nokv_archive::files::is_damage(error) => (
-                error.to_string(),
-                "replace the file with a good copy; nokv backups --verify lists what can be restored without it",
-            ),
-            error => (error.to_string(), "check the directory and its free space"),
-        };
-        location_failure(&self.location, error).unwrap_or_else(|| Failure::new(what, &self.address, next))
-    }
-
-    fn no_backup(&self) -> Failure {
-        Failure::new(
-            "there is no finished backup",
-            &self.address,
-            "check the address; for a cluster, use nokv cluster backups",
-        )
-    }
-
-    fn not_covered(&self, catalog: &Catalog, at: u64) -> Failure {
-        let mut what = format!("the stored changes do not cover {}", exact_date(at));
-        what.extend(catalog.damage.first().map(|error| format!(" ({error})")));
-        let ends =
-            catalog.plan.base_times().chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
-        let next = match ends.filter(|end| *end < at).max() {
-            Some(end) => {
-                format!("the last moment before it is --at {}; nokv backups lists all", exact_date(end))
-            }
-            None => match catalog.plan.base_times().min().filter(|first| *first > at) {
-                Some(first) => {
-                    format!("the first moment is --at {}; nokv backups lists all", exact_date(first))
-                }
-                None => "nokv backups lists the times that can be restored".to_owned(),
-            },
-        };
-        Failure::new(what, &self.address, next)
-    }
-}
-
-/// Fails if the loss of the database's directory would take the backup with it.
-pub(crate) fn require_outside(address: &str, dir: &Path) -> Result<()> {
-    let resolved = |path: &Path| {
-        let path = std::path::absolute(path).ok()?;
-        path.ancestors()
-            .find_map(|known| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)))
+            None => "nokv backups lists the times that can be restored".to_owned(),
+        },
     };
-    match resolved(address.as_ref()).zip(resolved(dir)) {
-        Some((backup, dir)) if !is_url(address.as_ref()) && backup.starts_with(&dir) => Err(Failure::new(
-            "the backup would be inside the database's directory",
-            address,
-            "choose another disk",
-        )),
-        _ => Ok(()),
-    }
+    Failure::new(what, &place.address, next)
 }
 
 /// Adds a prune, or its dry run, to the answer of a command.
@@ -184,13 +130,13 @@ impl<B: Backend> Session<'_, B> {
             add_pruned(&mut text, &mut json, *pruned, false);
         }
         self.done(text, json)?;
-        pruned.map(drop).map_err(|error| place.fail(&error))
+        pruned.map(drop).map_err(|error| place.fail(&error).into())
     }
 
     pub(crate) fn list_backups(&mut self, args: &Backups) -> Result<()> {
         let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
         let archive = &place.archive;
-        let fail = |error: Error| place.fail(&error);
+        let fail = |error: Error| Failure::from(place.fail(&error));
         let catalog = if args.verify {
             metered("verified", |progress| archive.verify(progress))
         } else {
@@ -198,7 +144,7 @@ impl<B: Backend> Session<'_, B> {
         }
         .map_err(fail)?;
         if catalog.latest.is_none() {
-            return Err(place.no_backup());
+            return Err(no_backup(&place));
         }
         let (mut lines, mut json) = describe(&catalog);
         let is_whole = args.verify && catalog.damage.is_empty();
@@ -240,12 +186,12 @@ impl<B: Backend> Session<'_, B> {
         }
         let dir = crate::store::db::text_of(&dir)?;
         let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
-        let fail = |error: Error| place.fail(&error);
+        let fail = |error: Error| Failure::from(place.fail(&error));
         if args.at.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);
         }
         let catalog = place.archive.listing().map_err(fail)?;
-        let latest = catalog.latest.ok_or_else(|| place.no_backup())?;
+        let latest = catalog.latest.ok_or_else(|| no_backup(&place))?;
         let at = match args.at.unwrap_or(Moment::Latest) {
             Moment::Latest => latest,
             Moment::Ago(ms) => now_unix_ms().saturating_sub(ms),
@@ -259,7 +205,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let options: &mut Options = self.config.get_or_insert_default();
         #[cfg(feature = "redis")]
-        crate::process::memory::fit_to_cgroup(options);
+        nokv_server::memory::fit_to_cgroup(options);
         let restored = metered("restored", |progress| {
             place.archive.restore(&catalog, at, (&StdFs::private(), dir), options, progress)
         });
@@ -273,7 +219,7 @@ impl<B: Backend> Session<'_, B> {
                 let catalog = place.archive.catalog().map_err(fail)?;
                 return Err(match failed {
                     Err(error) if catalog.plan.route(at).is_some() => fail(error),
-                    _ => place.not_covered(&catalog, at),
+                    _ => not_covered(&place, &catalog, at),
                 });
             }
         };

@@ -1,89 +1,17 @@
-//! `nokv options`, and the options file that other commands take with `--config`.
+//! `nokv options`.
 
-use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::Path;
 
-use nokv_db::{Error, OPTION_FIELDS, OptionField, OptionKind, Options};
+use nokv_db::{OPTION_FIELDS, OptionField, OptionKind, Options};
 use serde_json::{Value as Json, json};
-use toml::de::DeTable;
 
-use crate::args::node_file::{self, NodeKeys};
 use crate::output;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result, db};
 
 /// Width of the printed text.
 const COLUMNS: usize = 80;
-
-/// Maximum size of an options file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
-
-/// A parsed options file.
-pub(crate) struct Loaded {
-    /// The options from the file, with defaults for the rest.
-    pub(crate) options: Options,
-    /// `work_dir`, only if the file sets it explicitly.
-    pub(crate) work_dir: Option<PathBuf>,
-    /// The files that set `work_dir`. There can be several after a merge.
-    pub(crate) work_dir_files: Vec<PathBuf>,
-    /// The names of the options that the file sets.
-    pub(crate) keys: BTreeSet<String>,
-    /// The keys for `nokv serve`.
-    pub(crate) node: NodeKeys,
-}
-
-/// Reads the options file, which may be a pipe.
-pub(crate) fn load(path: &Path) -> Result<Loaded> {
-    if path.is_dir() {
-        let next = "--config takes a file; --workdir takes the directory of the database";
-        return Err(Failure::new("this is a directory", path.display().to_string(), next));
-    }
-    let name = path.display().to_string();
-    let next = "nokv options lists all options; nokv options --toml prints a file with all of them";
-    let text = text_of(path).map_err(|what| {
-        Failure::new(what, name.clone(), "pass an options file; nokv options --toml prints one")
-    })?;
-    let (node, text) = node_file::split(&text, &name)?;
-    let options = Options::from_toml_str(&text, &name).map_err(|error| {
-        let text = match error {
-            Error::InvalidArgument(text) => text,
-            other => other.to_string(),
-        };
-        // The message starts with the file and, mostly, the line.
-        let rest = text.strip_prefix(&name).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
-        match rest.split_once(": ").filter(|(line, _)| line.bytes().all(|b| b.is_ascii_digit())) {
-            Some((line, what)) => {
-                // The engine knows only its own names, and a flag may be nearer.
-                let unknown = nokv_db::internal::unknown_option(what).map(node_file::unknown);
-                Failure::new(unknown.as_deref().unwrap_or(what), format!("{name} line {line}"), next)
-            }
-            None => Failure::new(rest.trim(), name.clone(), next),
-        }
-    })?;
-    let keys: BTreeSet<String> = match DeTable::parse(&text) {
-        Ok(table) => table.get_ref().keys().map(|key| key.get_ref().to_string()).collect(),
-        Err(error) => return Err(Failure::new(error.message(), name, next)),
-    };
-    let work_dir =
-        keys.contains("work_dir").then(|| options.work_dir.clone()).or_else(|| node.workdir.clone());
-    let work_dir_files = if work_dir.is_some() { vec![path.to_owned()] } else { Vec::new() };
-    Ok(Loaded { options, work_dir, work_dir_files, keys, node })
-}
-
-/// Reads a small text file in any supported encoding.
-pub(crate) fn text_of(path: &Path) -> std::result::Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| format!("the file cannot be read ({error})"))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err("the file is longer than 1 MiB".to_owned());
-    }
-    let text = nokv_db::text::settings(&bytes).map_err(|cause| cause.to_string())?;
-    String::from_utf8(text.into_owned()).map_err(|_| "the file is not UTF-8".to_owned())
-}
 
 /// Prints the options that are in effect.
 pub(crate) fn print(out: &mut dyn Write, options: &Options, toml: bool, json: bool) -> io::Result<()> {
@@ -207,8 +135,12 @@ impl<B: Backend> Session<'_, B> {
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;
+    use std::path::PathBuf;
+
+    use nokv_server::settings::{Source, Sources, resolve};
 
     use super::*;
+    use crate::args::node_file::ServeFlags;
     use crate::run;
     use crate::store::Exit;
     use crate::store::db::Files;
@@ -286,7 +218,9 @@ mod tests {
         let config = dir.path().join("o.toml");
         let of = |text: &str| {
             std::fs::write(&config, text).expect("a writable directory");
-            load(&config).map(|loaded| loaded.work_dir).expect("options")
+            let mut sources = Sources::default();
+            sources.read_toml(&config, Source::File(0), &mut ServeFlags::default(), false).expect("options");
+            resolve(&sources).expect("settings").work_dir
         };
         assert_eq!(of(&ok(&["options", "--toml"])), Some(PathBuf::from("nokv-data")));
         assert_eq!(of(&ok(&["options", "--toml", "--workdir", "a \"b\""])), Some(PathBuf::from("a \"b\"")));

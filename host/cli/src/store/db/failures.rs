@@ -8,10 +8,10 @@ use nokv_core::error::internal::{is_missing_file, is_read_only_after_corruption}
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_core::wal::Cut;
 use nokv_db::{Error, OpenReport};
+use nokv_server::directory::{Contents, contents};
 use nokv_vfs_std::StdFs;
 use serde_json::Value as Json;
 
-use super::contents::{Contents, contents};
 use crate::output::plural;
 use crate::store::{Failure, Finding, Result};
 

@@ -5,7 +5,6 @@
 //!    retries if the files change underneath it.
 //! 2. Every error becomes one line: what failed, where, and what to do next.
 
-pub(crate) mod contents;
 mod failures;
 #[cfg(feature = "cluster")]
 mod key_names;
@@ -25,14 +24,12 @@ use nokv_core::manifest::probe;
 use nokv_core::vfs::Vfs;
 use nokv_core::wal::{self, EndState};
 use nokv_db::{Db, Error, Options, repair};
+pub(crate) use nokv_server::directory::{is_database, locate};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord};
 use crate::output::progress::Progress;
-#[cfg(feature = "redis")]
-pub(crate) use contents::server_database_dir;
-pub(crate) use contents::{is_database, locate};
 #[cfg(feature = "cluster")]
 pub(crate) use failures::announce;
 pub(crate) use failures::{
@@ -92,9 +89,9 @@ pub(crate) fn require_database(dir: &Path) -> Result<()> {
 /// backup.
 #[cfg(any(feature = "redis", feature = "cluster"))]
 pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
-    use contents::Contents;
+    use nokv_server::directory::{Contents, contents};
 
-    if matches!(contents::contents(dir), Contents::Backup | Contents::ClusterBackup)
+    if matches!(contents(dir), Contents::Backup | Contents::ClusterBackup)
         && let Some(refusal) = not_a_database(text_of(dir)?)
     {
         return Err(refusal);
@@ -107,7 +104,7 @@ pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
     options.read_only = true;
     options.create_if_missing = false;
     #[cfg(feature = "redis")]
-    crate::process::memory::fit_to_cgroup(&mut options);
+    nokv_server::memory::fit_to_cgroup(&mut options);
     Db::open(options)
 }
 
@@ -137,7 +134,7 @@ impl Backend for Files {
                 // A one-off command is too short for background value-log GC; `compact` runs GC explicitly.
                 options.value_log_gc_interval = Duration::ZERO;
                 #[cfg(feature = "redis")]
-                crate::process::memory::fit_to_cgroup(&mut options);
+                nokv_server::memory::fit_to_cgroup(&mut options);
             }
             let opened = if access == Access::Serve { Db::open_private(options) } else { Db::open(options) };
             opened.and_then(|db| {

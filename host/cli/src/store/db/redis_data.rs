@@ -91,7 +91,7 @@ pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> n
     if apply && (is_pending || !listed.findings.is_empty()) {
         let mut options = Options { create_if_missing: false, keep_expired: true, ..Options::new(dir) };
         options.value_log_gc_interval = std::time::Duration::ZERO;
-        crate::process::memory::fit_to_cgroup(&mut options);
+        nokv_server::memory::fit_to_cgroup(&mut options);
         let db = Db::open(options)?;
         let saved;
         (listed, saved) = Listed::of(true, |report| embedded::repair(&db, report))?;

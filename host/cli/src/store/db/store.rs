@@ -14,12 +14,12 @@ use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
+use nokv_server::monitor::serve_source;
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 use super::failures::{NODE_FAMILY, announce, failure, is_running_node, notes_of, text_of};
 use crate::output::progress::Progress;
-use crate::process::service::serve_source;
 use crate::store::{Failure, Result, Store, Visit, Walk};
 
 /// Interval between progress bar updates.
@@ -270,7 +270,7 @@ impl Store for FileStore {
     }
 
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
-        serve_source(Handle::new(self.db.clone()), addr, options)
+        Ok(serve_source(Handle::new(self.db.clone()), addr, options)?)
     }
 
     fn database(&self) -> Option<Db> {

@@ -14,6 +14,7 @@ use nokv_metrics::internal::Listener;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_proto::attached::FENCE;
 use nokv_proto::v1::Purpose;
+use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
 use super::overwrite;
@@ -22,7 +23,6 @@ use super::waiting::Waiting;
 use crate::args::moment::Moment;
 use crate::commands::cluster::monitor::page;
 use crate::output::progress::Progress;
-use crate::process::service::not_served;
 use crate::store::{
     Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
 };

@@ -17,12 +17,12 @@ use nokv_node::Node;
 use nokv_node::internal::survey::Survey;
 use nokv_node::local::read_nodes;
 use nokv_raftstore::server::SnapshotCounters;
+use nokv_server::monitor::{WithCertificates, not_served};
 use serde_json::{Value as Json, json};
 
 use super::diagnostics;
 use super::view::{GLANCE, View, hot};
-use crate::process::certificates::WithCertificates;
-use crate::process::service::{ServiceArgs, not_served};
+use crate::process::service::ServiceArgs;
 use crate::store::{Failure, Result};
 
 /// Returns the counters of the Redis server, or `None` until it has started.
@@ -32,11 +32,12 @@ pub(crate) type Counters = Box<dyn Fn() -> Option<Arc<dyn RedisMetrics>> + Send 
 pub(crate) fn listener(service: &ServiceArgs) -> Result<Option<Listener>> {
     let options = MetricsOptions { allow_remote: service.metrics_allow_remote };
     let bound = service.metrics_addr.as_ref().map(|addr| Listener::bind(addr, options));
-    bound.transpose().map_err(|error| not_served(&error))
+    bound.transpose().map_err(|error| not_served(&error).into())
 }
 
 fn start(listener: Listener, source: impl Source + 'static) -> Result<MetricsServer> {
-    MetricsServer::start(listener, Box::new(WithCertificates(source))).map_err(|error| not_served(&error))
+    MetricsServer::start(listener, Box::new(WithCertificates(source)))
+        .map_err(|error| not_served(&error).into())
 }
 
 fn no_client(error: ClusterError) -> Failure {

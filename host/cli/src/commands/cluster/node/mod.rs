@@ -2,8 +2,6 @@
 
 pub(crate) mod advertise;
 pub(crate) mod bootstrap;
-#[cfg(feature = "redis")]
-pub(crate) mod gateway;
 pub(crate) mod launch;
 pub(crate) mod serve;
 pub(crate) mod timing;

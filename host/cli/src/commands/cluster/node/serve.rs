@@ -8,32 +8,28 @@ use std::time::{Duration, Instant};
 use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_core::manifest::probe;
 use nokv_db::{Error, Options, StdFs};
-use nokv_net::internal::{is_ca_shared, shared_ca_condition};
-use nokv_node::{Node, NodeError, NodeOptions};
+use nokv_node::{NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
-use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::server::NodeThreads;
+use nokv_server::memory::Budget;
+use nokv_server::node::Plan;
+use nokv_server::settings::{Settings, resolve};
 
 use super::advertise;
 use super::bootstrap::{self, Bootstrapper};
-#[cfg(feature = "redis")]
-use super::gateway::{self, Gateway};
 use super::launch::{self, Launch};
 use crate::args::Cli;
 use crate::commands::cluster::monitor::page;
 use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
 use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
-use crate::process::memory::{Budget, Parts};
 use crate::session::Session;
 use crate::store::db::{failure, locate, not_a_database};
 use crate::store::{Backend, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::serve";
 
-/// How long a node waits for its predecessor to release the directory lock.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
-/// Pause between attempts to start on a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+/// The longest wait for one request during the start.
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(25);
 /// How long a new node waits for PD to respond.
 const PD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -91,42 +87,9 @@ fn end_of_input() -> Arc<AtomicBool> {
     ended
 }
 
-/// Starts a node. With `may_follow_another`, waits for the directory lock: the node of a previous parent
-/// process may still be shutting down.
-///
-/// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true
-/// meanwhile.
-fn start(
-    options: NodeOptions,
-    memory: RaftMemory,
-    threads: NodeThreads,
-    may_follow_another: bool,
-    mut must_stop: impl FnMut() -> bool,
-) -> std::result::Result<Option<Node>, NodeError> {
-    let mut is_logged = false;
-    let end = Instant::now() + LOCK_TIMEOUT;
-    loop {
-        match Node::start_within(options.clone(), memory, threads) {
-            Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            Err(NodeError::Database(error)) if error.is_no_space() => {
-                if !std::mem::replace(&mut is_logged, true) {
-                    tracing::error!(target: LOG_TARGET, %error, "the disk is full: the node will start when space is available");
-                }
-                std::thread::sleep(FULL_DISK_PAUSE);
-                if must_stop() {
-                    return Ok(None);
-                }
-            }
-            started => return started.map(Some),
-        }
-    }
-}
-
 /// Creates a client for the requests made during startup.
 fn client(address: &str, launch: &Launch) -> std::result::Result<Client, ClusterError> {
-    let ms = launch.timeout.clamp(POLL_INTERVAL, LOCK_TIMEOUT).as_millis() as u64;
+    let ms = launch.timeout.clamp(POLL_INTERVAL, REQUEST_TIMEOUT_MAX).as_millis() as u64;
     Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
 }
 
@@ -209,23 +172,9 @@ impl<B: Backend> Session<'_, B> {
         };
         let options = &mut launch.options;
         advertise::complete(options)?;
-        let parts = Parts::default().node(options, self.explicit_options());
-        #[cfg(feature = "redis")]
-        let redis =
-            gateway::config(redis, self.file.as_mut().and_then(|file| file.node.redis.take()), options)?;
-        #[cfg(feature = "redis")]
-        let parts = redis.iter().fold(parts, Parts::redis);
-        #[cfg(not(feature = "redis"))]
-        if redis.redis_addr.is_some() || redis.redis_tls || redis.redis_password_file.is_some() {
-            let next = "build nokv with the feature redis";
-            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next));
-        }
-        let shares = parts.divide(Budget::new(args.budget.memory))?;
-        let memory = shares.size_node(options);
-        #[cfg(feature = "redis")]
-        let kept = gateway::descriptors_of(options, memory);
-        #[cfg(feature = "redis")]
-        let mut gateway = redis.map(|config| Gateway::bind(config, options, &shares, kept)).transpose()?;
+        let settings = self.settings_with_gateway(redis)?;
+        let plan = Plan::new(options, settings, redis.redis_tls, Budget::new(args.budget.memory))?;
+
         for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
@@ -238,8 +187,10 @@ impl<B: Backend> Session<'_, B> {
         threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
         threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
         refuse_other_contents(&dir)?;
-        let started = start(launch.options.clone(), memory, threads, args.end_with_stdin, &mut must_stop);
-        let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
+        let started = plan.start(&launch.options, threads, args.end_with_stdin, &mut must_stop);
+        let Some(mut running) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
+
+        let node = &running.node;
         let id = node.id();
         let at = node.address();
         let others = &launch.options.others;
@@ -249,7 +200,7 @@ impl<B: Backend> Session<'_, B> {
         crate::store::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
         let progress = Arc::<page::Progress>::default();
-        let page = page.map(|listener| page::serve_node(listener, &node, progress.clone())).transpose()?;
+        let page = page.map(|listener| page::serve_node(listener, node, progress.clone())).transpose()?;
         if let Some(server) = &page {
             self.announce_metrics(server)?;
         }
@@ -274,33 +225,40 @@ impl<B: Backend> Session<'_, B> {
             bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
         self.print(&(launch.banner)(at, id))?;
-        #[cfg(feature = "redis")]
-        self.print(gateway.as_ref().map(|gateway| gateway.banner.clone()).as_slice())?;
+        self.print(running.gateway_banner().as_slice())?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
-        let reporter = nokv_net::conditions::Reporter::default();
-        let mut storage = nokv_metrics::internal::StorageLog::default();
-        while !must_stop() && !node.has_ended() {
-            crate::process::log::set_node(node.id());
-            node.diagnostics().set_certificates(&nokv_net::expiry::seconds_left());
-            let shares_ca = launch.options.tokens.is_none() && is_ca_shared();
-            node.diagnostics().set_shares_ca(shares_ca);
-            reporter.report(shares_ca.then(|| shared_ca_condition("")));
-            let conditions = [storage.poll(node.db()), &nokv_net::conditions::of_process()].concat();
-            node.diagnostics().set_conditions(conditions);
-            #[cfg(feature = "redis")]
-            gateway.iter_mut().for_each(|gateway| gateway.step(&node));
-            #[cfg(feature = "redis")]
-            progress.update(&node, gateway.as_ref().map(Gateway::is_serving));
-            #[cfg(not(feature = "redis"))]
-            progress.update(&node, None);
+
+        while !must_stop() && !running.node.has_ended() {
+            crate::process::log::set_node(running.node.id());
+            running.step();
+            progress.update(&running.node, running.is_gateway_serving());
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);
         }
-        // Stopping the gateway can take long, and meanwhile nobody must count on this node.
-        node.announce_stop();
-        #[cfg(feature = "redis")]
-        gateway.into_iter().for_each(Gateway::stop);
-        node.stop().map_err(|error| node_failure(&dir, &error))
+        running.stop().map_err(|error| node_failure(&dir, &error))
+    }
+
+    /// The settings of the files, with the flags of the gateway on top.
+    #[cfg(feature = "redis")]
+    fn settings_with_gateway(&mut self, args: &GatewayArgs) -> Result<Settings> {
+        use nokv_server::settings::{RedisFlag, read_password};
+        let sources = self.sources.get_or_insert_default();
+        if let Some(addr) = &args.redis_addr {
+            sources.add_flag("--redis-addr", RedisFlag::Address(addr.clone()));
+        }
+        if let Some(path) = &args.redis_password_file {
+            sources.add_flag("--redis-password-file", RedisFlag::Password(read_password(path)?));
+        }
+        Ok(resolve(sources)?)
+    }
+
+    #[cfg(not(feature = "redis"))]
+    fn settings_with_gateway(&mut self, args: &GatewayArgs) -> Result<Settings> {
+        if args.redis_addr.is_some() || args.redis_tls || args.redis_password_file.is_some() {
+            let next = "build nokv with the feature redis";
+            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next));
+        }
+        Ok(resolve(self.sources.get_or_insert_default())?)
     }
 }

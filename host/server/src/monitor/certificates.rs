@@ -8,7 +8,7 @@ use nokv_net::expiry;
 use serde_json::Value as Json;
 
 /// A metrics source, plus the certificates.
-pub(crate) struct WithCertificates<S>(pub(crate) S);
+pub struct WithCertificates<S>(pub S);
 
 impl<S: Source> Source for WithCertificates<S> {
     fn refresh(&self, need: Need) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

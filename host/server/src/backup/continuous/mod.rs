@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use nokv_archive::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
-use nokv_db::{Db, Error, StdFs};
+use nokv_db::{Db, Error as DbError, StdFs};
 use nokv_redis::Config;
 
 use self::status::Status;
 use self::worker::Worker;
-use crate::args::moment::{millis_of, period, retention_note};
-use crate::commands::maintain::backup::{BackupTarget, require_outside};
-use crate::output::meter::note;
-use crate::store::{Failure, Result};
+use super::{BackupTarget, millis_of, period, require_outside, retention_note};
+use crate::directory::is_database;
+use crate::{Error, Result};
 
-pub(super) mod status;
+pub(crate) mod status;
 mod worker;
 
+const LOG_TARGET: &str = "nokv_cli::commands::redis::backup";
 const ADDRESS: &str = "nokv-backup";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the start waits for a refusal: at a new destination, and at one that has had a base of this
@@ -47,7 +47,7 @@ fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result
     let (done, result) = channel();
     let thread =
         std::thread::Builder::new().name("nokv-backup".to_owned()).spawn(move || _ = done.send(work()));
-    thread.map(|_| result).map_err(|error| Failure::new(error.to_string(), ADDRESS, "try again"))
+    thread.map(|_| result).map_err(|error| Error::new(error.to_string(), ADDRESS, "try again"))
 }
 
 /// Waits for `time`, unless the sender is dropped.
@@ -55,12 +55,12 @@ fn pause(time: Duration, running: &Receiver<()>) -> bool {
     running.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
 }
 
-pub(super) fn local_failure(error: Error) -> Failure {
-    Failure::new(error.to_string(), ADDRESS, "check the database's directory")
+pub(crate) fn local_failure(error: DbError) -> Error {
+    Error::new(error.to_string(), ADDRESS, "check the database's directory")
 }
 
-const fn kind_of(error: &Error) -> Option<IoErrorKind> {
-    if let Error::Io { source, .. } = error { Some(source.kind) } else { None }
+const fn kind_of(error: &DbError) -> Option<IoErrorKind> {
+    if let DbError::Io { source, .. } = error { Some(source.kind) } else { None }
 }
 
 /// Expands `~/`, which no shell does in a configuration file. A backup that is already in a directory named
@@ -81,17 +81,19 @@ impl Settings {
                 .filter(|text| !text.is_empty())
         };
         let Some(address) = text(ADDRESS).map(expand_home) else {
-            let other = config.noted.keys().find(|name| name.starts_with(ADDRESS));
+            // An empty address turns off a backup whose other settings remain.
+            let other =
+                config.noted.keys().find(|name| name.starts_with(ADDRESS) && !config.is_chosen(ADDRESS));
             return other.map_or(Ok(None), |name| {
-                Err(Failure::new("there is no backup", *name, "set nokv-backup too"))
+                Err(Error::new("there is no backup", *name, "set nokv-backup too"))
             });
         };
         if is_gateway {
-            return Err(Failure::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
+            return Err(Error::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
         }
         let ms = |name| {
             text(name)
-                .map(|text| period(&text).map(millis_of).map_err(|why| Failure::new(why, name, "")))
+                .map(|text| period(&text).map(millis_of).map_err(|why| Error::new(why, name, "")))
                 .transpose()
         };
         let policy = Policy {
@@ -126,27 +128,27 @@ impl Settings {
     }
 
     /// Runs before the database in `dir` is opened, so that a server that has lost it does not start empty.
-    pub(super) fn check(&self, dir: &Path) -> Result<()> {
+    pub(crate) fn check(&self, dir: &Path, note: &mut dyn FnMut(&str)) -> Result<()> {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
         let clear = BackupTarget::open(&self.address, None)?;
         let Self { address, key_file, .. } = self.clone();
         // A replica gets its data from its master.
-        let is_new = !self.is_replica && !crate::store::db::is_database(dir);
+        let is_new = !self.is_replica && !is_database(dir);
         let next =
             format!("run nokv restore {address} --workdir {}, or choose another address", dir.display());
         let checked = spawn(move || {
             loop {
                 break match clear.archive.has_base() {
                     Ok(true) if is_new => {
-                        Err(Failure::new("there is a backup, but no database", address, next))
+                        Err(Error::new("there is a backup, but no database", address, next))
                     }
                     Ok(_) => BackupTarget::open(&address, key_file.as_deref()).map(drop),
                     // No backup can be below a file.
                     Err(_) if !is_new || Path::new(&address).ancestors().any(Path::is_file) => Ok(()),
                     Err(error) if kind_of(&error) != Some(IoErrorKind::Other) => Err(clear.fail(&error)),
                     Err(error) => {
-                        tracing::warn!(error = clear.fail(&error).what, "the backup's destination fails");
+                        tracing::warn!(target: LOG_TARGET, error = clear.fail(&error).what, "the backup's destination fails");
                         std::thread::sleep(START_WAITS.0);
                         continue;
                     }
@@ -154,18 +156,18 @@ impl Settings {
             }
         })?;
         if !is_new {
-            return checked.recv_timeout(self.start_wait(crate::store::db::text_of(dir)?)).unwrap_or(Ok(()));
+            return checked.recv_timeout(self.start_wait(&dir.to_string_lossy())).unwrap_or(Ok(()));
         }
         checked.recv_timeout(START_WAITS.0).unwrap_or_else(|_| {
             note(&format!(
                 "waiting for {}: a new database is served only if there is no backup to restore",
                 self.address
             ));
-            checked.recv().map_err(|error| Failure::new(error.to_string(), ADDRESS, "try again"))?
+            checked.recv().map_err(|error| Error::new(error.to_string(), ADDRESS, "try again"))?
         })
     }
 
-    pub(super) fn start(self, db: Db, memory_bytes: usize) -> Result<Running> {
+    pub(crate) fn start(self, db: Db, memory_bytes: usize) -> Result<Running> {
         let wait = self.start_wait(db.engine().dir());
         let (keeps_writing, running) = channel();
         let (keeps_sampling, sampling) = channel();
@@ -189,15 +191,15 @@ impl Settings {
 }
 
 /// Dropping it ends the threads.
-pub(super) struct Running {
-    pub(super) status: Arc<Status>,
+pub(crate) struct Running {
+    pub(crate) status: Arc<Status>,
     ended: Receiver<bool>,
     senders: [Sender<()>; 2],
 }
 
 impl Running {
     /// Returns whether the backup has the last write.
-    pub(super) fn finish(self) -> bool {
+    pub(crate) fn finish(self) -> bool {
         drop(self.senders);
         self.ended.recv_timeout(STOP_WAIT) == Ok(true)
     }

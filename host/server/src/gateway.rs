@@ -23,11 +23,10 @@ use nokv_redis::acl::Acl;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
 
-use crate::commands::cluster::GatewayArgs;
-use crate::commands::monitor::options;
-use crate::commands::redis;
-use crate::process::memory;
-use crate::store::{Failure, Result};
+use crate::backup::continuous;
+use crate::listener::Listener;
+use crate::memory::{self, Budget, Parts, Shares};
+use crate::{Error, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
 
@@ -41,20 +40,10 @@ const STACK_BYTES: usize = 8 << 20;
 /// The server's storage backend, once the cluster is available.
 type Backend = Arc<OnceLock<Weak<nokv_redis_cluster::Gateway>>>;
 
-/// Combines the flags with the table `[redis]` of the node's file. Returns `None` if neither asks for a
-/// gateway.
-pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOptions) -> Result<Option<Config>> {
-    if file.is_none() && args.redis_addr.is_none() && !args.redis_tls && args.redis_password_file.is_none() {
-        return Ok(None);
-    }
-    let mut config = file.unwrap_or_else(memory::redis_defaults);
-    if let Some(addr) = &args.redis_addr {
-        redis::set_address(&mut config, addr)?;
-    }
-    if let Some(path) = &args.redis_password_file {
-        config.password = Some(password(path)?);
-    }
-    if args.redis_tls {
+/// Fits the Redis settings to the node that the gateway runs in. Returns `None` if nothing asks for a gateway.
+pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions) -> Result<Option<Config>> {
+    let Some(mut config) = resolved.or_else(|| has_tls.then(memory::redis_defaults)) else { return Ok(None) };
+    if has_tls {
         encrypt(&mut config, node)?;
     }
     // With TLS the flag does not open the node's own port, and may be left over from before TLS was enabled.
@@ -71,16 +60,17 @@ pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
         let dir = &node.database.work_dir;
         config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
     }
+
     // The gateway has the node's rights, so a client that needs no password would bypass the tokens.
     if node.tokens.is_some() && Acl::new(&config).is_ok_and(|acl| !acl.is_closed()) {
         let what = "the node requires tokens, but its Redis gateway would admit clients without a password";
-        return Err(Failure::new(
+        return Err(Error::new(
             what,
             "--tokens",
             "add --redis-password-file, or set requirepass below [redis]",
         ));
     }
-    crate::commands::redis::backup::Settings::of(&config, true)?;
+    continuous::Settings::of(&config, true)?;
     for (name, is_set) in [
         ("daemonize", config.daemonize),
         ("logfile", config.log_file.is_some()),
@@ -95,8 +85,19 @@ pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
     Ok(Some(config))
 }
 
+/// Binds the gateway of a local cluster, which has default settings. Its dumps go to `dir`.
+pub fn bind_local(addr: &str, dir: &Path, budget: Budget) -> Result<(Listener, Bound)> {
+    let mut config = memory::redis_defaults();
+    crate::settings::set_address(&mut config, addr)?;
+    config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    let shares = Parts::default().redis(&config).divide(budget)?;
+    let mut listener = Listener::bind(config, &shares)?;
+    let bound = listener.server(None).map_err(|error| Error::new(error.to_string(), addr, ""))?;
+    Ok((listener, bound))
+}
+
 /// Returns the number of file descriptors that a node needs for its files and connections.
-pub(crate) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
+fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
     let clients = node.max_clients.unwrap_or(limits::CLIENTS);
     let stores = memory.store_connections();
     [
@@ -108,17 +109,6 @@ pub(crate) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
     ]
     .into_iter()
     .fold(0, usize::saturating_add)
-}
-
-fn password(path: &Path) -> Result<String> {
-    let wrong = |what: String| Failure::new(what, path.display().to_string(), "check --redis-password-file");
-    let text = options::text_of(path).map_err(wrong)?;
-    match text.trim_end_matches(['\r', '\n']) {
-        line if line.is_empty() || line.contains('\n') => {
-            Err(wrong("the file must have one line".to_owned()))
-        }
-        line => Ok(line.to_owned()),
-    }
 }
 
 /// Makes the gateway's port a TLS port. Files that the settings do not name are the node's.
@@ -134,11 +124,11 @@ fn encrypt(config: &mut Config, node: &NodeOptions) -> Result<()> {
     tls.port = if tls.port == 0 { port } else { tls.port };
     config.takes_free_port = false;
     match (tls.port, &tls.cert) {
-        (0, _) => Err(Failure::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr")),
+        (0, _) => Err(Error::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr")),
         (_, None) => {
             let next =
                 "add --cluster-ca, --cluster-cert and --cluster-key, or set tls-cert-file below [redis]";
-            Err(Failure::new("the node has no certificate", "--redis-tls", next))
+            Err(Error::new("the node has no certificate", "--redis-tls", next))
         }
         _ => Ok(()),
     }
@@ -153,57 +143,35 @@ struct Running {
 
 /// A node's gateway. [`Gateway::step`] starts it and keeps it running.
 pub(crate) struct Gateway {
-    config: Config,
-    /// The host under which other gateways list it.
-    host: Option<String>,
-    /// The memory limit of one request.
-    request_bytes: usize,
-    /// Whether the node's caches may borrow its idle buffers.
-    lends: bool,
+    listener: Listener,
     /// The file descriptors that its clients must leave to the node.
     descriptors_kept: usize,
-    /// The sockets, until the first start.
-    bound: Option<Bound>,
     running: Option<Running>,
     next_start: Instant,
-    /// The startup line.
-    pub banner: String,
 }
 
 impl Gateway {
-    /// Listens at the addresses of `config`, and sizes the buffers by their share of the memory budget.
     pub(crate) fn bind(
-        mut config: Config,
+        config: Config,
         node: &NodeOptions,
-        shares: &memory::Shares,
-        descriptors_kept: usize,
+        shares: &Shares,
+        memory: RaftMemory,
     ) -> Result<Self> {
-        let request_bytes = shares.size_redis(&mut config);
-        let bound = redis::bind_with(config.clone())?;
-        let first = bound.local_addrs().first().copied();
-        // A restart must keep a port that the system has picked.
-        if let Some(at) = first
-            && !bound.is_encrypted()
-        {
-            config.port = at.port();
-        }
-        let at = first.map(|at| at.to_string()).or_else(|| Some(bound.unix_socket()?.display().to_string()));
-        let tls = if bound.is_encrypted() { " with TLS" } else { "" };
-        let banner = format!("its Redis gateway{tls} is at {}", at.unwrap_or_default());
+        let mut listener = Listener::bind(config, shares)?;
         let address = if node.address.is_empty() { node.listen.to_string() } else { node.address.clone() };
-        let host =
-            first.and_then(|at| redis::host::choose(&config, at.ip(), Some(&address), &node.join.join(",")));
+        listener.choose_host(Some(&address), &node.join.join(","));
         Ok(Self {
-            config,
-            host,
-            request_bytes,
-            lends: shares.lends,
-            descriptors_kept,
-            bound: Some(bound),
+            listener,
+            descriptors_kept: descriptors_of(node, memory),
             running: None,
             next_start: Instant::now(),
-            banner,
         })
+    }
+
+    /// The startup line.
+    pub(crate) fn banner(&self) -> String {
+        let tls = if self.listener.is_encrypted() { " with TLS" } else { "" };
+        format!("its Redis gateway{tls} is at {}", self.listener.address())
     }
 
     /// Starts the gateway if it is not running, and adds its counters to the node's statistics. Call it
@@ -241,12 +209,7 @@ impl Gateway {
     }
 
     fn start(&mut self, node: &Node) -> std::io::Result<Running> {
-        let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
-        bound.limit_requests(self.request_bytes);
-        if self.lends {
-            bound.lend_to(node.db().engine().caches().clone());
-        }
-        bound.set_host(self.host.clone());
+        let mut bound = self.listener.server(Some(node.db().engine().caches().clone()))?;
         bound.keep_descriptors(self.descriptors_kept);
         let (stop, stopped) = oneshot::channel();
         let backend = Backend::default();

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use nokv_archive::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
 use nokv_db::StdFs;
+use nokv_location::Location;
 
 use super::status::Status;
 use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
-use crate::commands::maintain::backup::BackupTarget;
-use crate::store::Failure;
-use crate::store::location::Location;
+use crate::Error;
+use crate::backup::BackupTarget;
 
 /// The pause after a failure, or between two looks at another server's address, doubles within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -23,9 +23,9 @@ enum Ended {
     /// The server stops, and the backup has its last write.
     Complete,
     Waiting(Wait),
-    Failed(Failure),
+    Failed(Error),
     /// No further attempt would help, so this fails a start that is still waiting.
-    Refused(Failure),
+    Refused(Error),
 }
 
 pub(super) struct Worker {
@@ -34,7 +34,7 @@ pub(super) struct Worker {
     status: Arc<Status>,
     running: Receiver<()>,
     /// The start waits until this is used or dropped.
-    refuse: Option<Sender<Failure>>,
+    refuse: Option<Sender<Error>>,
     pause: Duration,
 }
 
@@ -44,7 +44,7 @@ impl Worker {
         claim: Claim<StdFs>,
         status: Arc<Status>,
         running: Receiver<()>,
-        refuse: Sender<Failure>,
+        refuse: Sender<Error>,
     ) -> Self {
         Self { settings, claim, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
     }
@@ -102,7 +102,7 @@ impl Worker {
             None => Ended::Refused(place.fail(&error)),
             _ if is_taken(&error) => {
                 let next = "this server keeps checking; stop the other one unless it is the master";
-                Ended::Failed(Failure::new("another process holds the address", &self.settings.address, next))
+                Ended::Failed(Error::new("another process holds the address", &self.settings.address, next))
             }
             _ => Ended::Failed(place.fail(&error)),
         }

@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use nokv_db::Options;
+use nokv_db::internal::show_size as show;
 
-use crate::args::quantity::show;
-use crate::store::{Failure, Result};
+use crate::{Error, Result};
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
-pub(crate) mod heap;
+pub mod heap;
 mod limit;
 #[cfg(feature = "cluster")]
-pub(crate) mod node;
+pub mod node;
 #[cfg(all(test, feature = "cluster", feature = "redis"))]
 mod tests;
 
@@ -41,7 +41,7 @@ const UNSET: usize = usize::MAX - 1;
 
 /// The memory that a process may use, by its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Budget {
+pub enum Budget {
     /// `--memory`. It is refused if it is too small.
     Given(u64),
     /// From the limit of the process's cgroup.
@@ -52,7 +52,7 @@ pub(crate) enum Budget {
 
 impl Budget {
     /// Returns the budget of this process: the value of `--memory`, or the default.
-    pub(crate) fn new(flag: Option<u64>) -> Self {
+    pub fn new(flag: Option<u64>) -> Self {
         match flag {
             Some(bytes) => Self::Given(bytes),
             None if cfg!(unix) => Self::of_system(Path::new("/")),
@@ -74,7 +74,7 @@ impl Budget {
         match self {
             Self::Given(bytes) if bytes < min => {
                 let next = format!("use at least {}", show(min));
-                Err(Failure::new("the memory budget is too small", format!("--memory {}", show(bytes)), next))
+                Err(Error::new("the memory budget is too small", format!("--memory {}", show(bytes)), next))
             }
             Self::Given(bytes) | Self::Cgroup(bytes) => Ok(bytes),
             Self::Machine(bytes) => Ok(bytes.min(default)),
@@ -108,7 +108,7 @@ struct Range {
 
 /// The parts of one process.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub struct Parts {
     ranges: BTreeMap<Part, Range>,
     /// The sum of the minimums that the parts would have if the user had sized none.
     least: u64,
@@ -119,14 +119,14 @@ pub(crate) struct Parts {
 
 /// The result of dividing a budget.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub struct Shares {
     parts: Parts,
     bytes: BTreeMap<Part, u64>,
     #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there are no requests to limit"))]
     budget: Budget,
     /// Whether the caches may borrow from the Redis clients.
     #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there is no lender"))]
-    pub(crate) lends: bool,
+    pub lends: bool,
 }
 
 fn sum(sizes: impl Iterator<Item = u64>) -> u64 {
@@ -144,14 +144,14 @@ fn fraction(bytes: u64, numerator: u64, denominator: u64) -> u64 {
 /// Returns the default Redis settings, in which [`Parts::redis`] recognises whether `maxmemory-clients` gets
 /// set.
 #[cfg(feature = "redis")]
-pub(crate) fn redis_defaults() -> nokv_redis::Config {
+pub fn redis_defaults() -> nokv_redis::Config {
     nokv_redis::Config { clients_bytes_max: UNSET, ..Default::default() }
 }
 
 /// Shrinks the default memtables and caches of a command that has no `--memory`, if they exceed its
 /// container. Half of the budget is left for the command's own buffers.
 #[cfg(feature = "redis")]
-pub(crate) fn fit_to_cgroup(options: &mut Options) {
+pub fn fit_to_cgroup(options: &mut Options) {
     let Budget::Cgroup(bytes) = Budget::new(None) else { return };
     let changed = nokv_db::OPTION_FIELDS.iter().filter(|field| field.value(options) != field.default_value());
     let parts = Parts::default().database(options, changed.map(|field| field.name.to_owned()).collect());
@@ -173,7 +173,7 @@ impl Parts {
 
     /// Adds an embedded database. `explicit` names the options that the user has set.
     #[cfg(feature = "redis")]
-    pub(crate) fn database(self, options: &Options, explicit: BTreeSet<String>) -> Self {
+    pub fn database(self, options: &Options, explicit: BTreeSet<String>) -> Self {
         self.engine(options, explicit, MEMTABLE_BYTES_MIN)
     }
 
@@ -195,7 +195,7 @@ impl Parts {
 
     /// Adds the client buffers of a Redis server whose settings started as [`redis_defaults`].
     #[cfg(feature = "redis")]
-    pub(crate) fn redis(self, config: &nokv_redis::Config) -> Self {
+    pub fn redis(self, config: &nokv_redis::Config) -> Self {
         let is_set = config.clients_bytes_max != UNSET || config.clients_percent.is_some();
         let default = nokv_redis::Config::default().clients_bytes_max as u64;
         self.with(Part::RedisClients, 16 * MIB, default, is_set.then(|| config.clients_limit() as u64))
@@ -203,7 +203,7 @@ impl Parts {
 
     /// Adds the buffers of a continuous backup: a few files as they are read, compressed and sent.
     #[cfg(feature = "redis")]
-    pub(crate) fn backup(self) -> Self {
+    pub fn backup(self) -> Self {
         self.with(Part::Backup, 24 * MIB, 64 * MIB, None)
     }
 
@@ -216,7 +216,7 @@ impl Parts {
     }
 
     /// Divides the budget. Fails if it was given and is below the minimum.
-    pub(crate) fn divide(self, budget: Budget) -> Result<Shares> {
+    pub fn divide(self, budget: Budget) -> Result<Shares> {
         let total = budget.bytes(BASE_BYTES + self.least, self.default_bytes())?;
         if total < self.min() {
             let budget = show(total / MIB * MIB);
@@ -279,12 +279,12 @@ impl Shares {
     }
 
     #[cfg(feature = "redis")]
-    pub(crate) fn backup_bytes(&self) -> usize {
+    pub fn backup_bytes(&self) -> usize {
         self.of(Part::Backup)
     }
 
     /// Sizes the memtables, the caches and the WAL's segments.
-    pub(crate) fn size_engine(&self, options: &mut Options) {
+    pub fn size_engine(&self, options: &mut Options) {
         let is_free = |name: &str| !self.parts.explicit.contains(name);
         let memtables = self.of(Part::Memtables);
         if is_free("mem_table_bytes") {
@@ -305,7 +305,7 @@ impl Shares {
 
     /// Sets `maxmemory-clients` unless the user has, and returns the limit for one request.
     #[cfg(feature = "redis")]
-    pub(crate) fn size_redis(&self, config: &mut nokv_redis::Config) -> usize {
+    pub fn size_redis(&self, config: &mut nokv_redis::Config) -> usize {
         // A reply is copied into the client's buffer, so a request briefly takes twice its size.
         let half = self.of(Part::RedisClients) / 2;
         if config.clients_bytes_max == UNSET {

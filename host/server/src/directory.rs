@@ -6,14 +6,14 @@
 use std::path::{Path, PathBuf};
 
 use nokv_core::vfs::Vfs;
-use nokv_vfs_std::StdFs;
+use nokv_db::StdFs;
 
 /// Holds the database of a Redis server whose `dir` has other files.
 const SERVER_SUBDIR: &str = "nokv";
 
 /// What a directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Contents {
+pub enum Contents {
     /// The directory is empty or missing, or cannot be listed.
     Nothing,
     /// A database, a checkpoint or a node. They have the same files; a node differs by a column family.
@@ -35,7 +35,7 @@ pub(crate) enum Contents {
 }
 
 /// Returns what `dir` holds. If it holds several things, the first match wins.
-pub(crate) fn contents(dir: &Path) -> Contents {
+pub fn contents(dir: &Path) -> Contents {
     let entries = dir.to_str().and_then(|dir| StdFs::new().list(dir).ok()).unwrap_or_default();
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
     let has_prefix = |prefix: &str| entries.iter().any(|entry| entry.name.starts_with(prefix));
@@ -72,7 +72,7 @@ pub(crate) fn contents(dir: &Path) -> Contents {
 
 impl Contents {
     /// Returns whether the directory itself holds a database, whole or in part.
-    pub(crate) const fn has_database_files(self) -> bool {
+    pub const fn has_database_files(self) -> bool {
         matches!(self, Self::Database | Self::DamagedDatabase | Self::UnfinishedRestore)
     }
 }
@@ -81,20 +81,20 @@ fn is_manifest_file(name: &str) -> bool {
     ["CURRENT", "CURRENT-A", "CURRENT-B"].contains(&name) || name.starts_with("MANIFEST-")
 }
 
-pub(crate) fn is_database(dir: &Path) -> bool {
+pub fn is_database(dir: &Path) -> bool {
     contents(dir) == Contents::Database
 }
 
 /// Returns the subdirectory `nokv` if a Redis server has put the database of `dir` there, and otherwise
 /// `dir`.
-pub(crate) fn locate(dir: &Path) -> PathBuf {
+pub fn locate(dir: &Path) -> PathBuf {
     if contents(dir) == Contents::Server { dir.join(SERVER_SUBDIR) } else { dir.to_owned() }
 }
 
 /// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`.
 /// An existing database in `dir` stays there.
 #[cfg(feature = "redis")]
-pub(crate) fn server_database_dir(dir: &Path, has_others: bool) -> PathBuf {
+pub fn server_database_dir(dir: &Path, has_others: bool) -> PathBuf {
     let Some(name) = dir.to_str() else { return dir.to_owned() };
     let below = dir.join(SERVER_SUBDIR);
     let stays = match nokv_core::manifest::probe(&StdFs::new(), name) {

@@ -9,7 +9,7 @@ use nokv_raftstore::internal::memory::{CONNECTION_BYTES, RaftMemory};
 use nokv_raftstore::limits::{CLIENT_BYTES, CLIENT_BYTES_MIN, CLIENTS};
 
 use super::{Budget, MIB, Part, Parts, Shares, fraction};
-use crate::store::Result;
+use crate::Result;
 
 const LOG_TARGET: &str = "nokv::cli::memory::node";
 
@@ -17,7 +17,7 @@ const CLIENTS_MIN: usize = 64;
 
 impl Parts {
     /// Adds a node. `explicit` names the engine options that the user has set.
-    pub(crate) fn node(self, options: &NodeOptions, explicit: BTreeSet<String>) -> Self {
+    pub fn node(self, options: &NodeOptions, explicit: BTreeSet<String>) -> Self {
         // A request is held twice: as it arrived, and decoded.
         let requests = |bytes: usize| (bytes as u64).saturating_mul(2);
         let connections = |count: usize| (count as u64).saturating_mul(CONNECTION_BYTES as u64);
@@ -34,7 +34,7 @@ impl Parts {
 
 impl Shares {
     /// Sizes the node's engine and buffers, and returns the limits that its options have no field for.
-    pub(crate) fn size_node(&self, options: &mut NodeOptions) -> RaftMemory {
+    pub fn size_node(&self, options: &mut NodeOptions) -> RaftMemory {
         let given = options.database.mem_table_bytes;
         options.database.mem_table_bytes = given.max(MEM_TABLE_BYTES_MIN);
         self.size_engine(&mut options.database);
@@ -52,7 +52,7 @@ impl Shares {
 
 /// The budgets of the processes of a local cluster.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Divided {
+pub struct Divided {
     /// `--memory` of each node. `None` if the machine has enough memory for the defaults.
     pub node: Option<u64>,
     /// The budget of the supervisor with its Redis gateway.
@@ -62,7 +62,7 @@ pub(crate) struct Divided {
 
 impl Budget {
     /// Divides the budget among `count` nodes and a gateway, in proportion to their defaults.
-    pub(crate) fn among(self, count: u64) -> Result<Divided> {
+    pub fn among(self, count: u64) -> Result<Divided> {
         let node = Parts::default().node(&NodeOptions::new(1, ""), BTreeSet::new());
         let gateway = Parts::default();
         #[cfg(feature = "redis")]

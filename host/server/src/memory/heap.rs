@@ -11,7 +11,7 @@ use nokv_db::internal::{PROCESS_MEMORY, ProcessMemory};
 static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
 
 /// Called by `main`.
-pub(crate) fn own_process() {
+pub fn own_process() {
     OWNS_PROCESS.store(true, Ordering::Relaxed);
 }
 

@@ -5,17 +5,16 @@ use std::sync::{Arc, PoisonError};
 use nokv_archive::{Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
+use nokv_location::Location;
 use nokv_metrics::internal::{Source, gauge, total};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
+use nokv_net::internal::units::{exact_bytes, whole_seconds};
 use nokv_redis::server::standing::{self, SharedStanding};
 use serde_json::Value as Json;
 
-use crate::args::moment::now_unix_ms;
-use crate::commands::maintain::backup::BackupTarget;
-use crate::output::{self, units::whole_seconds};
-use crate::store::Failure;
-use crate::store::location::Location;
+use crate::Error;
+use crate::backup::{BackupTarget, now_unix_ms};
 
 const LOG_TARGET: &str = "nokv::backup";
 /// A longer lag is a warning, even without an error.
@@ -91,7 +90,7 @@ impl Facts {
             (Some(failure), _) => format!("it fails: {failure}"),
             _ if self.age_ms() < LAG_MS_MAX => return None,
             (None, Some((done, all))) => {
-                format!("{} of a base of {} are stored", output::bytes(done), output::bytes(all))
+                format!("{} of a base of {} are stored", exact_bytes(done), exact_bytes(all))
             }
             (None, None) => {
                 self.suspension.unwrap_or("its destination is slow or does not answer").to_owned()
@@ -147,11 +146,9 @@ impl Status {
         }
     }
 
-    pub(super) fn fail(&self, failure: &Failure) {
+    pub(super) fn fail(&self, failure: &Error) {
         let facts = &mut *self.facts.lock();
-        let text = failure.to_string();
-        let error = text.trim_start_matches("nokv: ");
-        facts.failure = Some(error.to_owned());
+        facts.failure = Some(failure.to_string());
         facts.report();
     }
 

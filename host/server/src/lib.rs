@@ -1,0 +1,72 @@
+//! Assembles NoKV's servers from their settings. The program `nokv` adds arguments, output and signals. This
+//! package has no API for other programs.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `settings` | reads each source once, and resolves them in one pure function |
+//! | `redis` | the assembly of a Redis server: standalone, or a gateway in a process of its own |
+//! | `node`, `gateway` | the assembly of a cluster's node, and the gateway inside it |
+//! | `listener`, `host` | the sockets of all Redis servers, and the name under which a gateway is listed |
+//! | `memory`, `backup`, `monitor` | the memory budget, the continuous backup, metrics and health |
+//! | `directory` | what a directory holds |
+
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
+pub mod directory;
+#[cfg(all(feature = "cluster", feature = "redis"))]
+#[doc(hidden)]
+pub mod gateway;
+#[cfg(feature = "redis")]
+mod host;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod listener;
+#[cfg(any(feature = "redis", feature = "cluster"))]
+#[doc(hidden)]
+pub mod memory;
+#[doc(hidden)]
+pub mod monitor;
+#[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub mod node;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod redis;
+#[doc(hidden)]
+pub mod settings;
+
+/// Why a server cannot start, in the user's terms.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    pub what: String,
+    /// A file and line, a flag, or a directory. May be empty.
+    pub place: String,
+    /// What to do next. May be empty.
+    pub next: String,
+}
+
+#[doc(hidden)]
+pub type Result<T> = std::result::Result<T, Error>;
+
+impl Error {
+    pub fn new(what: impl Into<String>, place: impl Into<String>, next: impl Into<String>) -> Self {
+        Self { what: what.into(), place: place.into(), next: next.into() }
+    }
+}
+
+impl std::fmt::Display for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let parts = [&self.what, &self.place, &self.next].map(String::as_str);
+        f.write_str(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": "))
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<nokv_location::LocationError> for Error {
+    fn from(error: nokv_location::LocationError) -> Self {
+        Self::new(error.what, error.place, error.next)
+    }
+}

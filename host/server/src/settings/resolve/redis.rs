@@ -1,0 +1,159 @@
+//! The rules for Redis settings.
+
+use nokv_redis::conf_file::{self, Directive};
+use nokv_redis::{Config, settings as table};
+
+use super::Entry;
+use crate::Result;
+use crate::memory::redis_defaults;
+use crate::settings::{Layer, RedisFlag, Settings, Source, Sources, Value, conf, redis_table};
+
+/// A server changes these in its file by itself, for Sentinel or an operator. An argument that overrides the
+/// file then brings back an old role or password.
+const REWRITTEN: [&str; 2] = ["replicaof", "requirepass"];
+
+impl<'s> Entry<'s> {
+    fn lines(self) -> &'s [Directive] {
+        if let Value::Lines(lines) = &self.assignment.value { lines } else { &[] }
+    }
+
+    fn words(self) -> &'s [Vec<u8>] {
+        self.lines().first().map_or(&[], |line| &line.words)
+    }
+
+    fn is_in_toml_file(self) -> bool {
+        self.layer.conf.is_none() && matches!(self.layer.source, Source::File(_))
+    }
+
+    fn sets(self, setting: &str) -> bool {
+        let is_named = |name: &str| table::find(name).is_some_and(|found| found.name == setting);
+        match &self.assignment.value {
+            Value::Flag(_) => self.assignment.name == setting,
+            _ => self.lines().iter().any(|line| is_named(&line.name)),
+        }
+    }
+}
+
+/// Whether a key below `[redis]` replaces a key of an earlier file.
+pub(super) fn replaces(later: Entry<'_>, earlier: Entry<'_>) -> bool {
+    if !later.is_in_toml_file()
+        || !earlier.is_in_toml_file()
+        || !matches!(later.assignment.value, Value::Lines(_))
+    {
+        return false;
+    }
+    let name = later.assignment.name.as_str();
+    let earlier_name = earlier.assignment.name.as_str();
+    let has_word = |words: &[Vec<u8>], wanted: &str| {
+        words.iter().any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()))
+    };
+
+    match earlier.assignment.value {
+        // A flag overrides `[redis]`, so that of an earlier file could undo what a later file has closed.
+        Value::NodeFlag(_) => match name {
+            "bind" | "port" => earlier_name == "redis-addr",
+            "requirepass" => earlier_name == "redis-password-file",
+            "protected-mode" => earlier_name == "insecure" && has_word(later.words(), "yes"),
+            _ => false,
+        },
+        Value::Lines(_) if name != earlier_name => {
+            let is_default_user =
+                earlier_name == "user" && earlier.words().first().is_some_and(|user| user == b"default");
+            name == "requirepass" && is_default_user && has_word(earlier.words(), "nopass")
+        }
+        // A directive replaces only one about the same subject, so adding a user keeps `user default off`.
+        Value::Lines(_) => match (name, later.words().first(), earlier.words().first()) {
+            // Each line sets only the classes that it names.
+            ("client-output-buffer-limit", ..) => false,
+            ("include", ..) => later.lines() == earlier.lines(),
+            ("rename-command", Some(command), Some(earlier)) => command.eq_ignore_ascii_case(earlier),
+            ("user", user, earlier) => user == earlier,
+            _ => true,
+        },
+        _ => false,
+    }
+}
+
+pub(super) fn resolve(
+    sources: &Sources,
+    layers: &[&Layer],
+    entries: &[Entry<'_>],
+    settings: &mut Settings,
+) -> Result<()> {
+    let is_of_redis = |entry: &Entry<'_>| matches!(entry.assignment.value, Value::Lines(_) | Value::Flag(_));
+    if !entries.iter().any(is_of_redis) && layers.iter().all(|layer| layer.conf.is_none()) {
+        return Ok(());
+    }
+
+    let mut config = Config { options_file: sources.shown_options_file.clone(), ..redis_defaults() };
+    for layer in layers {
+        let entries = entries.iter().filter(|entry| std::ptr::eq(entry.layer, *layer));
+        if let Some(file) = &layer.conf {
+            let applied =
+                conf_file::apply(&mut config, Some(file), &mut entries.flat_map(|entry| entry.lines()));
+            applied.map_err(|error| conf::wrong(&file.display().to_string(), error))?;
+            continue;
+        }
+        for entry in entries.filter(|entry| is_of_redis(entry)) {
+            let before = REWRITTEN.map(|name| config.text_of(name));
+            apply(*entry, &mut config)?;
+            for (name, before) in REWRITTEN.into_iter().zip(before) {
+                if config.text_of(name) != before && layer.source >= Source::Arguments {
+                    report_file(name, *entry, layers, settings);
+                }
+            }
+        }
+    }
+    conf_file::resolve_paths(&mut config);
+    settings.redis = Some(config);
+
+    choose_directory(entries, settings);
+    override_sync_writes(entries, settings);
+    Ok(())
+}
+
+fn apply(entry: Entry<'_>, config: &mut Config) -> Result<()> {
+    if let Value::Flag(flag) = &entry.assignment.value {
+        return flag.apply(config);
+    }
+    conf_file::apply(config, None, &mut entry.lines().iter())
+        .map_err(|error| redis_table::wrong(error, &entry.assignment.place))
+}
+
+/// Reports the last line of a file that sets `name`, which `winner` has changed.
+fn report_file(name: &str, winner: Entry<'_>, layers: &[&Layer], settings: &mut Settings) {
+    let files = layers.iter().filter(|layer| matches!(layer.source, Source::File(_)));
+    let entries =
+        files.flat_map(|layer| layer.assignments.iter().map(|assignment| Entry { layer, assignment }));
+    settings
+        .overridden
+        .extend(entries.rev().find(|entry| entry.sets(name)).map(|loser| loser.overridden_by(winner)));
+}
+
+fn choose_directory(entries: &[Entry<'_>], settings: &mut Settings) {
+    // A node's `dir` holds only the dumps of its gateway.
+    let Some(dir) = entries.iter().rfind(|entry| !entry.is_in_toml_file() && entry.sets("dir")) else {
+        return;
+    };
+    let mut work_dirs = entries.iter().filter(|entry| matches!(entry.assignment.value, Value::WorkDir(_)));
+    let Some(work_dir) = work_dirs.clone().next_back() else { return };
+
+    if work_dirs.any(|entry| entry.is_in_toml_file() && entry.layer.source > dir.layer.source) {
+        settings.overridden.push(dir.overridden_by(*work_dir));
+    } else {
+        settings.unused_work_dir =
+            settings.work_dir.take().map(|unused| (unused, work_dir.overridden_by(*dir)));
+    }
+}
+
+fn override_sync_writes(entries: &[Entry<'_>], settings: &mut Settings) {
+    let flag =
+        entries.iter().rfind(|entry| matches!(entry.assignment.value, Value::Flag(RedisFlag::Sync(_))));
+    let option = entries.iter().rfind(|entry| entry.assignment.name == "sync_writes");
+    if let (Some(flag), Some(option), Some(options)) = (flag, option, &mut settings.options)
+        && options.sync_writes
+    {
+        options.sync_writes = false;
+        settings.overridden.push(option.overridden_by(*flag));
+    }
+}
