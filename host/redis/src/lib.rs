@@ -75,6 +75,8 @@
 #[doc(hidden)]
 pub mod acl;
 #[doc(hidden)]
+pub mod aof;
+#[doc(hidden)]
 pub mod commands;
 mod compat;
 #[doc(hidden)]

@@ -10,7 +10,7 @@ mod targets;
 use nokv_harness::hostile::{corpus, suite};
 use nokv_product_tests::hostile::{TARGETS, all, target};
 
-targets::tests! { deb822, tsv, jsonl, arguments, resp, rdb, redis_packed, redis_conf, jsonpath, lua }
+targets::tests! { deb822, tsv, jsonl, arguments, resp, rdb, aof, redis_packed, redis_conf, jsonpath, lua }
 
 #[test]
 fn one_input() {

@@ -89,7 +89,8 @@ impl Source {
             Failure::new(what, name.clone(), next)
         })?;
         if is_compressed {
-            let bytes_free = if head.is_rdb() { RDB_BYTES_FREE } else { TEXT_BYTES_FREE };
+            let bytes_free =
+                if head.is_rdb() || head.is_commands() { RDB_BYTES_FREE } else { TEXT_BYTES_FREE };
             let bounded = Expansion::new(reader, Rc::clone(&bytes_read), bytes_free);
             reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, bounded));
         }

@@ -33,11 +33,23 @@ impl Head {
         RDB_MAGICS.iter().any(|magic| self.bytes.starts_with(magic))
     }
 
+    /// Returns whether the input is an append-only file of Redis that has no dump at its start.
+    pub(crate) fn is_commands(&self) -> bool {
+        starts_commands(&self.bytes)
+    }
+
     /// Returns the complete lines, with their line endings.
     pub fn lines(&self) -> &[u8] {
         let end = self.bytes.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
         if self.is_whole || end == 0 { &self.bytes } else { &self.bytes[..end] }
     }
+}
+
+/// An append-only file starts with the count of a command's arguments, or with a time.
+fn starts_commands(head: &[u8]) -> bool {
+    let Some(rest) = head.strip_prefix(b"*").or_else(|| head.strip_prefix(b"#TS:")) else { return false };
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    digits > 0 && matches!(rest[digits..], [b'\r', b'\n'] | [b'\r', b'\n', b'$' | b'*', ..])
 }
 
 /// The head of an input, and a reader for the whole input including the head.
@@ -68,8 +80,8 @@ fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
 /// The outer error is an I/O error, the inner one an unsupported encoding.
 pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable>> {
     let (mut bytes, mut is_whole) = take_head(&mut input)?;
-    if RDB_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
-        // RDB is binary, so pass it through unchanged.
+    if RDB_MAGICS.iter().any(|magic| bytes.starts_with(magic)) || starts_commands(&bytes) {
+        // The files of Redis are binary, so pass them through unchanged.
         let input = io::Cursor::new(bytes.clone()).chain(input);
         return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));
     }

@@ -1,5 +1,5 @@
-//! Warns about Redis AOF files in the directory of a new database. They are not loaded, and may hold writes
-//! that `dump.rdb` lacks.
+//! Warns about Redis AOF files in the directory of a new database. Without `appendonly yes` they are not
+//! loaded, and they may hold writes that `dump.rdb` lacks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,10 @@ fn append_only(config: &Config) -> Option<(PathBuf, SystemTime)> {
 /// # Errors
 /// A storage error.
 pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>> {
-    if config.dir.as_os_str().is_empty() || config.replicated.master.is_some() {
+    if config.dir.as_os_str().is_empty()
+        || config.replicated.master.is_some()
+        || crate::aof::is_enabled(config)
+    {
         return Ok(None);
     }
     let Some((log, log_at)) = append_only(config) else { return Ok(None) };
@@ -52,7 +55,7 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
         }
         Some(_) => format!("{log}; {shown} is loaded"),
     };
-    let next = "run `redis-cli save` on the old server after its last write, or use REPLICAOF";
+    let next = "run `redis-cli save` on the old server after its last write, use REPLICAOF, or start a new database with --appendonly yes";
     Ok(Some(format!("the append-only file of Redis is not read: {what}: {next}")))
 }
 

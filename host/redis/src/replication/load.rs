@@ -6,6 +6,7 @@
 //!    it, except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are
 //!    treated alike.
 
+use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +18,14 @@ use super::follow::SYNC_FILE;
 use super::load_hints::{WAY_OF_COPY, WAY_OF_DUMP};
 use super::receive::not_stored;
 use super::temporary::Temporary;
+use crate::aof;
 use crate::config::LOADED;
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
-use crate::rdb::file::{Record, check_supported, check_with};
+use crate::rdb::file::{Record, check_supported, check_with, rest_of};
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
-use crate::rdb::start::{check_file, fill, give_up, open};
+use crate::rdb::start::{check_file, fill, fill_from_aof, give_up, open};
 use crate::scripts::libraries::Libraries;
 use crate::server::connection::Shared;
 use crate::server::exec::{Server, now_ms};
@@ -105,19 +107,37 @@ pub(super) async fn fill_from(
 fn check_dump(path: &Path, skips: bool, stop: &AtomicBool) -> Result<(), String> {
     let mut verdict = Ok(());
     // A file that is missing or damaged fails the load that follows, which knows how to recover from that.
-    if let Ok(input) = open(path) {
-        let _ = check_with(input, &mut |record| {
-            verdict = match stop.load(Ordering::Relaxed) {
-                true => Err(Fail::of("ERR the server is shutting down")),
-                false => check_supported(record, skips),
+    if let Ok(mut input) = open(path) {
+        let checked = check_with(&mut input, &mut |record| {
+            verdict = if stop.load(Ordering::Relaxed) {
+                Err(Fail::of("ERR the server is shutting down"))
+            } else {
+                check_supported(record, skips)
             };
             verdict.clone()
         });
+        if checked.is_ok() {
+            verdict = check_rest(&mut input, skips);
+        }
     }
     verdict.map_err(|fail| format!("ERR {}: {}", path.display(), fail.line().trim_start_matches("ERR ")))
 }
 
-/// Loads an RDB file at startup, for a new database or after an interrupted load.
+fn check_rest(input: &mut dyn BufRead, skips: bool) -> Answer<()> {
+    let rest =
+        rest_of(input).map_err(|error| Fail::text(format!("ERR the file cannot be read ({error})")))?;
+    match rest.unread() {
+        Some(what) if skips => tracing::warn!("skipped: {what}"),
+        Some(what) => {
+            let next = "nokv import reads append-only files and further dumps, and nokv-skip-unsupported yes skips the rest";
+            return Err(Fail::text(format!("ERR {what}: {next}")));
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+/// Loads a dump or append-only files at startup, for a new database or after an interrupted load.
 pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     let (dir, is_replica, skips) = {
         let state = &mut shared.server.borrow_mut().state;
@@ -130,7 +150,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     let expired = if is_copy { Expired::Kept } else { Expired::LeftOut };
     tracing::info!(file = name, "the database is filled from a file");
     // A master's snapshot was checked when it arrived.
-    if !is_copy {
+    if !is_copy && !aof::is_name(&name) {
         let progress = shared.server.borrow_mut().state.loading.get_or_insert_default().clone();
         let file = path.clone();
         let checked = tokio::task::spawn_blocking(move || check_dump(&file, skips, &progress.stop)).await;
@@ -197,12 +217,16 @@ async fn fill_server(
     note: impl FnOnce(&mut Keyspace, &Loaded) + Send + 'static,
 ) -> Result<Loaded, String> {
     let file = name.clone();
+    let config = aof::is_name(&name).then(|| shared.server.borrow().state.config.clone());
     let (progress, backend) = {
         let server = &mut *shared.server.borrow_mut();
         (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
     };
     let work = move || -> Answer<_> {
-        let filled = fill(backend, (&dir, &name), now_ms(), expired, &progress, note)?;
+        let filled = match config {
+            Some(config) => fill_from_aof(backend, &config, &name, now_ms(), &progress)?,
+            None => fill(backend, (&dir, &name), now_ms(), expired, &progress, note)?,
+        };
         // The data is durable, so a master's dump is no longer needed.
         if name == SYNC_FILE
             && let Err(error) = std::fs::remove_file(dir.join(SYNC_FILE))

@@ -275,7 +275,7 @@ impl Bound {
         connector: Option<Box<dyn remote::Connector>>,
         stop: oneshot::Receiver<()>,
     ) -> Result<(), ServeError> {
-        let to_load = start::wanted(&*backend, &self.config.dir, &self.config.dump_file)?;
+        let to_load = start::wanted_by(&*backend, &self.config)?;
         let mut keys = open_keyspace(&backend, &mut self.config)?;
         if backend.wants_synced_writes() {
             if self.config.sync != SyncPolicy::Always && self.config.is_chosen("appendfsync") {

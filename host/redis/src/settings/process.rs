@@ -28,7 +28,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     live(
         "appendonly",
-        "`no` changes nothing: every write is logged. Append-only files of Redis [are not read](#move-from-redis-and-back)",
+        "With an explicit `yes`, a new database loads the append-only files of Redis in `dir`. Every write is logged in any case",
         |c| yes_or_no(c.appendonly),
         |c, v| {
             c.appendonly = parse_bool(v)?;

@@ -25,6 +25,7 @@ pub const TARGETS: &[Target] = &[
     of_text("arguments", text::arguments),
     of_redis("resp", redis::resp, PARSER, 3000),
     of_redis("rdb", redis::rdb, Bound { fixed: 4 << 20, per_byte: 600 }, 2000),
+    of_redis("aof", redis::aof, PARSER, 3000),
     of_redis("redis_packed", redis::redis_packed, PARSER, 3000),
     of_redis("redis_conf", redis::redis_conf, Bound { fixed: 2 << 20, per_byte: 600 }, 300),
     of_redis("jsonpath", redis::jsonpath, Bound { fixed: 256 << 20, per_byte: 600 }, 1000),

@@ -3,6 +3,8 @@
 
 use nokv::core::formats::redis::packed::Packed;
 use nokv::core::formats::redis::{Head, Kind};
+use nokv::redis::aof::commands::{Commands, Next};
+use nokv::redis::aof::manifest;
 use nokv::redis::resp::request::{Limits, Parser, split_words};
 use nokv::redis::types::json;
 use nokv::redis::{Config, conf_file, rdb as dumps};
@@ -52,6 +54,24 @@ pub fn rdb(bytes: &[u8]) {
             assert!(each(body, |_| Ok(())).is_ok());
         }
     }
+}
+
+/// An append-only file, and a manifest. The server's own parser takes each command that the file's reader passes.
+pub fn aof(bytes: &[u8]) {
+    if let Ok(names) = manifest::parse(bytes) {
+        assert!(names.iter().all(|name| std::path::Path::new(name).components().count() == 1));
+    }
+
+    let mut input = bytes;
+    let mut commands = Commands::new(&mut input, 0);
+    let mut out = Vec::new();
+    let mut count = 0;
+    while matches!(commands.next_into(&mut out), Ok(Next::Command)) {
+        count += 1;
+    }
+    assert!(commands.offset() <= bytes.len() as u64);
+    let (parsed, is_refused) = requests(&out, out.len());
+    assert!(is_refused || parsed.len() == count);
 }
 
 /// The row of a packed collection. What decodes agrees with its head, encodes again, and can be emptied.
@@ -135,6 +155,10 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
             b"\x10\x0d\x0d\0\0\0\x02\0\x81f\x02\x81v\x02\xff",
             b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x01\0\x02\0",
             b"\0\xc3\x05\x0a\0a\xe0\0\0",
+        ],
+        "aof" => &[
+            b"#TS:1\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$0\r\n\r\n*1\r\n$5\r\nMU",
+            b"file a.1.base.rdb seq 1 type b\nfile \"a 2\" seq 2 type i startoffset 0\n",
         ],
         "redis_packed" => &[
             b"\x02\0\x03\x02\x0a\x01b\x03xyz\x01a\x011",

@@ -8,22 +8,33 @@ use crate::records::source::Source;
 use crate::session::Session;
 use crate::store::{Access, Backend, Failure, Result, Store};
 
+#[cfg(feature = "redis")]
+mod aof;
 pub(crate) mod args;
 pub(crate) mod import;
 pub(crate) mod keys;
 #[cfg(feature = "redis")]
 pub(crate) mod rdb;
+#[cfg(feature = "redis")]
+mod rereadable;
 
 impl<B: Backend> Session<'_, B> {
     pub(crate) fn import(&mut self, dir: &Path, args: &args::Import) -> Result<()> {
+        #[cfg(feature = "redis")]
+        let may_be_of_redis =
+            args.key.is_none() && args.format.is_none_or(|format| format == args::InputFormat::Rdb);
+        #[cfg(feature = "redis")]
+        if may_be_of_redis && aof::is_directory(&args.file) {
+            return self.import_aof_directory(dir, args);
+        }
+
         // Open the input first, so that a wrong path does not leave an empty database behind.
         let source = Source::open(&args.file)?;
         #[cfg(feature = "redis")]
-        if args.key.is_none()
-            && args.format.map_or(source.head.is_rdb(), |format| format == args::InputFormat::Rdb)
-        {
-            return self.import_rdb(dir, args, source);
+        if may_be_of_redis && (args.format.is_some() || source.head.is_rdb() || source.head.is_commands()) {
+            return self.import_of_redis(dir, args, source);
         }
+
         let name = source.name.clone();
         let total = source.bytes_total;
         let read = source.bytes_read();

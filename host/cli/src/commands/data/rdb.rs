@@ -2,19 +2,18 @@
 //! `nokv export --format rdb` writes one.
 //!
 //! The file is validated in a first pass, so nothing is stored from one that is corrupt or has an unsupported
-//! type. A pipe can be read only once, so it is copied to a temporary file first.
+//! type, or that other data follows.
 
 use std::cell::Cell;
-use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom};
+use std::io::{BufRead, BufReader, BufWriter, Read};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use nokv_core::formats::redis::families::NAMES as REDIS_FAMILIES;
 use nokv_redis::fail::Fail;
-use nokv_redis::rdb::file::{Record, Trouble, check_with};
+use nokv_redis::rdb::file::{Record, Rest, Trouble, check_with, rest_of};
 use nokv_redis::rdb::load::{Expired, Loaded, load};
 use nokv_redis::rdb::start::{is_new, note_started};
 use nokv_redis::rdb::{Target, dump};
@@ -22,11 +21,14 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 
 use super::args;
+use super::rereadable::Rereadable;
 use crate::output;
 use crate::output::progress::{Progress, Unit};
 use crate::records::source::Source;
 use crate::session::Session;
 use crate::store::{Access, Backend, Failure, Result, Store};
+
+pub(super) const NOTHING_STORED: &str = "nothing of it was stored";
 
 /// A reader that updates a progress bar.
 struct Watched<'p> {
@@ -56,12 +58,12 @@ impl Read for Watched<'_> {
     }
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 /// Converts a load error into a failure. `stored` says how much of the input was stored.
-fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
+pub(super) fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
     match trouble {
         Trouble::File { offset, what } => {
             Failure::new(what.clone(), format!("{name} at byte {offset}"), stored.to_owned())
@@ -74,19 +76,46 @@ fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
 }
 
 impl<B: Backend> Session<'_, B> {
-    pub(crate) fn import_rdb(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
+    /// Imports a dump, or an append-only file.
+    pub(crate) fn import_of_redis(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
         let started = Instant::now();
-        let name = source.name.clone();
-        let (source, copy) = self.check_rdb(args, source)?;
+        let is_commands = source.head.is_commands();
+        let input = Rereadable::of(source, &args.file)?;
+        let rest = if is_commands { Rest::Commands } else { self.check_rdb(args, &input)? };
+        if rest == Rest::Commands {
+            return self.import_aof_file(dir, args, &input);
+        }
+
+        match rest.unread() {
+            Some(what) if args.skip_unsupported => self.note(&format!("skipped: {what}"))?,
+            Some(what) => {
+                let next = format!(
+                    "{NOTHING_STORED}; import each file by itself, or pass --skip-unsupported to skip the rest"
+                );
+                return Err(Failure::new(what, &input.name, next));
+            }
+            None => {}
+        }
+        self.store_dump(dir, args, &input, started)
+    }
+
+    /// Stores a dump that has been checked.
+    pub(super) fn store_dump(
+        &mut self,
+        dir: &Path,
+        args: &args::Import,
+        input: &Rereadable,
+        started: Instant,
+    ) -> Result<()> {
+        let name = &input.name;
+        let source = input.open()?;
         args.service.start_log()?;
         let store = self.open_records(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
+
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
-        let reopen = || match &copy {
-            Some(copy) => Ok(copy.reader()),
-            None => Source::open(&args.file).map(|source| source.reader),
-        };
+        let reopen = || input.open().map(|source| source.reader);
         let result = store_keys(&store, Watched::new(source, &progress), reopen, &mut loaded);
         drop(progress);
         drop(server);
@@ -94,7 +123,7 @@ impl<B: Backend> Session<'_, B> {
             // The load error is more useful than a subsequent close error.
             let _ = store.close();
             let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
-            return Err(failed(&trouble, &name, &stored));
+            return Err(failed(&trouble, name, &stored));
         }
         store.close()?;
         self.report_keys(&loaded, started.elapsed().as_secs_f64())
@@ -114,6 +143,15 @@ impl<B: Backend> Session<'_, B> {
             ));
         }
         let store = self.open_records(dir, Access::Read)?;
+        let mut left_out = store.other_families();
+        left_out.retain(|family| !REDIS_FAMILIES.contains(&family.as_str()));
+        if !left_out.is_empty() {
+            self.note(&format!(
+                "a dump has only Redis's keys and functions, not the column families or typed tables {}: use nokv checkpoint to copy everything",
+                left_out.join(", ")
+            ))?;
+        }
+
         let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
         let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
         let chosen = args.rdb_target.as_deref();
@@ -130,20 +168,8 @@ impl<B: Backend> Session<'_, B> {
         Ok(())
     }
 
-    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from
-    /// its start, and its copy if it is a pipe.
-    fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<(Source, Option<Spool>)> {
-        let name = source.name.clone();
-        let not_copied = |error: std::io::Error| {
-            let what = format!("the input cannot be copied to a temporary file: {error}");
-            Failure::new(what, &name, "nothing was stored; import a file, or set TMPDIR")
-        };
-        let copy = source
-            .bytes_total
-            .is_none()
-            .then(|| Spool::of(&mut source.reader))
-            .transpose()
-            .map_err(not_copied)?;
+    /// Reads the dump to its end, and refuses or lists the keys of unsupported types. Returns what follows it.
+    fn check_rdb(&mut self, args: &args::Import, input: &Rereadable) -> Result<Rest> {
         let skips = args.skip_unsupported;
         let mut accept = |record: &Record| {
             let Record::Key(key) = record else { return Ok(()) };
@@ -155,15 +181,14 @@ impl<B: Backend> Session<'_, B> {
                 Some(what) => Err(Fail::text(format!("{what}; --skip-unsupported skips such keys"))),
             }
         };
-        let refused = |trouble| failed(&trouble, &name, "nothing of it was stored");
-        let Some(copy) = copy else {
-            let progress = Progress::on_stderr("check", Unit::Bytes);
-            check_with(Watched::new(source, &progress), &mut accept).map_err(refused)?;
-            return Ok((Source::open(&args.file)?, None));
-        };
-        check_with(copy.reader(), &mut accept).map_err(refused)?;
-        source.reader = copy.reader();
-        Ok((source, Some(copy)))
+
+        let progress = Progress::on_stderr("check", Unit::Bytes);
+        let mut reader = BufReader::new(Watched::new(input.open()?, &progress));
+        check_with(&mut reader, &mut accept)
+            .map_err(|trouble| failed(&trouble, &input.name, NOTHING_STORED))?;
+        rest_of(&mut reader).map_err(|error| {
+            Failure::new(format!("the input cannot be read ({error})"), &input.name, NOTHING_STORED)
+        })
     }
 
     fn report_keys(&mut self, loaded: &Loaded, seconds: f64) -> Result<()> {
@@ -196,42 +221,6 @@ impl<B: Backend> Session<'_, B> {
             self.note(&format!("{what} were left out: {count}"))?;
         }
         Ok(())
-    }
-}
-
-/// A temporary file that has no name, and a position in it.
-struct Spool {
-    file: Rc<File>,
-    offset: u64,
-}
-
-impl Spool {
-    fn of(input: &mut dyn Read) -> std::io::Result<Self> {
-        let name = format!("nokv-import-{:016x}.rdb", RandomState::new().hash_one(0));
-        let path = std::env::temp_dir().join(name);
-        let mut options = File::options();
-        options.read(true).write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&path)?;
-        std::fs::remove_file(&path)?;
-        std::io::copy(input, &mut file)?;
-        Ok(Self { file: Rc::new(file), offset: 0 })
-    }
-
-    /// Reads from the start, independently of other readers.
-    fn reader(&self) -> Box<dyn BufRead> {
-        Box::new(BufReader::new(Self { file: self.file.clone(), offset: 0 }))
-    }
-}
-
-impl Read for Spool {
-    fn read(&mut self, to: &mut [u8]) -> std::io::Result<usize> {
-        let mut file = &*self.file;
-        file.seek(SeekFrom::Start(self.offset))?;
-        let read = file.read(to)?;
-        self.offset += read as u64;
-        Ok(read)
     }
 }
 

@@ -26,6 +26,7 @@ use std::io::Read;
 
 use nokv_core::formats::redis::Kind;
 
+pub use self::rest::{Rest, rest_of};
 pub(crate) use self::validate::refusal;
 pub use self::validate::{check, check_supported, check_with};
 use super::unsupported::{shown, type_name};
@@ -39,12 +40,20 @@ mod input;
 mod module;
 mod pieces;
 mod records;
+mod rest;
 mod skip;
 mod validate;
 mod values;
 
 pub(super) const MAGIC: &str = "REDIS";
 pub(super) const MAGIC_VALKEY: &str = "VALKEY";
+pub(crate) const MAGIC_BYTES_MAX: u64 = MAGIC_VALKEY.len() as u64;
+
+/// Whether `start` is the beginning of a dump.
+pub(crate) fn is_magic(start: &[u8]) -> bool {
+    [MAGIC, MAGIC_VALKEY].iter().any(|magic| start.starts_with(magic.as_bytes()))
+}
+
 /// The first version with a checksum at its end.
 const VERSION_WITH_CRC: u16 = 5;
 const VERSION_WITH_TEMPLATES: u16 = 15;

@@ -1,5 +1,5 @@
 //! Replaces the whole database with an RDB file, so that a crash never leaves partial data that looks
-//! complete. A new database loads the `dump.rdb` in its directory; a replica loads its master's snapshot.
+//! complete. A new database loads the `dump.rdb` or the append-only files in its directory; a replica loads its master's snapshot.
 //!
 //! ```text
 //! a. the file is complete and durable                    crash: the keys are unchanged
@@ -27,6 +27,8 @@ use nokv_core::formats::redis::{SPACES, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MAS
 use super::file::{Checked, check};
 use super::known::fingerprint;
 use super::load::{Expired, Loaded, load};
+use crate::aof::{self, Replay};
+use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
 use crate::replication::follow::SYNC_FILE;
 use crate::store::backend::{Backend, CommitError, Table};
@@ -119,6 +121,28 @@ pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Opti
     Err(Fail::text(format!("ERR {} cannot be read: {problem}", path.display())))
 }
 
+/// As [`wanted`], but prefers the append-only files where Redis would read them.
+pub(crate) fn wanted_by(backend: &dyn Backend, config: &Config) -> Answer<Option<String>> {
+    let interrupted = backend.get(Table::System, SYSTEM_LOAD)?.map(|row| row.value.into_vec());
+    let is_first_load = match &interrupted {
+        Some(name) => name != SYNC_FILE.as_bytes(),
+        None => aof::is_enabled(config) && is_new(backend)?,
+    };
+    if is_first_load
+        && aof::is_enabled(config)
+        && let Some(name) = aof::wanted(config)?
+    {
+        return Ok(Some(name));
+    }
+
+    // After a failed load of append-only files, the operator may have chosen the dump instead.
+    let name = wanted(backend, &config.dir, &config.dump_file)?;
+    if name.as_deref().is_some_and(aof::is_name) && config.dir.join(&config.dump_file).is_file() {
+        return Ok(Some(config.dump_file.clone()));
+    }
+    Ok(name)
+}
+
 /// Returns whether the database may load `dump.rdb`: it is empty, not shared, and not marked as started.
 ///
 /// # Errors
@@ -149,11 +173,7 @@ pub fn fill(
     note: impl FnOnce(&mut Keyspace, &Loaded),
 ) -> Answer<(Keyspace, Loaded)> {
     let path = dir.join(name);
-    let mut keys = Keyspace::open(backend, now)?;
-    keys.begin(now);
-    clear(&mut keys)?;
-    keys.txn().set(Table::System, SYSTEM_LOAD, name.as_bytes().to_vec());
-    committed(keys.commit())?;
+    let mut keys = begin_load(backend, name, now)?;
     let known = (name != SYNC_FILE).then(|| fingerprint(&path)).transpose()?;
     let mut loaded = Loaded::default();
     let mut look = |loaded: &Loaded| {
@@ -167,17 +187,67 @@ pub fn fill(
     };
     load(open(&path)?, &mut keys, now, expired, &mut loaded, &mut look)
         .map_err(|trouble| Fail::text(format!("ERR {}: {trouble}", path.display())))?;
+    end_load(&mut keys, now, known, |keys| note(keys, &loaded))?;
+    Ok((keys, loaded))
+}
+
+/// As [`fill`], from the append-only files that `name` stands for.
+pub(crate) fn fill_from_aof(
+    backend: Arc<dyn Backend>,
+    config: &Config,
+    name: &str,
+    now: u64,
+    progress: &Progress,
+) -> Answer<(Keyspace, Loaded)> {
+    let files = aof::files_of(&config.dir.join(name))?;
+    let mut replay = Replay::new(begin_load(backend, name, now)?, config, progress)?;
+    replay.files(&files)?;
+    let (mut keys, replayed) = replay.finish();
+    if let Some(cut) = replayed.cut {
+        tracing::warn!("{cut}");
+    }
+    tracing::info!(target: LOADED, commands = replayed.commands, "the append-only files are applied");
+
+    // These files have superseded the dump beside them, so no later start warns of it.
+    let dump = config.dir.join(&config.dump_file);
+    let known = dump.is_file().then(|| fingerprint(&dump)).transpose()?;
+    end_load(&mut keys, now, known, |_| {})?;
+
+    // The replay ran as a replica, at a time before all expiries. The server needs its own view of the keys.
+    committed(keys.close(now).map(|_| 0))?;
+    let backend = keys.txn().backend().clone();
+    drop(keys);
+    Ok((Keyspace::open(backend, now)?, replayed.loaded))
+}
+
+/// Step b.
+fn begin_load(backend: Arc<dyn Backend>, name: &str, now: u64) -> Answer<Keyspace> {
+    let mut keys = Keyspace::open(backend, now)?;
+    keys.begin(now);
+    clear(&mut keys)?;
+    keys.txn().set(Table::System, SYSTEM_LOAD, name.as_bytes().to_vec());
+    committed(keys.commit())?;
+    Ok(keys)
+}
+
+/// Steps d and e. `known` is the fingerprint of the dump that the database has seen.
+fn end_load(
+    keys: &mut Keyspace,
+    now: u64,
+    known: Option<Vec<u8>>,
+    note: impl FnOnce(&mut Keyspace),
+) -> Answer<()> {
     keys.begin(now);
     keys.txn().delete(Table::System, SYSTEM_LOAD);
-    note_started(&mut keys)?;
+    note_started(keys)?;
     if let Some(known) = known {
         keys.txn().set(Table::System, SYSTEM_STARTED, known);
     }
-    note(&mut keys, &loaded);
+    note(keys);
     committed(keys.commit())?;
     // ORDER: sync before the caller may delete the file.
     keys.txn().backend().sync()?;
-    Ok((keys, loaded))
+    Ok(())
 }
 
 /// Deletes all keys and functions, and the replication offset that they belong to.

@@ -53,6 +53,8 @@ pub struct Master {
     /// The master sent `REPLCONF GETACK`.
     pub wants_ack: bool,
     skipper: Skipper,
+    /// The stream is an append-only file, whose offsets are no replication position.
+    is_file: bool,
 }
 
 /// The result of applying buffered input.
@@ -77,6 +79,19 @@ impl Master {
             open: 0,
             wants_ack: false,
             skipper: Skipper::default(),
+            is_file: false,
+        }
+    }
+
+    /// As [`Master::new`], for the commands of an append-only file.
+    pub(crate) fn of_file(server: &mut Server) -> Self {
+        Self { is_file: true, ..Self::new(server, 0) }
+    }
+
+    /// Makes the next commit store this position.
+    fn follow(&self, server: &mut Server, offset: u64, db: u8) {
+        if !self.is_file {
+            server.keys.follow(place(&server.state.replication.id, offset, db));
         }
     }
 
@@ -119,7 +134,7 @@ impl Master {
                 }
                 if let Err(error) = request {
                     let fail = Fail::text(format!("ERR Protocol error: {}", error.0));
-                    result = Err(reject(server, "next command", &fail));
+                    result = Err(self.reject(server, "next command", &fail));
                 }
                 of.is_more = is_enough;
                 break;
@@ -184,7 +199,7 @@ impl Master {
     ) -> Result<(), String> {
         let offset = server.state.replication.offset + (*at - *taken) as u64;
         let db = self.client.borrow().db;
-        server.keys.follow(place(&server.state.replication.id, offset, db));
+        self.follow(server, offset, db);
         let is_committed = server.commit(pipeline, &self.client);
         server.keys.follow(None);
         if !is_committed {
@@ -223,13 +238,13 @@ impl Master {
             return self.run(server, &replacement, bytes);
         }
         if let Some(fail) = unsupported::refusal(args) {
-            return Err(reject(server, &shown(args), &fail));
+            return Err(self.reject(server, &shown(args), &fail));
         }
         let offset = server.state.replication.offset + bytes;
         // Skip this for a command that `MULTI` only queues: it commits nothing, and `db_after` scans the
         // whole queue.
         if self.client.borrow().queue.is_none() || is(name, "exec") {
-            server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
+            self.follow(server, offset, self.db_after());
         }
         // A script that finished on the master will finish here too, so run it without pausing.
         let busy_after_ms = std::mem::take(&mut server.state.config.busy_after_ms);
@@ -239,8 +254,25 @@ impl Master {
         let Err(fail) = answer else { return Ok(()) };
         match unsupported::after_failure(args, &fail) {
             Some(instead) if skips => self.run(server, &instead, bytes),
-            _ => Err(reject(server, &shown(args), &fail)),
+            _ => Err(self.reject(server, &shown(args), &fail)),
         }
+    }
+
+    /// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full
+    /// sync.
+    fn reject(&self, server: &mut Server, command: &str, fail: &Fail) -> String {
+        if self.is_file {
+            return format!("cannot apply {command}: {}", fail.line());
+        }
+        let replication = &mut server.state.replication;
+        let is_permanent = match fail {
+            Fail::Store(Error::BatchTooLarge { .. }) => true,
+            fail => fail.is_of_command() && !is_refusal(fail),
+        };
+        if is_permanent {
+            replication.is_anchored = false;
+        }
+        format!("cannot apply the master's {command} after offset {}: {}", replication.offset, fail.line())
     }
 
     /// The database that is selected when the command, or the transaction that it ends, is done.
@@ -257,20 +289,6 @@ impl Master {
 pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     let history = history.as_bytes().try_into().ok()?;
     Some(Followed { offset, db, history }.to_bytes())
-}
-
-/// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full
-/// sync.
-fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
-    let replication = &mut server.state.replication;
-    let is_permanent = match fail {
-        Fail::Store(Error::BatchTooLarge { .. }) => true,
-        fail => fail.is_of_command() && !is_refusal(fail),
-    };
-    if is_permanent {
-        replication.is_anchored = false;
-    }
-    format!("cannot apply the master's {command} after offset {}: {}", replication.offset, fail.line())
 }
 
 /// Returns whether the command was rejected without running.

@@ -11,8 +11,9 @@
 
 use crate::config::Config;
 
-/// `server::oom` reads these.
-const APPLIED: [&str; 2] = ["oom-score-adj", "oom-score-adj-values"];
+/// `aof` and `server::oom` read these.
+const APPLIED: [&str; 5] =
+    ["aof-load-truncated", "appenddirname", "appendfilename", "oom-score-adj", "oom-score-adj-values"];
 
 /// Settings, and what happens instead.
 const WARNED: &[(&[&str], &str)] = &[

@@ -100,13 +100,15 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
             return Err(Error::corrupt(db.engine().dir(), 0, inspect::NO_SYSTEM_FAMILY));
         }
 
-        let places = ColumnFamilies::open(&db)?;
+        // A database that no server has opened can still be exported: its missing tables are empty.
+        let places =
+            if db.options().read_only { ColumnFamilies::existing(&db) } else { ColumnFamilies::open(&db)? };
         // Only strings: collections are read in ranges. A user who raises the threshold wants values in
         // tables.
         if (1..=nokv_db::Options::default().value_threshold_bytes)
             .contains(&db.options().value_threshold_bytes)
         {
-            for table in [Table::Keys(0), Table::Keys(1)] {
+            for table in [Table::Keys(0), Table::Keys(1)].into_iter().filter(|table| places.has(*table)) {
                 db.engine().separate_at_flush(places.of(table).cf, READ_BYTES_MAX as usize + 1);
             }
         }
@@ -450,8 +452,28 @@ struct Frozen<V: Vfs, I: MemIndex> {
     at: Snapshot<V, I>,
 }
 
+/// The cursor of a table whose column family does not exist.
+struct NoRows;
+
+impl Cursor for NoRows {
+    fn advance(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn key(&self) -> &[u8] {
+        &[]
+    }
+
+    fn entry(&self) -> Result<Stored> {
+        Err(Error::InvalidArgument("the cursor is on no row".to_owned()))
+    }
+}
+
 impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
+        if !self.places.has(table) {
+            return Ok(Box::new(NoRows));
+        }
         let location = self.places.of(table);
         // A one-time full scan should not pollute the block cache.
         let options = || IterOptions { no_cache: true, ..location.range(lower, upper) };

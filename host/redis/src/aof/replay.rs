@@ -1,0 +1,214 @@
+//! Applies append-only files as a replica applies its master's stream, in a server of its own that has no
+//! clients.
+
+use std::io::{BufRead, Cursor, Read};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::commands::{Commands, Next, unreadable};
+use crate::config::{Config, LOADED, SKIP_UNSUPPORTED};
+use crate::fail::{Answer, Fail};
+use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check_with, is_magic};
+use crate::rdb::load::{Expired, Loaded, load};
+use crate::rdb::start::{Progress, open};
+use crate::replication::apply::Master;
+use crate::server::exec::{Clock, Server, now_ms};
+use crate::server::state::State;
+use crate::store::keyspace::Keyspace;
+
+/// Commands are read in runs of about this size.
+const RUN_BYTES: usize = 256 << 10;
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a load has done.
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// The keys of the dumps that the files start with.
+    pub loaded: Loaded,
+    pub commands: u64,
+    /// Says which end of the last file was left out.
+    pub cut: Option<String>,
+}
+
+/// A load of append-only files.
+pub struct Replay<'p> {
+    server: Server,
+    progress: &'p Progress,
+    replayed: Replayed,
+    /// `aof-load-truncated`.
+    allows_cut: bool,
+    /// The bytes of the files before the current one.
+    bytes_before: u64,
+    logged: Instant,
+}
+
+impl<'p> Replay<'p> {
+    /// Loads into `keys`, which nobody else may write. Of `config`, only what changes the effect of commands
+    /// applies.
+    ///
+    /// # Errors
+    /// The settings are invalid.
+    pub fn new(keys: Keyspace, config: &Config, progress: &'p Progress) -> Answer<Self> {
+        let mut own = Config {
+            renamed: config.renamed.clone(),
+            hll_sparse_bytes_max: config.hll_sparse_bytes_max,
+            stream_node_entries: config.stream_node_entries,
+            noted: config.noted.clone(),
+            slow_micros: -1,
+            latency_tracking: false,
+            ..Config::default()
+        };
+        // A replica expires nothing by itself.
+        own.replicated.master = Some((String::new(), 0));
+        let state = State::new(own).map_err(|what| Fail::text(format!("ERR {what}")))?;
+
+        Ok(Self {
+            server: Server { keys, state, clock: Clock::before_all() },
+            progress,
+            replayed: Replayed::default(),
+            allows_cut: config.is_on("aof-load-truncated"),
+            bytes_before: 0,
+            logged: Instant::now(),
+        })
+    }
+
+    /// The settings for a load outside a server. With `skips`, unsupported types are left out.
+    pub fn import_config(skips: bool) -> Config {
+        let mut config = Config::default();
+        config.noted.extend(skips.then(|| (SKIP_UNSUPPORTED, "yes".to_owned())));
+        config
+    }
+
+    /// Applies `files` in order.
+    ///
+    /// # Errors
+    /// Names the file that is unreadable, damaged or cannot be applied. The keys are then incomplete.
+    pub fn files(&mut self, files: &[PathBuf]) -> Answer<()> {
+        // A missing file must not be found only after hours.
+        files.iter().try_for_each(|path| open(path).map(drop))?;
+        for (index, path) in files.iter().enumerate() {
+            let reopen = || Ok(Box::new(open(path)?) as Box<dyn BufRead>);
+            self.file(&reopen, index + 1 == files.len()).map_err(|trouble| {
+                Fail::text(format!(
+                    "ERR {}: {}",
+                    path.display(),
+                    trouble.to_string().trim_start_matches("ERR ")
+                ))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Applies one file, which `open` reads from its start.
+    ///
+    /// # Errors
+    /// As [`Replay::files`].
+    pub fn file(&mut self, open: &dyn Fn() -> Answer<Box<dyn BufRead>>, is_last: bool) -> Outcome<()> {
+        let mut input = open()?;
+        let mut start = Vec::new();
+        (&mut input).take(MAGIC_BYTES_MAX).read_to_end(&mut start).map_err(|error| unreadable(0, &error))?;
+        let has_dump = is_magic(&start);
+        let mut input = Cursor::new(start).chain(input);
+
+        let mut offset = 0;
+        if has_dump {
+            // The loader leaves out the keys of unsupported types, so they are refused or listed first.
+            let skips = self.server.state.config.skips_unsupported();
+            check_with(open()?, &mut |record| {
+                check_stop(self.progress).and_then(|()| check_supported(record, skips))
+            })?;
+            offset = self.dump(&mut input)?;
+        }
+        self.commands(Commands::new(&mut input, offset), is_last)
+    }
+
+    /// Returns the length of the dump.
+    fn dump(&mut self, input: &mut dyn Read) -> Outcome<u64> {
+        let Self { server, progress, replayed, bytes_before, logged, .. } = self;
+        let mut look = |loaded: &Loaded| {
+            progress.keys.store(loaded.keys, Ordering::Relaxed);
+            advance(progress, *bytes_before + loaded.bytes, logged)
+        };
+        load(input, &mut server.keys, now_ms(), Expired::Kept, &mut replayed.loaded, &mut look)?;
+
+        let backend = server.keys.txn().backend().clone();
+        server.state.scripts.libraries.restore(&*backend)?;
+        Ok(replayed.loaded.bytes)
+    }
+
+    fn commands(&mut self, mut commands: Commands<'_>, is_last: bool) -> Outcome<()> {
+        // As in Redis, each file starts in database 0.
+        let mut master = Master::of_file(&mut self.server);
+        let mut run = Vec::new();
+        let mut next = Next::Command;
+        let mut whole_until = commands.offset();
+        while next == Next::Command {
+            let run_offset = commands.offset();
+            let wanted = run.len() + RUN_BYTES;
+            while next == Next::Command && run.len() < wanted {
+                next = commands.next_into(&mut run)?;
+                if next == Next::Command {
+                    self.replayed.commands += 1;
+                    whole_until = commands.offset();
+                }
+            }
+
+            self.apply(&mut master, &mut run)
+                .map_err(|what| Trouble::File { offset: run_offset, what: what.into() })?;
+            advance(self.progress, self.bytes_before + commands.offset(), &mut self.logged)?;
+        }
+        self.bytes_before += commands.offset();
+
+        // What remains of the run is an open transaction, of which nothing is stored.
+        let end = match (run.is_empty(), next) {
+            (true, Next::End) => return Ok(()),
+            (true, _) => "a command",
+            (false, _) => "a transaction",
+        };
+        if !is_last || !self.allows_cut {
+            let why = if is_last { "aof-load-truncated is no" } else { "another file follows" };
+            let what = format!("the file ends within {end}, and {why}");
+            return Err(Trouble::File { offset: whole_until, what: what.into() });
+        }
+        self.replayed.cut =
+            Some(format!("the append-only file ends within {end}, which is left out, as Redis does"));
+        Ok(())
+    }
+
+    /// Removes the commands that it has applied from `run`.
+    fn apply(&mut self, master: &mut Master, run: &mut Vec<u8>) -> Result<(), String> {
+        let mut taken = 0;
+        loop {
+            self.server.keys.txn().backend().wait_for_write_pace();
+            let applied = master.apply(&mut self.server, &run[taken..])?;
+            taken += applied.taken;
+            if !applied.is_more {
+                run.drain(..taken);
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the keys, which are not synced yet.
+    pub fn finish(self) -> (Keyspace, Replayed) {
+        (self.server.keys, self.replayed)
+    }
+}
+
+fn check_stop(progress: &Progress) -> Answer<()> {
+    if progress.stop.load(Ordering::Relaxed) {
+        Err(Fail::of("ERR the server is shutting down"))
+    } else {
+        Ok(())
+    }
+}
+
+fn advance(progress: &Progress, bytes: u64, logged: &mut Instant) -> Answer<()> {
+    progress.bytes.store(bytes, Ordering::Relaxed);
+    if logged.elapsed() >= LOG_INTERVAL {
+        *logged = Instant::now();
+        tracing::info!(target: LOADED, bytes, "loading the append-only files");
+    }
+    check_stop(progress)
+}

@@ -1,0 +1,121 @@
+use std::io::BufRead;
+
+use nokv_core::formats::redis::SYSTEM_MASTER;
+use nokv_vfs_mem::MemFs;
+
+use super::*;
+use crate::rdb::start::Progress;
+use crate::replication::replicas::push_command;
+use crate::store::backend::Table;
+use crate::testing::{Bench, assert_sound, keyspace, words};
+
+/// The key `old`, whose expiry has passed.
+const DUMP: &[u8] = b"REDIS0004\xfd\x01\x00\x00\x00\x00\x03old\x011\xff";
+
+fn encoded(lines: &[&str]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for line in lines {
+        if line.starts_with('#') {
+            out.extend([line.as_bytes(), b"\r\n"].concat());
+        } else {
+            push_command(&mut out, &words(line));
+        }
+    }
+    out
+}
+
+fn replay(files: &[&[u8]], config: &Config) -> Result<(Bench, Replayed), String> {
+    let progress = Progress::default();
+    let mut replay = Replay::new(keyspace(&MemFs::new()), config, &progress).expect("a server");
+    for (index, file) in files.iter().enumerate() {
+        let open = || Ok(Box::new(std::io::Cursor::new(file.to_vec())) as Box<dyn BufRead>);
+        replay.file(&open, index + 1 == files.len()).map_err(|trouble| trouble.to_string())?;
+    }
+    let (mut keys, replayed) = replay.finish();
+    assert_sound(&mut keys);
+    assert!(keys.txn().backend().get(Table::System, SYSTEM_MASTER).expect("a read").is_none());
+    Ok((Bench::on(keys), replayed))
+}
+
+#[test]
+fn nothing_expires_before_the_last_command() {
+    let tail =
+        encoded(&["INCR old", "PERSIST old", "SET gone 1 PXAT 5", "INCR gone", "SELECT 2", "SET two 1"]);
+    let (mut bench, replayed) =
+        replay(&[&[DUMP, &tail].concat(), &encoded(&["SET zero 1"])], &Config::default()).expect("a load");
+    assert_eq!(bench.run("MGET old gone two zero"), "[2 nil nil 1]");
+    assert_eq!((replayed.loaded.keys, replayed.commands, replayed.cut), (1, 7, None));
+}
+
+#[test]
+fn a_file_that_is_cut_anywhere_gives_its_whole_commands_and_transactions() {
+    let first = encoded(&["#TS:1", "SET a 1"]);
+    let file = [first.clone(), encoded(&["MULTI", "INCR a", "#TS:2", "SET b 1", "EXEC"])].concat();
+    for len in first.len()..=file.len() {
+        let (mut bench, replayed) = replay(&[&file[..len]], &Config::default()).expect("a load");
+        assert_eq!(bench.run("MGET a b"), if len == file.len() { "[2 1]" } else { "[1 nil]" }, "{len}");
+        assert_eq!(replayed.cut.is_some(), len != first.len() && len != file.len(), "{len}");
+    }
+}
+
+#[test]
+fn a_transaction_larger_than_a_run_is_applied_whole() {
+    let push = format!("RPUSH list {}", "x".repeat(1000));
+    let lines = [&["MULTI"][..], &[push.as_str(); 700], &["EXEC", "LPOP list"]].concat();
+    let (mut bench, _) = replay(&[&encoded(&lines)], &Config::default()).expect("a load");
+    assert_eq!(bench.run("LLEN list"), ":699");
+}
+
+#[test]
+fn damage_and_other_cuts_fail_the_load() {
+    let whole = encoded(&["SET a 1"]);
+    let cut = &whole[..whole.len() - 1];
+    let mut strict = Config::default();
+    crate::conf_file::read("aof-load-truncated no", &mut strict).expect("a setting");
+    for (files, config, why) in [
+        (&[cut, &whole][..], &Config::default(), "another file follows"),
+        (&[cut], &strict, "aof-load-truncated is no"),
+        (&[&[&whole[..], &[0; 9]].concat()], &Config::default(), "no command: the file is damaged"),
+        (&[b"SET a 1\r\n"], &Config::default(), "no command"),
+        (&[b"*1\r\n$4\r\nPINGxx"], &Config::default(), "no command"),
+        (&[&encoded(&["NOSUCH a"])], &Config::default(), "NOSUCH"),
+        (&[&encoded(&["ARSET a 0 x"])], &Config::default(), "type array"),
+    ] {
+        let error = replay(files, config).err().expect(why);
+        assert!(error.contains(why), "{error}");
+    }
+    assert!(replay(&[&encoded(&["ARSET a 0 x"])], &Replay::import_config(true)).is_ok());
+}
+
+#[test]
+fn a_manifest_lists_the_base_and_then_the_increments() {
+    let text =
+        b"# note\nfile old seq 1 type h\nfile a.2 seq 2 type i startoffset 9\ntype b seq 2 file \"a b\"\r\n";
+    assert_eq!(manifest::parse(text).expect("names"), ["a b", "a.2"]);
+    for text in [
+        "",
+        "file ../a seq 1 type b",
+        "file a seq 1",
+        "file a seq 2 type i\nfile b seq 2 type i",
+        "file a seq 1 type x",
+    ] {
+        assert!(manifest::parse(text.as_bytes()).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn the_manifest_is_found_before_a_single_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
+    let config = Config { dir: dir.path().to_owned(), ..Config::default() };
+    assert_eq!(wanted(&config).expect("an answer"), None);
+    std::fs::create_dir(dir.path().join("appendonlydir")).expect("a directory");
+    write("appendonlydir/appendonly.aof.1.incr.aof", "");
+    assert!(wanted(&config).is_err());
+
+    write("appendonly.aof", "");
+    assert_eq!(wanted(&config).expect("an answer").as_deref(), Some("./appendonly.aof"));
+    write("appendonlydir/appendonly.aof.manifest", "file appendonly.aof seq 1 type b\n");
+    let manifest = dir.path().join(wanted(&config).expect("an answer").expect("a name"));
+    assert_eq!(files_of(&manifest).expect("files"), [dir.path().join("appendonly.aof")]);
+}
