@@ -19,6 +19,8 @@ mod modes;
 mod secrets;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod smoke;
+#[cfg(all(unix, feature = "redis"))]
+mod startup;
 mod tools;
 mod wal;
 mod wal_reference;

@@ -133,3 +133,6 @@ impl std::fmt::Display for Overridden {
         write!(f, "{} of {} has no effect, because {} overrides it", self.name, self.loser, self.winner)
     }
 }
+
+#[cfg(all(test, feature = "redis"))]
+mod tests;
