@@ -237,10 +237,17 @@ fn a_new_server_loads_the_append_only_files_once_and_serves_nothing_of_damaged_o
         "{said}"
     );
 
+    // The unfinished load goes on, also without the setting.
     fs::write(dir.path().join(incr), INCR).expect("a file");
-    assert_eq!(Server::start(dir.path(), START).ask("INCR k"), ":3");
+    assert_eq!(Server::start(dir.path(), "redis --dir d --port 0").ask("INCR k"), ":3");
     assert_eq!(Server::start(dir.path(), START).ask("GET k"), "3");
     assert!(!fs::read_to_string(dir.path().join("log")).expect("a log").contains("dump.rdb"));
+
+    // To restore the server's own dump, the operator deletes the database.
+    assert_eq!(Server::start(dir.path(), START).ask("SAVE"), "+OK");
+    fs::remove_dir_all(dir.path().join("d/nokv")).expect("a directory");
+    let (has_served, said) = run(dir.path(), START);
+    assert!(!has_served && said.contains("dump.rdb was written by NoKV"), "{said}");
 }
 
 #[test]

@@ -250,3 +250,30 @@ fn a_changed_role_is_stored_although_a_user_cannot_be() {
     assert!(bench.run("CONFIG REWRITE").contains("user 'app'"));
     assert_eq!(fs::read(dir.path().join("redis.conf")).expect("a file"), b"user own on\nreplicaof no one\n");
 }
+
+#[test]
+fn every_sequence_of_roles_survives_a_restart() {
+    const ROLES: [&str; 3] = ["a 1", "b 2", "no one"];
+    for seed in 0..32 {
+        let rng = &mut Rng::new(seed);
+        let mut line = || {
+            format!("{}replicaof {}\n", if rng.one_in(2) { "# " } else { "" }, ROLES[rng.below(3) as usize])
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let main = format!("{}include local.conf\n{}", line(), line());
+        for (name, text) in [("first.conf", line()), ("local.conf", line()), ("redis.conf", main)] {
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+
+        let mut bench = started_in(dir.path());
+        for _ in 0..5 {
+            bench.run(&format!("REPLICAOF {}", ROLES[rng.below(3) as usize]));
+            assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
+            let restarted = started_in(dir.path()).server.state.config;
+            assert_eq!(
+                restarted.replicated.master, bench.server.state.config.replicated.master,
+                "seed {seed}"
+            );
+        }
+    }
+}

@@ -18,7 +18,7 @@ use crate::settings::{self, Setting};
 
 /// The server makes these absolute at its start, which is no change.
 const PATHS: [&str; 5] = ["aclfile", "dir", "logfile", "pidfile", "unixsocket"];
-const ROLE: &str = "replicaof";
+pub(super) const ROLE: &str = "replicaof";
 
 /// The arguments of a `user` line.
 type UserLine = Vec<Vec<u8>>;
@@ -143,8 +143,12 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[UserLine]) -> Vec<u8> {
     joined(lines)
 }
 
-/// Returns `text` updated with only the role, if that has changed.
+/// Returns `text` updated with only the role, if that has changed. A file that is gone stays so: with only a
+/// role, it would start a server without a password.
 pub(crate) fn with_role(text: &[u8], config: &Config) -> Option<Vec<u8>> {
+    if text.trim_ascii().is_empty() {
+        return None;
+    }
     let updated = with_changes(text, config, |name| name == ROLE);
     (updated != with_changes(text, config, |_| false)).then(|| joined(updated))
 }

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::rewrite::{quoted, setting_line};
+use super::rewrite::{ROLE, quoted, setting_line};
 use crate::config::Config;
 use crate::settings::{self, Setting};
 
@@ -136,11 +136,20 @@ impl Config {
         sources.store(self);
     }
 
-    /// Records that the files now give the values that `CONFIG SET` has chosen in `stored`.
-    pub(crate) fn note_rewritten(&mut self, stored: &Self) {
+    /// Records that the files now give the role of `stored`, and unless `is_role_only` also the values that
+    /// `CONFIG SET` has chosen.
+    pub(crate) fn note_rewritten(&mut self, stored: &Self, is_role_only: bool) {
         let mut sources = Sources::of(self);
         for setting in settings::all() {
-            if sources.current(setting.name) == Source::ConfigSet {
+            let is_stored = if setting.name == ROLE {
+                let line = setting_line(setting, stored);
+                sources
+                    .line_of_files(ROLE)
+                    .map_or(stored.replicated.master.is_some(), |before| before != line)
+            } else {
+                !is_role_only && sources.current(setting.name) == Source::ConfigSet
+            };
+            if is_stored {
                 sources.record(setting, Source::File, stored);
             }
         }

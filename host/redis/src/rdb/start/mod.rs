@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use lz4_flex::frame::FrameDecoder;
 use nokv_core::formats::redis::{SPACES, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER, SYSTEM_STARTED};
 
-use super::file::{Checked, check};
+use super::file::{Checked, FileReader, Record, Trouble, check};
 use super::known::fingerprint;
 use super::load::{Expired, Loaded, load};
 use crate::aof::{self, Replay};
@@ -33,8 +33,11 @@ use crate::fail::{Answer, Fail};
 use crate::replication::follow::SYNC_FILE;
 use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
+use crate::store::position;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// A dump starts with fewer fields about itself.
+const ABOUT_FIELDS_MAX: usize = 16;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
 /// The progress and cancellation flag of a load, shared between threads.
@@ -128,19 +131,44 @@ pub(crate) fn wanted_by(backend: &dyn Backend, config: &Config) -> Answer<Option
         Some(name) => name != SYNC_FILE.as_bytes(),
         None => aof::is_enabled(config) && is_new(backend)?,
     };
+    let dump = config.dir.join(&config.dump_file);
     if is_first_load
         && aof::is_enabled(config)
         && let Some(name) = aof::wanted(config)?
     {
+        // NoKV never updates those files, so its own dump may be months ahead of them.
+        if is_own_dump(&dump) {
+            return Err(Fail::text(format!(
+                "ERR {} was written by NoKV, and Redis's append-only files are beside it: move the older away, or pass --appendonly no to load the dump",
+                dump.display()
+            )));
+        }
         return Ok(Some(name));
     }
 
-    // After a failed load of append-only files, the operator may have chosen the dump instead.
+    // Only the operator's explicit choice replaces an unfinished load of append-only files by the dump.
     let name = wanted(backend, &config.dir, &config.dump_file)?;
-    if name.as_deref().is_some_and(aof::is_name) && config.dir.join(&config.dump_file).is_file() {
+    if name.as_deref().is_some_and(aof::is_name) && !config.appendonly && dump.is_file() {
+        tracing::warn!("appendonly is no, so {} is loaded instead of the append-only files", dump.display());
         return Ok(Some(config.dump_file.clone()));
     }
     Ok(name)
+}
+
+/// Redis and Valkey write the field `used-mem` into every dump that has a time. NoKV does not.
+fn is_own_dump(path: &Path) -> bool {
+    let Some(mut reader) = open(path).ok().and_then(|input| FileReader::new(input).ok()) else {
+        return false;
+    };
+    let mut has_time = false;
+    for _ in 0..ABOUT_FIELDS_MAX {
+        match reader.next_record() {
+            Ok(Some(Record::About(name, _))) if name == b"used-mem" => return false,
+            Ok(Some(Record::About(name, _))) => has_time |= name == b"ctime",
+            _ => break,
+        }
+    }
+    has_time
 }
 
 /// Returns whether the database may load `dump.rdb`: it is empty, not shared, and not marked as started.
@@ -172,8 +200,20 @@ pub fn fill(
     progress: &Progress,
     note: impl FnOnce(&mut Keyspace, &Loaded),
 ) -> Answer<(Keyspace, Loaded)> {
+    fill_at(backend, (dir, name), None, (now, expired), progress, note)
+}
+
+/// As [`fill`], for a master's dump. Its `position` is stored from step b on, so that a repeated load knows it.
+pub(crate) fn fill_at(
+    backend: Arc<dyn Backend>,
+    (dir, name): (&Path, &str),
+    position: Option<Vec<u8>>,
+    (now, expired): (u64, Expired),
+    progress: &Progress,
+    note: impl FnOnce(&mut Keyspace, &Loaded),
+) -> Answer<(Keyspace, Loaded)> {
     let path = dir.join(name);
-    let mut keys = begin_load(backend, name, now)?;
+    let mut keys = begin_load(backend, name, position, now)?;
     let known = (name != SYNC_FILE).then(|| fingerprint(&path)).transpose()?;
     let mut loaded = Loaded::default();
     let mut look = |loaded: &Loaded| {
@@ -185,8 +225,10 @@ pub fn fill(
             Ok(())
         }
     };
-    load(open(&path)?, &mut keys, now, expired, &mut loaded, &mut look)
-        .map_err(|trouble| Fail::text(format!("ERR {}: {trouble}", path.display())))?;
+    load(open(&path)?, &mut keys, now, expired, &mut loaded, &mut look).map_err(|trouble| match trouble {
+        Trouble::Taker(Fail::Store(error)) if error.is_no_space() => Fail::Store(error),
+        trouble => Fail::text(format!("ERR {}: {trouble}", path.display())),
+    })?;
     end_load(&mut keys, now, known, |keys| note(keys, &loaded))?;
     Ok((keys, loaded))
 }
@@ -200,7 +242,7 @@ pub(crate) fn fill_from_aof(
     progress: &Progress,
 ) -> Answer<(Keyspace, Loaded)> {
     let files = aof::files_of(&config.dir.join(name))?;
-    let mut replay = Replay::new(begin_load(backend, name, now)?, config, progress)?;
+    let mut replay = Replay::new(begin_load(backend, name, None, now)?, config, progress)?;
     replay.files(&files)?;
     let (mut keys, replayed) = replay.finish();
     if let Some(cut) = replayed.cut {
@@ -221,11 +263,19 @@ pub(crate) fn fill_from_aof(
 }
 
 /// Step b.
-fn begin_load(backend: Arc<dyn Backend>, name: &str, now: u64) -> Answer<Keyspace> {
+fn begin_load(
+    backend: Arc<dyn Backend>,
+    name: &str,
+    position: Option<Vec<u8>>,
+    now: u64,
+) -> Answer<Keyspace> {
     let mut keys = Keyspace::open(backend, now)?;
     keys.begin(now);
     clear(&mut keys)?;
     keys.txn().set(Table::System, SYSTEM_LOAD, name.as_bytes().to_vec());
+    if let Some(position) = position {
+        keys.txn().set(Table::System, SYSTEM_MASTER, position);
+    }
     committed(keys.commit())?;
     Ok(keys)
 }
@@ -252,8 +302,11 @@ fn end_load(
 
 /// Deletes all keys and functions, and the replication offset that they belong to.
 fn clear(keys: &mut Keyspace) -> Answer<()> {
+    // As `FLUSHALL`, it may use the reserve of a full disk.
+    keys.txn().note_command(false);
     keys.flush_all();
     keys.txn().delete(Table::System, SYSTEM_MASTER);
+    keys.txn().delete(Table::System, position::LOCAL_WRITES);
     let mut libraries = keys.txn().backend().scan(Table::System, SYSTEM_FUNCTION, None, false)?;
     while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
         keys.txn().delete(Table::System, libraries.key());
