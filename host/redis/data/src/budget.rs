@@ -379,6 +379,12 @@ impl Budget {
         self.check_memory("the pending reads and writes")
     }
 
+    /// The memory that the commands for replicas may take beside the budget. `None` in a tentative attempt, where
+    /// they count, because exceeding the budget only moves it to a worker.
+    pub(crate) const fn stream_bytes_max(&self) -> Option<usize> {
+        if self.is_tentative { None } else { Some(self.memory_max.saturating_mul(2)) }
+    }
+
     /// Sets the memory that the running script holds. The interpreter enforces that limit.
     pub const fn set_script_values(&mut self, bytes: usize) {
         self.script_values = bytes;

@@ -211,6 +211,12 @@ impl Executor<'_> {
         run: impl FnOnce(&mut Self) -> Answer<Reply>,
     ) -> Answer<Reply> {
         self.atomically(|executor| {
+            if spec.flags.has(Flags::WRITE) && executor.keys.may_expire_unnoticed() {
+                for at in spec.keys.positions(args).unwrap_or_default() {
+                    executor.keys.replicate_absence(args[at])?;
+                }
+            }
+
             let db = executor.db;
             let before = executor.keys.effects().stream.writes;
             let reply = run(executor);

@@ -193,7 +193,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: ADMIN,
             handler: |call| {
-                call.state.pause = call.state.shutdown_pause();
+                call.state.pause = call.state.own_pause();
                 let me = call.client.borrow().id;
                 let others = call.state.clients.iter().filter(|(id, _)| **id != me);
                 for (_, client) in others {

@@ -301,13 +301,14 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
             // Sentinel ignores the reply, and a restart with the old role would lose writes.
             if let Some(text) = conf_file::with_role(&text, &config) {
                 conf_file::replace(file, &text).map_err(fail)?;
+                call.state.config.note_rewritten(&config, true);
             }
             return Err(Fail::text(format!("ERR Rewriting config file: {what}")));
         }
     };
 
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
-    call.state.config.note_rewritten(&config);
+    call.state.config.note_rewritten(&config, false);
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }

@@ -259,9 +259,13 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if let Some(address) = state.remote_statistics().and_then(|remote| remote.follower) {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
-        // A cluster cannot have replicas, so Sentinel must never promote a gateway.
-        let priority =
-            if state.is_standalone() { state.config.text_of("replica-priority") } else { "0".to_owned() };
+        // Sentinel must never promote a gateway, because a cluster cannot have replicas. Nor a server without a
+        // whole copy, whose master would then lose its data to it.
+        let priority = if state.is_standalone() && state.has_whole_copy() {
+            state.config.text_of("replica-priority")
+        } else {
+            "0".to_owned()
+        };
         line(out, format_args!("slave_priority:{priority}"));
         line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_gateway())));
         line(out, format_args!("replica_announced:{}", u8::from(state.config.is_on("replica-announced"))));
@@ -287,7 +291,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         Some((id, offset)) => (id.clone(), (offset + 1).to_string()),
         None => ("0".repeat(40), "-1".to_owned()),
     };
-    line(out, format_args!("master_failover_state:no-failover"));
+    line(out, format_args!("master_failover_state:{}", state.failover_state()));
     line(out, format_args!("master_replid:{}", of.id));
     line(out, format_args!("master_replid2:{second_id}"));
     line(out, format_args!("master_repl_offset:{}", of.offset));

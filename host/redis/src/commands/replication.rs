@@ -4,7 +4,7 @@ use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::replication::replicas::Shown;
 use crate::replication::role::Role;
-use crate::replication::{LinkState, master};
+use crate::replication::{LinkState, failover, master};
 use crate::server::remote::Change;
 
 const SERVER: Command = Command { group: "server", ..Command::NEW };
@@ -15,9 +15,9 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "failover",
         flags: ADMIN.and(Flags::STALE).and(Flags::KEYLESS),
-        handler: |_| Err(Fail::of("ERR FAILOVER is not supported: use REPLICAOF NO ONE on the replica")),
+        handler: failover::failover,
         since: "6.2.0",
-        summary: "Always fails; use REPLICAOF NO ONE on the replica instead.",
+        summary: "Switches roles with a replica, without losing a write.",
         usage: "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
         ..SERVER
     },
@@ -161,15 +161,17 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         call.change(Change::Promote { is_forced: !is_no_one })?;
         return Ok(Reply::Ok);
     }
+    if call.state.resync.failover.is_some() {
+        return Err(Fail::of("ERR REPLICAOF not allowed while failing over."));
+    }
     if is_no_one {
         if call.state.is_replica() {
-            call.state.set_role(call.keys, Role::Master)?;
-            call.state.publish_standing(|standing| standing.promotions += u64::from(standing.was_linked));
-            tracing::info!("this server is a master now");
+            call.state.promote_on_request(call.keys)?;
             call.state.warn_of_sentinels(call.client);
         }
         return Ok(Reply::Ok);
     }
+
     let port = integer(port).ok().and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(Fail::of("ERR Invalid master port"))?;
     let master = (String::from_utf8_lossy(host).into_owned(), port);

@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 use nokv_db::internal::{WritePace, within_budget};
 use tokio::io::AsyncReadExt;
 
-use super::LinkState;
 use super::apply::{Applied, Master};
+use super::failover::IS_MASTER;
 use super::pause::Pause;
 use super::read_ahead::ReadAhead;
 use super::receive::full_sync;
 use super::role::UNSTORED_BYTES_MAX;
 pub use super::wire::Wire;
+use super::{LinkState, room};
 use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
@@ -92,12 +93,24 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             }
             Err(ended) = follow(&shared, &host, port) => ended,
         };
+        if let Ended::Link(error) = &ended {
+            shared.server.borrow_mut().note_failed_handover(error);
+        }
+        if !shared.server.borrow().state.is_replica() {
+            continue;
+        }
+
+        let lacks_space = shared.server.borrow().state.resync.lacks_space;
         let wait = {
             let link = &mut shared.server.borrow_mut().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
             let (wait, error) = match ended {
                 Ended::Rejected(error, up_for) => {
-                    let wait = pause.after_rejection(up_for);
+                    let wait = pause.after_rejection(up_for).min(if lacks_space {
+                        room::RETRY_MAX
+                    } else {
+                        Duration::MAX
+                    });
                     let wait_seconds = wait.as_secs();
                     tracing::error!(
                         host,
@@ -186,6 +199,8 @@ pub async fn handshake(
     wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
     let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
     shared.server.borrow_mut().state.health.shard = shard;
+    room::prefer_full_sync_if_master_has_shrunk(shared, &mut wire).await?;
+
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
         if of.is_anchored {
@@ -194,7 +209,7 @@ pub async fn handshake(
             ("?".to_owned(), "-1".to_owned())
         }
     };
-    let said = wire.call(&[b"PSYNC", id.as_bytes(), from.as_bytes()]).await?;
+    let said = psync(shared, &mut wire, &id, &from).await?;
     let words: Vec<&str> = said.split_whitespace().collect();
     match words[..] {
         ["+CONTINUE", ..] if id == "?" => {
@@ -212,6 +227,23 @@ pub async fn handshake(
         _ => return Err(format!("{REFUSED}{}", said.trim_start_matches('-'))),
     }
     Ok((wire, None))
+}
+
+/// Sends `PSYNC`, and returns the reply. During a failover, it also asks the other server to take over.
+async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str) -> Followed<String> {
+    let request: [&[u8]; 4] = [b"PSYNC", id.as_bytes(), from.as_bytes(), b"FAILOVER"];
+    let takeover = shared.server.borrow_mut().state.ask_for_takeover();
+    let Some(was_in_doubt) = takeover else { return wire.call(&request[..3]).await };
+
+    let said = wire.call(&request).await?;
+    // An earlier request, or somebody else, has promoted it. Two masters would lose writes.
+    let is_master_already = said.strip_prefix('-') == Some(IS_MASTER);
+    if said.starts_with('+') || is_master_already {
+        shared.server.borrow_mut().state.end_failover();
+    } else if !was_in_doubt {
+        shared.server.borrow_mut().give_up_failover(said.trim_start_matches('-'));
+    }
+    if is_master_already { wire.call(&request[..3]).await } else { Ok(said) }
 }
 
 /// An offset awaiting a sync, and the seq that must be durable for it.
@@ -297,6 +329,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             let server = &mut *shared.server.borrow_mut();
             applied = master.apply(server, bytes).map_err(rejected)?;
             applied.is_more |= is_cut;
+            server.state.resync.lacks_space &= applied.taken == 0;
             store_position_if_due(server, &mut stored).map_err(rejected)?;
         }
         taken += applied.taken;

@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
+use nokv_core::formats::redis::{Followed, SPACES, SYSTEM_MASTER};
 
 use super::apply::place;
 use super::follow::SYNC_FILE;
-use super::load_hints::{WAY_OF_COPY, WAY_OF_DUMP};
+use super::load_hints::{WAY_OF_AOF, WAY_OF_COPY, WAY_OF_DUMP};
 use super::receive::not_stored;
+use super::room::Growth;
 use super::temporary::Temporary;
 use crate::aof;
 use crate::config::LOADED;
@@ -25,7 +26,7 @@ use crate::rdb::dump::ABOUT_STREAM_DB;
 use crate::rdb::file::{Record, check_supported, check_with, rest_of};
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
-use crate::rdb::start::{check_file, fill, fill_from_aof, give_up, open};
+use crate::rdb::start::{check_file, fill_at, fill_from_aof, give_up, open};
 use crate::scripts::libraries::Libraries;
 use crate::server::connection::Shared;
 use crate::server::exec::{Server, now_ms};
@@ -52,12 +53,20 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
 /// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With
 /// `skips`, keys of unsupported types are logged instead.
 pub fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
+    check_and_measure(input, skips).map(drop)
+}
+
+pub(super) fn check_and_measure(input: impl std::io::Read, skips: bool) -> Result<Growth, String> {
+    let growth = Growth::default();
     let mut libraries = Libraries::default();
-    let mut accept =
-        |record: &Record| check_supported(record, skips).and_then(|()| check_record(record, &mut libraries));
-    check_with(input, &mut accept)
-        .map(drop)
-        .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))
+    let mut accept = |record: &Record| {
+        growth.note(Some(record));
+        check_supported(record, skips).and_then(|()| check_record(record, &mut libraries))
+    };
+    check_with(growth.reader(input), &mut accept)
+        .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))?;
+    growth.note(None);
+    Ok(growth)
 }
 
 /// Durably renames a synced dump to [`SYNC_FILE`].
@@ -84,23 +93,31 @@ pub(super) async fn fill_from(
     }
     shared.server.borrow_mut().state.drop_replicas();
     shared.server.borrow_mut().state.reset_backlog(false);
-    let history = id.clone();
-    let note = move |keys: &mut Keyspace, loaded: &Loaded| {
-        if let Some(place) = place(&history, offset, loaded.stream_db) {
-            keys.txn().set(Table::System, SYSTEM_MASTER, place);
+    let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Some((id.clone(), offset))).await;
+
+    let server = &mut *shared.server.borrow_mut();
+    let loaded = match filled {
+        Ok(loaded) => loaded,
+        Err(fail) if lacks_space(&fail) && server.state.is_replica() => {
+            server.give_up_load(&dir.join(SYNC_FILE), &fail.line());
+            return Err(format!("the master's data does not fit, so this replica is empty: {}", fail.line()));
+        }
+        Err(fail) => {
+            server.end_for(format!("{}; {WAY_OF_COPY}", fail.line()));
+            return Err(fail.line().into_owned());
         }
     };
-    let filled = fill_server(&shared, dir, SYNC_FILE.to_owned(), Expired::Kept, note).await;
-    let loaded = filled.inspect_err(|error| {
-        shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_COPY}"));
-    })?;
-    let server = &mut *shared.server.borrow_mut();
+    server.state.resync.lacks_space = false;
     server.state.begin_history_at(id, offset, Some(loaded.stream_db));
     if !server.state.is_replica() {
         // `REPLICAOF NO ONE` arrived during the load.
         server.promote();
     }
     Ok(())
+}
+
+fn lacks_space(fail: &Fail) -> bool {
+    matches!(fail, Fail::Store(error) if error.is_no_space())
 }
 
 /// Refuses or lists the keys of unsupported types in `dump.rdb`, before any of it is stored.
@@ -147,7 +164,6 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     };
     let path = dir.join(&name);
     let is_copy = name == SYNC_FILE;
-    let expired = if is_copy { Expired::Kept } else { Expired::LeftOut };
     tracing::info!(file = name, "the database is filled from a file");
     // A master's snapshot was checked when it arrived.
     if !is_copy && !aof::is_name(&name) {
@@ -158,26 +174,38 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
             return shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_DUMP}"));
         }
     }
-    let filled = fill_server(&shared, dir, name, expired, |_, _| {}).await;
-    let Err(error) = filled else { return };
+
+    let way = if is_copy {
+        WAY_OF_COPY
+    } else if aof::is_name(&name) {
+        WAY_OF_AOF
+    } else {
+        WAY_OF_DUMP
+    };
+    let Err(fail) = fill_and_recall(&shared, dir, name).await else { return };
+
+    // A file that would fail again is given up, if the master can replace it or the operator has removed it.
     let file = path.clone();
     let is_sound = tokio::task::spawn_blocking(move || check_file(&file).is_ok()).await.unwrap_or(true);
     let has_other_way = if is_copy { is_replica } else { matches!(path.try_exists(), Ok(false)) };
     let server = &mut *shared.server.borrow_mut();
     let is_stopped = server.state.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
-    if is_stopped || is_sound || !has_other_way {
-        let way = if is_copy { WAY_OF_COPY } else { WAY_OF_DUMP };
-        return server.end_for(format!("{error}; {way}"));
+    if is_stopped || (is_sound && !lacks_space(&fail)) || !has_other_way {
+        return server.end_for(format!("{}; {way}", fail.line()));
     }
-    let emptied = give_up(server.keys.txn().backend().clone(), now_ms());
-    match emptied.and_then(|keys| server.finish_loading(keys)) {
-        Ok(()) => {
-            let next =
-                if is_copy { "the master is asked for its data anew" } else { "the database is empty" };
-            tracing::warn!(error, "a file that was stored in part is given up: {next}");
-        }
-        Err(fail) => server.end_for(fail.line().into_owned()),
-    }
+    server.give_up_load(&path, &fail.line());
+}
+
+/// A master's dump whose load was interrupted has its position in the database. The stream goes on from there.
+async fn fill_and_recall(shared: &Rc<Shared>, dir: PathBuf, name: String) -> Answer<()> {
+    let row = shared.server.borrow().keys.txn_ref().backend().get(Table::System, SYSTEM_MASTER)?;
+    let stored = row.filter(|_| name == SYNC_FILE).map(|row| Followed::decode(&row.value)).transpose()?;
+    let position =
+        stored.map(|stored| (String::from_utf8_lossy(&stored.history).into_owned(), stored.offset));
+    fill_server(shared, dir, name, position).await?;
+
+    let Server { state, keys, .. } = &mut *shared.server.borrow_mut();
+    state.recall_master(keys)
 }
 
 impl Server {
@@ -186,6 +214,24 @@ impl Server {
         self.state.failure = Some(failure);
         self.state.shutdown = true;
         self.state.jobs.done.notify_one();
+    }
+
+    /// Abandons the load of `path`, which has failed with `error`, and serves an empty database.
+    fn give_up_load(&mut self, path: &Path, error: &str) {
+        // The file goes first, because emptying the database may need its space. A start without it gives up too.
+        let is_copy = path.ends_with(SYNC_FILE);
+        if is_copy {
+            remove_copy(path);
+        }
+        let emptied = give_up(self.keys.txn().backend().clone(), now_ms());
+        match emptied.and_then(|keys| self.finish_loading(keys)) {
+            Ok(()) => {
+                let next =
+                    if is_copy { "the master is asked for its data anew" } else { "the database is empty" };
+                tracing::warn!(error, "a file that was stored in part is given up: {next}");
+            }
+            Err(fail) => self.end_for(fail.line().into_owned()),
+        }
     }
 
     /// Serves `keys`, which replaced all data.
@@ -208,36 +254,52 @@ impl Server {
     }
 }
 
-/// Loads a file on a blocking thread. Clients get `LOADING` meanwhile, and also after a failure.
+fn remove_copy(path: &Path) {
+    if let Err(error) = std::fs::remove_file(path)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, "cannot delete {SYNC_FILE}; the next start tries again");
+    }
+}
+
+/// Loads a file on a blocking thread. Clients get `LOADING` meanwhile, and also after a failure. `position` is
+/// the replication id and offset of a master's dump.
 async fn fill_server(
     shared: &Rc<Shared>,
     dir: PathBuf,
     name: String,
-    expired: Expired,
-    note: impl FnOnce(&mut Keyspace, &Loaded) + Send + 'static,
-) -> Result<Loaded, String> {
+    position: Option<(String, u64)>,
+) -> Answer<Loaded> {
     let file = name.clone();
     let config = aof::is_name(&name).then(|| shared.server.borrow().state.config.clone());
     let (progress, backend) = {
         let server = &mut *shared.server.borrow_mut();
         (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
     };
+
     let work = move || -> Answer<_> {
-        let filled = match config {
-            Some(config) => fill_from_aof(backend, &config, &name, now_ms(), &progress)?,
-            None => fill(backend, (&dir, &name), now_ms(), expired, &progress, note)?,
+        if let Some(config) = config {
+            return fill_from_aof(backend, &config, &name, now_ms(), &progress);
+        }
+        let place_in = |db| position.as_ref().and_then(|(id, offset)| place(id, *offset, db));
+        // Only the dump itself says which database the stream has selected.
+        let note = |keys: &mut Keyspace, loaded: &Loaded| {
+            if let Some(place) = place_in(loaded.stream_db) {
+                keys.txn().set(Table::System, SYSTEM_MASTER, place);
+            }
         };
+        let expired = if name == SYNC_FILE { Expired::Kept } else { Expired::LeftOut };
+        let filled = fill_at(backend, (&dir, &name), place_in(0), (now_ms(), expired), &progress, note)?;
         // The data is durable, so a master's dump is no longer needed.
-        if name == SYNC_FILE
-            && let Err(error) = std::fs::remove_file(dir.join(SYNC_FILE))
-        {
-            tracing::warn!(%error, "cannot delete {SYNC_FILE}; the next start tries again");
+        if name == SYNC_FILE {
+            remove_copy(&dir.join(SYNC_FILE));
         }
         Ok(filled)
     };
-    let filled = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
-    let (keys, loaded) = filled.map_err(|fail| fail.line().into_owned())?;
-    shared.server.borrow_mut().finish_loading(keys).map_err(|fail| fail.line().into_owned())?;
+    let (keys, loaded) =
+        tokio::task::spawn_blocking(work).await.map_err(|error| Fail::text(error.to_string()))??;
+
+    shared.server.borrow_mut().finish_loading(keys)?;
     tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
     if loaded.unknown + loaded.modules > 0 {
         tracing::warn!(

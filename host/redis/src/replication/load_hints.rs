@@ -6,10 +6,11 @@ pub(super) const WAY_OF_COPY: &str = "the next start tries again with this file;
                            the master anew";
 pub(super) const WAY_OF_DUMP: &str =
     "the next start tries again with this file; without the file, it begins with no keys";
+pub(super) const WAY_OF_AOF: &str = "the next start tries again with these files; with appendonly no it loads the dump instead, which may be older";
 
 /// Whether the server has stopped because a load failed. The message then has its own hint.
 pub fn is_failed_load(error: &ServeError) -> bool {
-    matches!(error, ServeError::Store(what) if what.contains(WAY_OF_COPY) || what.contains(WAY_OF_DUMP))
+    matches!(error, ServeError::Store(what) if [WAY_OF_COPY, WAY_OF_DUMP, WAY_OF_AOF].iter().any(|way| what.contains(way)))
 }
 
 #[cfg(test)]

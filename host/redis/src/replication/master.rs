@@ -64,6 +64,9 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
         let synced = replica.synced;
         call.state.serve_acked(false, before.0..=acked);
         call.state.serve_acked(true, before.1..=synced);
+        if call.state.resync.failover.is_some() {
+            call.state.jobs.done.notify_one();
+        }
         return Ok(Reply::None);
     }
     let replica = call.state.replication.replicas.entry(id).or_insert_with(Replica::new);
@@ -103,6 +106,15 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     if wants_stream && call.keys.is_shared() {
         return Err(NO_REPLICAS);
     }
+    if call.state.resync.failover.is_some() {
+        return Err(Fail::of("NOMASTERLINK Can't SYNC while failing over"));
+    }
+    if let [_, name, _, word, ..] = call.args
+        && is(word, "failover")
+        && wants_stream
+    {
+        super::failover::take_over(call, name)?;
+    }
     if call.state.is_replica() && call.state.replication.link.state != super::LinkState::Up {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
@@ -135,6 +147,12 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
     client.feed = Some(Box::default());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     replica.attach(&client, Stage::Online, offset);
+    // The request acknowledges this offset. Otherwise the backlog would drop what it has sent, although a server
+    // that cannot apply it asks for it again.
+    if replica.port != 0 {
+        replica.has_acked = true;
+        replica.acked = offset;
+    }
     state.resync.retention.note_return(&replica.name());
     state.resync.syncs.partial += 1;
     match replica.knows_names {
@@ -277,8 +295,8 @@ fn watch(replica: &mut Replica, client: &mut Client, timeout: Duration, backlog_
 
 fn ping_if_due(state: &mut State) {
     let period = Duration::from_secs(state.config.replicated.ping_seconds);
-    // A master that stops ahead of its replica could not follow it without a full sync.
-    let is_stopping = state.shutdown_pause().is_some();
+    // A master that stops or hands over ahead of its replica could not follow it without a full sync.
+    let is_stopping = state.own_pause().is_some();
     // After a restart or a promotion, the first period begins with the first replica.
     let last = *state.replication.pinged.get_or_insert_with(Instant::now);
     if !is_stopping && last.elapsed() >= period {

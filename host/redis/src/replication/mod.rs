@@ -2,16 +2,19 @@
 //!
 //! ```text
 //! role      changes of the role and of the id; the stored position
+//! failover  a planned switch of the roles
 //! follow    a replica's connection to its master: handshake, full or partial sync, command stream
 //!   wire        TCP or TLS
 //!   receive     stores the dump of a full sync
 //!   load        loads that, or a file at startup
 //!   read_ahead  loads the cold keys of the next commands
+//!   room        what a replica does when its disk is full
 //!   apply       applies the command stream
 //! master    REPLCONF, PSYNC and WAIT
 //!   replicas    their stages and acknowledgements
 //!   feed        fills their output buffers, from a `dump` and from the backlog
 //!   retention   what the backlog keeps: in memory (`backlog`), and on the disk (`spill`)
+//!   kept        the file that carries it over a clean stop
 //! effects   rewrites commands into a deterministic form
 //! sentinels what Redis Sentinel learns of this server, and may do to it
 //! report    counters, metrics and conditions
@@ -25,8 +28,10 @@ pub mod apply;
 pub mod backlog;
 pub mod dump;
 pub mod effects;
+pub(crate) mod failover;
 mod feed;
 pub mod follow;
+pub(crate) mod kept;
 pub mod load;
 pub(crate) mod load_hints;
 pub mod master;
@@ -37,6 +42,7 @@ pub mod replicas;
 pub(crate) mod report;
 pub(crate) mod retention;
 pub(crate) mod role;
+mod room;
 mod sentinels;
 mod spill;
 pub(crate) mod temporary;
@@ -123,6 +129,9 @@ pub struct Replication {
 /// [`Replication`], whose list of fields is released API.
 #[derive(Default)]
 pub(crate) struct Resync {
+    pub(crate) failover: Option<failover::Failover>,
+    /// The stream has stopped at a command for which the disk has no room.
+    lacks_space: bool,
     pub(crate) lineage: role::Lineage,
     pub(crate) retention: retention::Retention,
     pub(crate) syncs: report::Syncs,

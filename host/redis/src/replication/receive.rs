@@ -22,7 +22,8 @@ use nokv_db::internal::BulkFile;
 use super::LinkState;
 use super::backlog::CHUNK_BYTES;
 use super::follow::{BUSY_PAUSE, Followed, MARK_BYTES, Wire};
-use super::load::{check_snapshot, fill_from};
+use super::load::{check_and_measure, fill_from};
+use super::room::Growth;
 use super::temporary::{DUMP, Temporary};
 use crate::rdb::admitted::Admitted;
 use crate::rdb::save::create_private;
@@ -48,7 +49,9 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     let backend = shared.server.borrow().keys.txn_ref().backend().clone();
     let arriving = Temporary::new(&dir, DUMP);
     let file = create_private(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
-    let out = Admitted::new(BulkFile::new(file), &backend, &dir, &NEVER_STOPPED);
+    let mut out = Admitted::new(BulkFile::new(file), &backend, &dir, &NEVER_STOPPED);
+    // On a full disk, only a smaller copy frees space, so it may take what the database has left free.
+    out.is_exempt = shared.server.borrow().state.resync.lacks_space;
     let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
     let out = FrameEncoder::with_frame_info(frame, BufWriter::with_capacity(CHUNK_BYTES, out));
     let out = receive(shared, wire, &dir, out).await?;
@@ -56,8 +59,10 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     let skips = shared.server.borrow().state.config.skips_unsupported();
     let path = arriving.path().to_owned();
     let checked = tokio::task::spawn_blocking(move || {
-        finish(out, backend.space().disk.unwrap_or(0)).map_err(|error| not_stored(&path, &error))?;
-        check_snapshot(open(&path).map_err(|fail| fail.line().into_owned())?, skips)
+        let admitted = finish(out).map_err(|error| not_stored(&path, &error))?;
+        let growth = check_and_measure(open(&path).map_err(|fail| fail.line().into_owned())?, skips)?;
+        check_room(&admitted, &growth, backend.space().disk.unwrap_or(0))
+            .map_err(|error| not_stored(&path, &error))
     });
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
     // A running script would go on to read partial data.
@@ -73,13 +78,19 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }
 
-/// Syncs the file, and checks that its keys can replace `old_bytes` of data. They take at least about its own
-/// size.
-fn finish(out: Compressed, old_bytes: u64) -> io::Result<()> {
+/// Syncs the file.
+fn finish(out: Compressed) -> io::Result<Admitted<'static, BulkFile>> {
     let admitted = out.finish()?.into_inner().map_err(|error| error.into_error())?;
-    let file = &admitted.out.file;
-    file.sync_all()?;
-    let more_bytes = file.metadata()?.len().saturating_sub(old_bytes);
+    admitted.out.file.sync_all()?;
+    Ok(admitted)
+}
+
+/// Checks that the keys of the file can replace `old_bytes` of data.
+fn check_room(admitted: &Admitted<'_, BulkFile>, growth: &Growth, old_bytes: u64) -> io::Result<()> {
+    let more_bytes = growth.stored_bytes(admitted.out.file.metadata()?.len()).saturating_sub(old_bytes);
+    if more_bytes == 0 {
+        return Ok(());
+    }
     admitted
         .admit(more_bytes)
         .map_err(|error| io::Error::other(format!("loading it takes {more_bytes} more bytes: {error}")))

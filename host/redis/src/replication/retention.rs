@@ -29,7 +29,7 @@ const DISKLESS_BYTES: usize = 256 << 20;
 const ABSENT_BYTES_MIN: u64 = 1 << 30;
 const ABSENT_REPLICAS_MAX: usize = 64;
 /// Stands for the replicas of the former master, or of this server before its restart.
-const UNKNOWN_REPLICAS: &str = "";
+pub(super) const UNKNOWN_REPLICAS: &str = "";
 /// Once one replica is there, the others are awaited only this long.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(300);
 
@@ -150,6 +150,14 @@ impl State {
                 absent.offset = u64::MAX;
             }
         }
+    }
+
+    /// The start of what the backlog has and some replica may lack.
+    pub(crate) fn first_unacknowledged_offset(&self) -> Option<u64> {
+        let servers = self.replicas().filter(|(_, replica)| replica.has_acked && replica.port != 0);
+        let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
+        let first = servers.map(|(_, replica)| replica.acked).chain(absent).min()?;
+        Some(first.max(self.backlog_start()?)).filter(|first| *first < self.replication.offset)
     }
 
     fn first_needed_offset(&self) -> u64 {

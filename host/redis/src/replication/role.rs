@@ -81,6 +81,30 @@ impl State {
         Ok(())
     }
 
+    /// Makes this replica a master, because an operator, Sentinel or its master has asked for that.
+    pub(crate) fn promote_on_request(&mut self, keys: &mut Keyspace) -> Answer<()> {
+        self.set_role(keys, Role::Master)?;
+        self.publish_standing(|standing| standing.promotions += u64::from(standing.was_linked));
+        tracing::info!("this server is a master now");
+        Ok(())
+    }
+
+    /// Whether the data is all of some master's at one moment, and can go on from there.
+    pub(crate) const fn has_whole_copy(&self) -> bool {
+        self.replication.is_anchored && self.loading.is_none()
+    }
+
+    /// For a commit whose commands were too many to record: every replica needs a full sync.
+    pub(crate) fn abandon_stream(&mut self) {
+        tracing::warn!(
+            "a transaction or script has too many writes to pass on: the replicas get a full sync"
+        );
+        // `WAIT` must not count a replica that lacks this commit.
+        self.replication.offset += 1;
+        self.drop_replicas();
+        self.reset_backlog(false);
+    }
+
     /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a
     /// replica.
     pub(crate) fn end_link(&mut self) {
@@ -127,7 +151,10 @@ impl State {
         }
         let followed = Followed::decode(&row.value)?;
         self.return_to(&followed);
-        self.resync.lineage.has_local_writes = !self.config.replicated.is_read_only;
+        self.restore_backlog(&followed);
+        // Releases up to 0.7 did not record local writes.
+        self.resync.lineage.has_local_writes =
+            !self.config.replicated.is_read_only || position::has_local_writes(&**keys.txn().backend())?;
         if !self.is_replica() {
             self.set_role(keys, Role::Master)?;
             self.resync.lineage.start = self
@@ -138,7 +165,7 @@ impl State {
         Ok(())
     }
 
-    fn return_to(&mut self, position: &Followed) {
+    pub(super) fn return_to(&mut self, position: &Followed) {
         let id = String::from_utf8_lossy(&position.history).into_owned();
         self.begin_history_at(id, position.offset, Some(position.db));
     }
@@ -160,6 +187,16 @@ impl Server {
             && seq == self.keys.txn().backend().seq()
         {
             self.state.return_to(&position);
+        }
+    }
+
+    /// The id and offset that [`Server::store_position`] would store now.
+    pub(super) fn position_to_store(&self) -> (String, u64) {
+        match &self.state.resync.lineage.start {
+            Some(StartPoint { position, seq }) if *seq == self.keys.txn_ref().backend().seq() => {
+                (String::from_utf8_lossy(&position.history).into_owned(), position.offset)
+            }
+            _ => (self.state.replication.id.clone(), self.state.replication.offset),
         }
     }
 

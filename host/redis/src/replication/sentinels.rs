@@ -63,6 +63,8 @@ mod tests {
         let settings = "slave-priority 7 replica-announced no replica-announce-ip a replica-announce-port 9";
         assert_eq!(bench.run(&format!("CONFIG SET {settings}")), "+OK");
         assert_eq!(bench.run("REPLICAOF master 1"), "+OK");
+        assert!(bench.run("INFO replication").contains("slave_priority:0"), "it has no copy yet");
+        bench.server.state.begin_history_at(crate::replication::new_id(), 0, None);
         let info = bench.run("INFO replication");
         assert!(info.contains("slave_priority:7") && info.contains("replica_announced:0"), "{info}");
         assert_eq!(bench.server.state.announced_address(), ("a".to_owned(), 9));

@@ -107,17 +107,24 @@ impl Wire {
     /// Asks whether the master is a node of a Redis Cluster. One that refuses `INFO` counts as a single
     /// server.
     pub(super) async fn is_shard(&mut self) -> Followed<bool> {
-        let header = self.call(&[b"INFO", b"cluster"]).await?;
-        let Some(Ok(length)) = header.strip_prefix('$').map(str::parse::<usize>) else { return Ok(false) };
+        Ok(self.info("cluster").await?.contains("cluster_enabled:1"))
+    }
+
+    /// A section of the master's `INFO`, or nothing if it refuses that.
+    pub(super) async fn info(&mut self, section: &str) -> Followed<String> {
+        let header = self.call(&[b"INFO", section.as_bytes()]).await?;
+        let Some(Ok(length)) = header.strip_prefix('$').map(str::parse::<usize>) else {
+            return Ok(String::new());
+        };
         if length > READ_BYTES {
-            return Err("the master's reply to INFO cluster is too long".to_owned());
+            return Err(format!("the master's reply to INFO {section} is too long"));
         }
         while self.input.len() < length {
             self.read().await?;
         }
         // The line break that follows reads as a keepalive.
         let text: Vec<u8> = self.input.drain(..length).collect();
-        Ok(String::from_utf8_lossy(&text).contains("cluster_enabled:1"))
+        Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     /// Buffers the stream and sends keepalives until `work` completes.

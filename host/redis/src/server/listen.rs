@@ -30,7 +30,7 @@ use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
 use crate::replication::temporary::remove_leftovers;
-use crate::replication::{follow, load};
+use crate::replication::{follow, kept, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
 
@@ -313,6 +313,7 @@ impl Bound {
             remove_leftovers(&state.config.dir, to_load.as_deref());
             state.resync.retention.backend = Some(backend.clone());
             state.recall_master(&mut keys)?;
+            kept::remove(&state.config.dir);
         }
         state.scripts.libraries.restore(backend.as_ref())?;
         state.remote_status.host.clone_from(&self.host);
@@ -377,6 +378,8 @@ impl Bound {
             task.abort();
         }
         following.abort();
+        // Before the replicas are disconnected, which forgets how far each has come.
+        let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
@@ -389,6 +392,9 @@ impl Bound {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         drop(shared.threads.take());
+        if let Some(from) = needed_from {
+            kept::save(&shared, from).await;
+        }
         let load_runs =
             |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_gateway();
         let is_loading = load_runs(&shared.server.borrow().state);
@@ -497,6 +503,7 @@ impl Server {
             return;
         }
         self.look_at_replicas();
+        self.advance_failover();
         // Completing a save or a job needs its own transaction, so wait until no script is paused.
         if !self.is_busy() {
             self.look_at_saver();

@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::state::{Pause, State};
+use super::state::State;
 use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
@@ -56,11 +56,6 @@ pub(crate) fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 impl State {
-    /// The pause that remains when that of `CLIENT PAUSE` ends.
-    pub(crate) fn shutdown_pause(&self) -> Option<Pause> {
-        self.stopping.is_some().then(|| Pause { until: Instant::now(), is_for_all: false })
-    }
-
     /// `has` says whether the request has an option. A script that does not end must not delay the stop.
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
         let saves =
@@ -70,7 +65,7 @@ impl State {
 
     fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
         let seconds = self.config.text_of("shutdown-timeout").parse::<u64>().unwrap_or(0);
-        self.pause.get_or_insert(Pause { until: Instant::now(), is_for_all: false });
+        self.pause_writes();
         let stopping = self.stopping.get_or_insert_default();
         stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
         stopping.saves = has("save") || (stopping.saves && !has("nosave"));

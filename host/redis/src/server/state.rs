@@ -385,9 +385,7 @@ impl State {
         if let Some(loan) = &mut self.ledger.loan {
             loan.tick(self.clients_bytes + self.pool.reserved());
         }
-        if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
-            self.end_pause();
-        }
+        self.end_pause_if_due();
     }
 
     /// Reserves `kept` file descriptors for the store, lowering `maxclients` if necessary.
@@ -405,9 +403,26 @@ impl State {
         }
     }
 
-    /// Ends `CLIENT PAUSE` and wakes all clients. During a shutdown, writes stay paused.
+    /// Pauses writes for as long as [`State::own_pause`] says so.
+    pub(crate) fn pause_writes(&mut self) {
+        self.pause.get_or_insert(Pause { until: Instant::now(), is_for_all: false });
+    }
+
+    /// The pause of a shutdown or a failover, which remains when that of `CLIENT PAUSE` ends.
+    pub(crate) fn own_pause(&self) -> Option<Pause> {
+        let is_needed = self.stopping.is_some() || self.resync.failover.is_some();
+        is_needed.then(|| Pause { until: Instant::now(), is_for_all: false })
+    }
+
+    pub(crate) fn end_pause_if_due(&mut self) {
+        if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
+            self.end_pause();
+        }
+    }
+
+    /// Ends `CLIENT PAUSE` and wakes all clients. During a shutdown or a failover, writes stay paused.
     pub fn end_pause(&mut self) {
-        self.pause = self.shutdown_pause();
+        self.pause = self.own_pause();
         self.resume_tasks();
         for client in self.clients.values() {
             client.borrow().wake.notify_one();

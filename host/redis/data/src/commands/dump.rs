@@ -193,7 +193,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 
     // Validate the whole payload before changing anything.
     let kind = rdb::check(body, check_name)?;
-    if body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type) {
+    if has_field_expiry(body) {
         call.keys.allow_field_expiry()?;
     }
     if kind == Kind::Json {
@@ -215,6 +215,9 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     store(call, key, kind, body, expires_at)?;
+    if call.keys.effects().stream.is_on {
+        replicate_portably(call, kind, body, expires_at)?;
+    }
     let space = call.keys.space(call.db);
     if let Some(seconds) = options.idle_seconds {
         call.keys.uses().set_idle(space, key, seconds, now);
@@ -225,6 +228,59 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 
     call.event(Class::GENERIC, "restore", key);
     Ok(Reply::Ok)
+}
+
+fn has_field_expiry(body: rdb::Body<'_>) -> bool {
+    body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type)
+}
+
+/// Redis and Valkey refuse each other's newer payloads, and a replica then drops the key without a word. So such
+/// a `RESTORE` is passed on in a form that both take.
+fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expires_at: u64) -> Answer<()> {
+    /// The last version of a payload that Redis 7.0 and all of Valkey read.
+    const COMMON_VERSION: u16 = 10;
+    let key = call.args[1];
+    let time = expires_at.to_string();
+    let words = |words: &[&[u8]]| Vec::from_iter(words.iter().map(|word| word.to_vec()));
+
+    if has_field_expiry(body) {
+        let now = call.keys.now();
+        let mut commands = vec![words(&[b"DEL", key])];
+        rdb::each(body, |element| {
+            match element {
+                Element::Pair(field, value) | Element::Expiring(field, value, 0) => {
+                    commands.push(words(&[b"HSET", key, field, value]))
+                }
+                Element::Expiring(field, value, at) if at > now => {
+                    commands.push(words(&[b"HSET", key, field, value]));
+                    commands.push(words(&[
+                        b"HPEXPIREAT",
+                        key,
+                        at.to_string().as_bytes(),
+                        b"FIELDS",
+                        b"1",
+                        field,
+                    ]));
+                }
+                _ => {}
+            }
+            Ok(())
+        })?;
+        commands.extend((expires_at != 0).then(|| words(&[b"PEXPIREAT", key, time.as_bytes()])));
+        call.replicate_as(|| commands);
+        return Ok(());
+    }
+
+    // An older version of a stream would lose its producers.
+    let version =
+        call.args[3][body.bytes.len()..].first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
+    if version > COMMON_VERSION
+        && kind != Kind::Stream
+        && let Some(own) = payload(call, key)?
+    {
+        call.replicate_as(|| vec![words(&[b"RESTORE", key, time.as_bytes(), &own, b"REPLACE", b"ABSTTL"])]);
+    }
+    Ok(())
 }
 
 /// Streams a payload's elements into a key, which must not exist.

@@ -117,7 +117,9 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let mut claimed = Vec::new();
     for id in wanted {
         let before = groups::pending(call.keys, &of, &group, id)?;
-        if !stream::has(call.keys, &of, id)? {
+        // A master's `XNACK` arrives as a claim, and keeps a deleted entry pending.
+        let is_release = call.session.is_master && args[3] == groups::RELEASED && before.is_some();
+        if !is_release && !stream::has(call.keys, &of, id)? {
             // The entry was deleted, so drop it from the pending list.
             if let Some(before) = before {
                 groups::forget(call.keys, &of, &mut group, &mut consumer, &before)?;

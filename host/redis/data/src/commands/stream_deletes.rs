@@ -204,8 +204,8 @@ fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
         let deliveries = before.as_ref().map_or(0, |before| before.deliveries);
         let delivery = (id, 0, release.deliveries.unwrap_or((release.by_mode)(deliveries)));
         groups::give(call.keys, &of, &mut group, (before.as_ref(), &mut holder), delivery)?;
-        // This replicates as `XCLAIM`. If the entry was deleted, the replica drops it from the pending list
-        // now, and this server does so at the next claim.
+        // This replicates as `XCLAIM`. If the entry was deleted, a Redis replica drops it from the pending
+        // list now, and NoKV does so at the next claim.
         call.replicate_as(|| vec![stream_effects::given(key, &group, RELEASED, delivery)]);
         released += 1;
     }

@@ -152,6 +152,9 @@ pub struct Stream {
     /// Commands to propagate instead of the current one, if its handler rewrote it.
     #[doc(hidden)]
     pub replacement: Option<Vec<Vec<Vec<u8>>>>,
+    /// The commands took too much memory, and were dropped. Replicas cannot follow this commit.
+    #[doc(hidden)]
+    pub is_lost: bool,
 }
 
 impl Stream {
@@ -173,7 +176,9 @@ impl Stream {
         if self.depth == 0 {
             self.unit += 1;
         }
-        self.said.push(Said { unit: self.unit, db, args });
+        if !self.is_lost {
+            self.said.push(Said { unit: self.unit, db, args });
+        }
     }
 }
 
@@ -221,6 +226,7 @@ impl Effects {
         self.counts = CountChanges::default();
         self.expired = 0;
         self.stream.said.clear();
+        self.stream.is_lost = false;
         self.stream.changes = 0;
         self.stream.depth = 0;
         self.stream.is_paused = false;

@@ -10,6 +10,13 @@ use super::backend::{Backend, CommitError, Table};
 use super::txn::Txn;
 use crate::fail::Answer;
 
+/// The system row that says that a replica's own clients have written since its last full sync.
+pub const LOCAL_WRITES: &[u8] = b"local";
+
+pub fn has_local_writes(backend: &dyn Backend) -> Result<bool> {
+    Ok(backend.get(Table::System, LOCAL_WRITES)?.is_some())
+}
+
 /// Stores an encoded position in a commit of its own.
 pub fn store(backend: &Arc<dyn Backend>, position: Vec<u8>) -> Result<()> {
     let mut txn = Txn::new(backend.clone());
@@ -21,11 +28,12 @@ pub fn store(backend: &Arc<dyn Backend>, position: Vec<u8>) -> Result<()> {
 
 /// Deletes the position in a commit of its own. A crash that undoes this also undoes all later writes.
 pub fn forget(backend: &Arc<dyn Backend>) -> Result<()> {
-    if backend.get(Table::System, SYSTEM_MASTER)?.is_none() {
+    if backend.get(Table::System, SYSTEM_MASTER)?.is_none() && !has_local_writes(&**backend)? {
         return Ok(());
     }
     let mut txn = Txn::new(backend.clone());
     txn.delete(Table::System, SYSTEM_MASTER);
+    txn.delete(Table::System, LOCAL_WRITES);
     commit(txn)
 }
 

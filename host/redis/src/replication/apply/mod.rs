@@ -30,6 +30,9 @@ use crate::server::pipeline::{Apart, Pipeline};
 /// Commands applied before yielding to clients.
 const AT_ONCE: usize = 256;
 
+/// Redis takes more arguments than a client may send here, and passes them on.
+const LIMITS: Limits = Limits { args_max: i32::MAX as usize, ..Limits::USUAL };
+
 /// Codes of errors that say that a command may not run here or now.
 const REFUSALS: &[&str] = &[
     "BUSY",
@@ -116,7 +119,7 @@ impl Master {
             let rest = bytes.get(at..).unwrap_or_default();
             let is_enough = (done >= AT_ONCE || (pipeline.is_empty() && server.are_writes_stopped()))
                 && self.client.borrow().queue.is_none();
-            let request = if is_enough { Ok(None) } else { parser.parse(rest, &Limits::USUAL) };
+            let request = if is_enough { Ok(None) } else { parser.parse(rest, &LIMITS) };
             let Ok(Some(request)) = request else {
                 if !pipeline.is_empty() {
                     result = self.commit_pipeline(
@@ -264,6 +267,7 @@ impl Master {
         if self.is_file {
             return format!("cannot apply {command}: {}", fail.line());
         }
+        server.state.resync.lacks_space = matches!(fail, Fail::Store(error) if error.is_no_space());
         let replication = &mut server.state.replication;
         let is_permanent = match fail {
             Fail::Store(Error::BatchTooLarge { .. }) => true,

@@ -234,6 +234,9 @@ impl State {
         if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {
             self.common.committed.set(self.common.committed.get().max(seq));
         }
+        if std::mem::take(&mut effects.stream.is_lost) && self.feeds_replicas() {
+            self.abandon_stream();
+        }
         if !effects.stream.said.is_empty() {
             self.feed(&std::mem::take(&mut effects.stream.said));
         }

@@ -21,6 +21,8 @@ pub(super) struct Counted {
     touched: usize,
     read: usize,
     bytes: usize,
+    /// The commands for replicas count apart.
+    stream_bytes: usize,
 }
 
 /// Returns the size of the entries from index `counted` on, and advances `counted` past them.
@@ -35,7 +37,7 @@ impl Counted {
             Notice::Event(event) => event.key.len(),
             Notice::Message { channel, message, .. } => channel.len() + message.len(),
         });
-        self.bytes += new_bytes(&effects.stream.said, &mut self.said, |said| {
+        self.stream_bytes += new_bytes(&effects.stream.said, &mut self.said, |said| {
             said.args.iter().map(|arg| ITEM_BYTES + arg.len()).sum()
         });
         self.bytes += new_bytes(&effects.touched, &mut self.touched, |(_, key)| key.len());
@@ -72,7 +74,20 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn charge_pending(&mut self) -> Answer<()> {
         self.budget.note_value(self.txn.changes().largest_value());
-        self.budget.set_pending_writes(self.txn.memory() + self.counted.update(&self.effects))
+        let mut bytes = self.txn.memory() + self.counted.update(&self.effects);
+
+        // A command that works without replicas must work with them. Beyond an allowance of their own, they get a
+        // full sync instead.
+        match self.budget.stream_bytes_max() {
+            None => bytes += self.counted.stream_bytes,
+            Some(bytes_max) if self.counted.stream_bytes > bytes_max => {
+                self.effects.stream.said = Vec::new();
+                self.effects.stream.is_lost = true;
+                self.counted.stream_bytes = 0;
+            }
+            Some(_) => {}
+        }
+        self.budget.set_pending_writes(bytes)
     }
 
     /// Charges one cursor per collection before a merge scan starts, because a command may name the same

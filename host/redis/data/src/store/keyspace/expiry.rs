@@ -295,6 +295,29 @@ impl Keyspace {
         }
     }
 
+    /// Whether keys can expire without a write, because another program has set their expiry.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_expire_unnoticed(&mut self) -> bool {
+        !self.is_shared && self.counts.may_have_strays()
+    }
+
+    /// For a key that a command is about to write: if it is missing, replicas may still have it, so they delete
+    /// it first.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    pub fn replicate_absence(&mut self, key: &[u8]) -> Answer<()> {
+        if key.len() <= nokv_core::formats::redis::NAME_BYTES_MAX
+            && self.txn.expiry_of(Table::Keys(0), key)?.is_none_or(|time| self.is_over(time))
+        {
+            let db = self.db_of(0);
+            self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
+        }
+        Ok(())
+    }
+
     /// Records an expired key that a read encountered.
     pub(super) fn meet(&mut self, db: u8, key: &[u8]) {
         if self.met.len() < MET_MAX {
@@ -314,6 +337,8 @@ impl Keyspace {
             None => {
                 self.unweigh(space, key)?;
                 self.txn.delete(Table::Keys(space), key);
+                let db = self.db_of(space);
+                self.effects.gone(db, key);
                 Ok(())
             }
         }

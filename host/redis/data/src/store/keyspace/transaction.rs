@@ -74,6 +74,15 @@ impl Keyspace {
         {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
+        // The master's commands run at time 0.
+        if self.own.is_some()
+            && self.now != 0
+            && self.effects.stream.changes > 0
+            && !self.is_shared
+            && !self.txn.changes().is_empty()
+        {
+            self.txn.set(Table::System, crate::store::position::LOCAL_WRITES, Vec::new());
+        }
 
         let checked = self.numbers.check().and_then(|()| self.colocate_changed()).map_err(CommitError::Store);
         if !self.is_shared {
