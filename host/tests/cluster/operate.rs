@@ -62,6 +62,8 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
     // Nobody could take what store 3 has.
     let said = refused(&["cluster", "drain", "3", "--pd-addr", &at]);
     assert!(said.contains("no other node can take") && said.contains("nokv serve --join"), "{said}");
+    let said = refused(&["cluster", "remove", "3", "--pd-addr", &at]);
+    assert!(said.contains("node 3 works") && said.contains("--force"), "{said}");
     let said = refused(&["cluster", "add", "9", "--pd-addr", &at]);
     assert!(said.contains("the cluster has no node 9"), "{said}");
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::client::store::{REFUSED_TIMEOUT, next_step, wait_for_listener};
 use super::client::waiting::Waiting;
 use super::operate::overview::Overview;
-use super::subcommands::{ClusterCommand, DeadlineArgs, LeaveArgs, SplitArgs};
+use super::subcommands::{ClusterCommand, DeadlineArgs, LeaveArgs, RemoveArgs, SplitArgs};
 use crate::args::bytes_of;
 use crate::output;
 use crate::output::progress::{Progress, Unit};
@@ -27,6 +27,7 @@ mod erase;
 mod follower_reports;
 pub(crate) mod overview;
 mod recover;
+mod removal;
 mod retention;
 mod settings;
 mod status;
@@ -203,9 +204,12 @@ impl<B: Backend> Session<'_, B> {
                 }
                 self.leave(&admin, args, StoreState::Leaving)
             }
-            ClusterCommand::Remove(args) => {
+            ClusterCommand::Remove(RemoveArgs { leave: args, force }) => {
                 let admin = open(&args.deadline)?;
                 let overview = admin.overview_with(args.store)?;
+                if !*force {
+                    removal::check(&admin.survey(&admin.surveyor())?, args.store)?;
+                }
                 if overview.stuck(args.store).is_some() {
                     self.note(
                         "no other node can take its replicas: regions are under-replicated until you add a node with \

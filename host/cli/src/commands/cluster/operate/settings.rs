@@ -206,7 +206,9 @@ impl<B: Backend> Session<'_, B> {
         let cells = row.cells();
         self.done(format!("{} is {} ({})", cells[0], cells[1], cells[2]), row.json())?;
         match (setting, value) {
-            (Setting::Replicas, Some(1)) => self.note("with one replica, the loss of any disk loses data"),
+            (Setting::Replicas, Some(1)) => self.note(
+                "with one replica, the loss of any disk loses data: nokv cluster set replicas 3 restores the copies",
+            ),
             (Setting::GcLifetime, _) => {
                 self.note("versions that were already garbage-collected stay unreadable")
             }

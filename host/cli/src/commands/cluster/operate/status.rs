@@ -24,12 +24,12 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Admin {
-    fn surveyor(&self) -> Surveyor<Wire> {
+    pub(super) fn surveyor(&self) -> Surveyor<Wire> {
         Surveyor::new(self.client.cluster().clone(), NODE_TIMEOUT_MS)
     }
 
     /// Takes one survey. Fails at once if the nodes deny access.
-    fn survey(&self, surveyor: &Surveyor<Wire>) -> Result<Survey> {
+    pub(super) fn survey(&self, surveyor: &Surveyor<Wire>) -> Result<Survey> {
         let survey =
             self.client.wait(async { Ok(surveyor.survey().await) }).map_err(|error| self.fail(&error))?;
         match &survey.error {

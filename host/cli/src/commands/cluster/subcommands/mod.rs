@@ -139,7 +139,10 @@ Example:
     /// The scheduler does this automatically once the node has been down for `replace-after`. For a node that
     /// still works, use `nokv cluster drain`. If no other node can take the replicas, the regions continue
     /// with the next lower odd number of voters.
-    Remove(LeaveArgs),
+    ///
+    /// Refuses a node that answers, if no other node can take its replicas, or if one of its regions has
+    /// another voter that is down. `nokv cluster add` undoes a removal.
+    Remove(RemoveArgs),
 
     /// Return a drained or removed node to service
     ///
@@ -319,6 +322,18 @@ pub struct LeaveArgs {
     /// The time limit.
     #[command(flatten)]
     pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster remove`.
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// The node, and how long to wait.
+    #[command(flatten)]
+    pub leave: LeaveArgs,
+
+    /// Remove a node that still works, even if that lowers the fault tolerance
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// `nokv cluster add`.
