@@ -46,10 +46,14 @@ impl StoreView {
         !self.is_stopping && !matches!(self.sick, Sickness::Stalled | Sickness::Exhausted)
     }
 
-    /// Whether the scheduler may give the store a replica of the region. A PD node holds only the control
-    /// region.
+    /// A PD node holds only the control region.
+    fn is_meant_for(&self, view: &RegionView) -> bool {
+        !self.info.no_data || view.region.id == control::REGION
+    }
+
+    /// Whether the scheduler may give the store a replica of the region.
     fn may_hold(&self, view: &RegionView) -> bool {
-        self.state == StoreState::Good && (!self.info.no_data || view.region.id == control::REGION)
+        self.state == StoreState::Good && self.is_meant_for(view)
     }
 }
 
@@ -234,8 +238,19 @@ impl Survey {
     /// The target number of voters: the replication factor, capped at the largest odd number of eligible
     /// stores.
     fn wanted(&self, view: &RegionView) -> usize {
-        let eligible = self.stores.iter().filter(|store| store.may_hold(view)).count();
-        let odd = eligible - usize::from(eligible.is_multiple_of(2) && eligible > 0);
+        self.voters_on(self.stores.iter().filter(|store| store.may_hold(view)).count())
+    }
+
+    /// The number of voters that a healthy region has. Unlike [`Self::wanted`], it does not fall when a store
+    /// is given up. It is below the replication factor only in a cluster that has yet to grow to it.
+    fn expected(&self, view: &RegionView) -> usize {
+        let counts = |store: &&StoreView| store.state != StoreState::Leaving && store.is_meant_for(view);
+        self.voters_on(self.stores.iter().filter(counts).count())
+    }
+
+    /// The number of voters of a region that can use this many stores.
+    fn voters_on(&self, stores: usize) -> usize {
+        let odd = stores - usize::from(stores.is_multiple_of(2) && stores > 0);
         usize::try_from(self.replicas).unwrap_or(usize::MAX).min(odd)
     }
 
@@ -245,13 +260,13 @@ impl Survey {
         has_surplus || view.replicas.iter().any(|replica| replica.votes[1])
     }
 
-    /// Counts the regions with fewer voters than their target. Voters on stores that are given up do not
-    /// count.
+    /// Counts the regions with fewer voters than the replication factor, as far as the cluster has ever had
+    /// the stores for it. Voters on stores that are given up do not count.
     pub fn under_replicated_regions(&self) -> usize {
         let is_kept = |id| self.store(id).is_some_and(|store| store.state != StoreState::Gone);
         let is_short = |view: &&RegionView| {
             let voters = view.replicas.iter().filter(|replica| replica.votes[0] && is_kept(replica.store));
-            voters.count() < self.wanted(view)
+            voters.count() < self.expected(view)
         };
         self.regions.iter().filter(is_short).count()
     }

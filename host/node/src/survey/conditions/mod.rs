@@ -158,7 +158,7 @@ impl Survey {
                 self.under_replicated_regions(),
                 "under_replicated",
                 "with too few replicas",
-                "wait, or add a node",
+                "wait, or add a node; to stay with fewer nodes, lower nokv cluster set replicas",
             ),
         ];
 

@@ -140,3 +140,25 @@ fn a_lost_data_region_leaves_its_surviving_node_ready() {
     assert!(survey.why_unavailable().is_some());
     assert_eq!(survey.why_unready(1, false), None);
 }
+
+#[test]
+fn regions_stay_under_replicated_after_a_removal_until_replicas_is_lowered() {
+    let mut survey = four();
+    survey.stores.truncate(3);
+    survey.regions.iter_mut().for_each(|view| view.replicas.retain(|replica| replica.store == 1));
+    for id in [2, 3] {
+        stop(&mut survey, id);
+        survey.stores[id as usize - 1].state = StoreState::Gone;
+        survey.stores[id as usize - 1].totals = Totals::default();
+    }
+    survey.regions.iter_mut().for_each(|view| view.leader = Some(1));
+    assert_eq!(survey.problems(), ["3 regions with too few replicas"]);
+    assert_eq!(survey.why_unready(1, true), None, "the last node must keep serving");
+
+    survey.replicas = 1;
+    assert_eq!(survey.under_replicated_regions(), 0);
+
+    survey.replicas = 3;
+    survey.stores.truncate(1);
+    assert_eq!(survey.under_replicated_regions(), 0, "a new cluster has lost nothing");
+}
