@@ -1,9 +1,9 @@
 //! The topology reported to Redis Cluster clients. Slots are unrelated to regions: every gateway serves every
 //! key.
 //!
-//! 1. A server reports itself as the master of all slots, and the other servers as its replicas. A client
-//!    that asks all masters, as for `SCAN`, thus gets each key once, and knows where to fail over when the
-//!    server dies.
+//! 1. All servers report the oldest one as the master of all slots, and the others as its replicas, in the
+//!    same order. Some clients compare the answers of several servers. A client that asks all masters, as for
+//!    `SCAN`, gets each key once, and knows where to fail over when the master dies.
 //! 2. The slots are split into two shards with the same addresses, because `redis-benchmark` rejects a
 //!    cluster with one master.
 //! 3. A gateway that is cut off names another one as the master, and itself as failed. That one may be cut
@@ -113,15 +113,37 @@ pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>
     (own, others)
 }
 
-/// The shards, with the servers that this client can reach.
-fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
+/// The servers that this client can reach, the master first.
+fn ranked(call: &Call<'_>, peers: &[Peer], is_cut_off: bool) -> Vec<Address> {
     let (own, mut all) = servers(call, peers);
-    let is_cut_off = call.state.is_cut_off();
-    if is_cut_off {
+    if is_cut_off || all.is_empty() {
         let first = call.client.borrow().id % all.len().max(1) as u64;
         all.rotate_left(first as usize);
+        all.push(own);
+        return all;
     }
-    all.insert(if is_cut_off { all.len() } else { 0 }, own);
+
+    // The others list this server only by its announced address, so without one it cannot be their master.
+    let own_peer = &call.state.remote_status.own;
+    let announced = address_for(&call.client.borrow(), own_peer);
+    let own_number = if announced.is_some() { own_peer.number } else { 0 };
+    let own = announced.unwrap_or(own);
+    all.retain(|other| !other.is_at(&own));
+    all.push(own);
+
+    // A server whose age is unknown has the number 0, and comes last.
+    all.sort_by_cached_key(|server| {
+        let peer = peers.iter().find(|peer| peer.run_id == server.run_id);
+        let number = peer.map_or(own_number, |peer| peer.number);
+        (number == 0, number, server.run_id.clone())
+    });
+    all
+}
+
+/// The shards, with the servers that this client can reach.
+fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
+    let is_cut_off = call.state.is_cut_off();
+    let all = ranked(call, peers, is_cut_off);
     SHARDS.map(|slots| {
         let nodes = all.iter().map(|server| Node {
             id: id_of(&server.run_id, slots.0),

@@ -99,6 +99,22 @@ fn cursors_expiries_and_slots_outlive_their_server() {
 }
 
 #[test]
+fn cluster_slots_is_the_same_at_all_gateways() {
+    let world = World::for_redis(1);
+    let servers = [world.server(), world.server(), world.server()];
+    let mut clients = servers.each_ref().map(Server::connect);
+    for client in &mut clients {
+        await_text(client, "CLUSTER INFO", "cluster_known_nodes:6\r");
+    }
+    for command in ["CLUSTER SLOTS", "CLUSTER SHARDS"] {
+        until("one topology", || {
+            let [first, second, third] = clients.each_mut().map(|client| client.ask(command));
+            (first == second && second == third).then_some(())
+        });
+    }
+}
+
+#[test]
 fn a_library_of_another_server_is_not_overwritten() {
     let world = World::for_redis(1);
     let servers = [world.server(), world.server()];
