@@ -10,9 +10,12 @@
 //! | b. write the index entry | Any gateway deletes the key on time |
 //! | c. change or remove the expiry, and delete its row | The index entry is stale. The gateway that finds it deletes only the entry |
 //! | d. delete the index entry | Nothing is left over |
+//! | e. read the expiry row as of step d, and go back to b if it exists | The gateway's death before this step leaves the state after a, if the row exists |
 //!
-//! Index updates that are reordered, or dropped because the queue is full, leave the same state as after step
-//! a or c.
+//! Step e is needed because a key can get the same expiry again, at any gateway, and step d can overtake the
+//! new entry. A row that is written after step d gets an entry that is later still.
+//!
+//! Index updates that are dropped because the queue is full leave the same state as after step a or c.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,15 +40,26 @@ const WRITE_BYTES: usize = 512 << 10;
 /// after a failed write.
 const GATHER_MS: u64 = 20;
 const RETRY_MS: u64 = 1000;
-/// How long a gateway that is shutting down waits for queued index updates to be written.
-const DRAIN_MS: u64 = 2000;
+/// How long a gateway that is shutting down waits for the next batch of index updates. It outlasts an election.
+const DRAIN_MS: u64 = 5000;
+
+struct Update {
+    /// Whether the entry should exist.
+    exists: bool,
+    /// Whether the batch in flight was taken after this update was last queued. If not, that batch may have
+    /// been applied before another gateway's delete.
+    is_sent: bool,
+}
 
 #[derive(Default)]
 struct Queue {
-    /// Pending updates: for each index key, whether the entry should exist. An update stays here until it is
-    /// written.
-    wanted: BTreeMap<Bytes, bool>,
+    /// Pending updates by index key. An update stays here until it is written.
+    wanted: BTreeMap<Bytes, Update>,
     bytes: usize,
+    /// The number of batches written so far.
+    batches: u64,
+    /// The number of batches whose deletes have yet to pass step e.
+    unverified: usize,
     is_writing: bool,
     is_searching: bool,
     /// For each Redis space, the earliest expiry among the index entries written since the server last asked.
@@ -55,22 +69,29 @@ struct Queue {
 impl Queue {
     /// Returns the next batch of updates. `None` tells the writer task to exit.
     fn next_write(&mut self) -> Option<Vec<Mutation>> {
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        let fit = self.wanted.iter().take_while(|(key, _)| {
-            let has_room = bytes < WRITE_BYTES;
+        for (key, update) in &mut self.wanted {
+            if bytes >= WRITE_BYTES {
+                break;
+            }
             bytes += ENTRY_BYTES + key.len();
-            has_room
-        });
-        let mutation =
-            |(key, exists): (&Bytes, &bool)| if *exists { put(key.clone(), "") } else { delete(key.clone()) };
-        self.is_writing = !self.wanted.is_empty();
-        self.is_writing.then(|| fit.map(mutation).collect())
+            update.is_sent = true;
+            batch.push(if update.exists { put(key.clone(), "") } else { delete(key.clone()) });
+        }
+        self.is_writing = !batch.is_empty();
+        self.is_writing.then_some(batch)
+    }
+
+    fn is_drained(&self) -> bool {
+        self.wanted.is_empty() && self.unverified == 0
     }
 
     fn note_written(&mut self, entries: &[Mutation]) {
+        self.batches += 1;
         for entry in entries {
             let exists = entry.kind() == MutationKind::Put;
-            if self.wanted.get(&entry.key) == Some(&exists) {
+            if self.wanted.get(&entry.key).is_some_and(|update| update.is_sent) {
                 self.wanted.remove(&entry.key);
                 self.bytes -= ENTRY_BYTES + entry.key.len();
             }
@@ -105,11 +126,12 @@ impl<N: Net> ExpiryIndex<N> {
     /// Queues a write (`exists`) or delete of an index entry. The update is dropped if the queue is full.
     pub(crate) fn want(&self, key: &[u8], exists: bool) {
         let queue = &mut *self.queue.lock();
+        let update = Update { exists, is_sent: false };
         if let Some(wanted) = queue.wanted.get_mut(key) {
-            *wanted = exists;
+            *wanted = update;
         } else if queue.bytes < within_budget(QUEUE_BYTES_MAX) && attached::is_hint(key) {
             queue.bytes += ENTRY_BYTES + key.len();
-            queue.wanted.insert(Bytes::copy_from_slice(key), exists);
+            queue.wanted.insert(Bytes::copy_from_slice(key), update);
             if !std::mem::replace(&mut queue.is_writing, true) {
                 self.cluster.net().spawn(Box::pin(self.clone().write()));
             }
@@ -129,12 +151,23 @@ impl<N: Net> ExpiryIndex<N> {
         std::mem::take(&mut self.queue.lock().written).into_iter().collect()
     }
 
-    /// Waits up to [`DRAIN_MS`] for all queued updates to be written.
+    /// Waits until all queued updates are written, unless [`DRAIN_MS`] pass without a written batch.
     pub(crate) async fn drain(&self) {
         let net = self.cluster.net();
-        let end_ms = net.now_ms() + DRAIN_MS;
-        while !self.queue.lock().wanted.is_empty() && net.now_ms() < end_ms {
+        let mut batches = self.queue.lock().batches;
+        let mut end_ms = net.now_ms() + DRAIN_MS;
+        while !self.queue.lock().is_drained() {
+            if net.now_ms() >= end_ms {
+                tracing::warn!("the expiry index lacks some updates: their keys will be deleted late");
+                return;
+            }
             net.sleep(GATHER_MS).await;
+
+            let written = self.queue.lock().batches;
+            if written != batches {
+                batches = written;
+                end_ms = net.now_ms() + DRAIN_MS;
+            }
         }
     }
 
@@ -143,7 +176,7 @@ impl<N: Net> ExpiryIndex<N> {
             let Some(entries) = self.queue.lock().next_write() else { return };
             // Without its entry, a key would keep its space after it has expired.
             match self.cluster.on_reserve(true).write(entries.clone()).await {
-                Ok(_) => self.queue.lock().note_written(&entries),
+                Ok(commit) => self.finish_write(&entries, commit),
                 // The gateway has been dropped, so stop retrying.
                 Err(_) if Arc::strong_count(&self.queue) == 1 => return,
                 Err(error) => {
@@ -155,6 +188,44 @@ impl<N: Net> ExpiryIndex<N> {
                 self.cluster.net().sleep(GATHER_MS).await;
             }
         }
+    }
+
+    /// Records a batch that was committed at `commit`. Its deletes are verified in a task of their own, so
+    /// that a slow region delays no other update.
+    fn finish_write(&self, entries: &[Mutation], commit: u64) {
+        let deletes = entries.iter().filter(|entry| entry.kind() != MutationKind::Put);
+        let deleted: Vec<Bytes> = deletes.map(|entry| entry.key.clone()).collect();
+        {
+            let mut queue = self.queue.lock();
+            queue.note_written(entries);
+            queue.unverified += usize::from(!deleted.is_empty());
+        }
+        if !deleted.is_empty() {
+            self.cluster.net().spawn(Box::pin(self.clone().verify(deleted, commit)));
+        }
+    }
+
+    /// Step e: restores the entries that were deleted at `commit`, although their expiry rows existed then.
+    async fn verify(self, deleted: Vec<Bytes>, commit: u64) {
+        let mut entries = Vec::new();
+        let mut rows = Vec::new();
+        for entry in deleted {
+            if let Ok(expiry) = Expiry::of(&attached::owner(&entry)[1..]) {
+                rows.push(expiry.colocated);
+                entries.push(entry);
+            }
+        }
+
+        // If the rows cannot be read, all entries return: a stale one does no harm.
+        let stored = self.cluster.stored(commit, &rows).await.unwrap_or_default();
+        for (at, entry) in entries.iter().enumerate() {
+            let is_needed = stored.get(at).is_none_or(|row| row.version != 0 && !row.deleted);
+            // A queued update is newer than this read, and a queued delete is verified in its turn.
+            if is_needed && !self.queue.lock().wanted.contains_key(entry) {
+                self.want(entry, true);
+            }
+        }
+        self.queue.lock().unverified -= 1;
     }
 
     /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries
@@ -215,5 +286,24 @@ impl<N: Net> ExpiryIndex<N> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_that_is_queued_again_during_its_write_is_written_again() {
+        let key = Bytes::from_static(b"entry");
+        let mut queue = Queue { bytes: ENTRY_BYTES + key.len(), ..Queue::default() };
+        queue.wanted.insert(key.clone(), Update { exists: true, is_sent: false });
+        let first = queue.next_write().expect("a batch");
+        queue.wanted.insert(key, Update { exists: true, is_sent: false });
+        queue.note_written(&first);
+
+        let second = queue.next_write().expect("the same update");
+        queue.note_written(&second);
+        assert!(queue.is_drained());
     }
 }

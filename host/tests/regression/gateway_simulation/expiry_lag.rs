@@ -95,6 +95,31 @@ fn a_lost_region_delays_only_its_own_keys_and_shows_in_the_lag() {
 }
 
 #[test]
+fn a_key_that_gets_the_same_deadline_again_at_another_gateway_has_its_event() {
+    let mut lab = Lab::with_regions(3);
+    allow_attached(&mut lab);
+    let (slow, first) = lab.gateway();
+    let (_, second) = lab.gateway();
+    let events = Events::subscribe(&mut lab);
+    let deadline = lab.ask(&first, "TIME").expect("the time").parts()[0].number() + 20;
+    lab.for_each(&first, &format!("SET a# 1 EXAT {deadline}"), 0..10);
+    lab.clients.run(1000);
+
+    // The first gateway learns of its removals, and deletes their entries, after the new ones are written.
+    slow.set_lag(1500);
+    let removals = lab.start(&first, &Vec::from_iter((0..10).map(|n| format!("DEL a{n:06}"))));
+    lab.clients.run(500);
+    lab.for_each(&second, &format!("SET a# 2 EXAT {deadline}"), 0..10);
+    lab.wait(removals).expect("answers");
+    slow.set_lag(0);
+    let left = lab.number(&second, "DBSIZE") - 1;
+    assert!(left > 0);
+
+    lab.clients.run(25_000);
+    assert_eq!(events.count("a") as u64, left);
+}
+
+#[test]
 fn a_lost_index_shows_in_the_lag_until_it_returns() {
     let mut lab = Lab::with_regions(7);
     allow_attached(&mut lab);
