@@ -42,6 +42,8 @@ pub(super) struct Backlog {
     /// The cluster time since which cleanup transactions have hung or failed, as while the index is
     /// unavailable.
     pub(super) blocked_since: Cell<Option<u64>>,
+    /// The expiry time of the oldest due key that the cleanup of any gateway has last found.
+    pub(super) reached_ms: Cell<u64>,
     /// The number of transactions that have added expiries.
     pub(super) transactions: Cell<u64>,
     pub(super) progress: Notify,
@@ -55,6 +57,12 @@ impl Backlog {
     /// `None` unless a cleanup is behind.
     pub(super) fn lag_ms(&self) -> Option<u64> {
         self.report().map(|report| report.lag_ms).filter(|ms| *ms > BEHIND_MS)
+    }
+
+    /// Estimates the expiry time of the oldest due key. The scan's position is only a lower bound: it stays
+    /// while leaders or another gateway delete the keys. A scan that starts over is at 0, which means unknown.
+    pub(super) fn oldest_due_ms(&self, position_ms: u64) -> u64 {
+        if position_ms == 0 { 0 } else { position_ms.max(self.reached_ms.get()) }
     }
 
     pub(super) fn slows_writers(&self) -> bool {
@@ -166,6 +174,13 @@ mod tests {
                 after_three_seconds(writes).map(|backlog| (backlog.slows_writers(), backlog.lag_ms()));
             assert_eq!(states, [(slows, Some(9000)); 2]);
         }
+    }
+
+    #[test]
+    fn oldest_due_ms_skips_the_keys_that_were_deleted_behind_the_scan() {
+        let backlog = Backlog::default();
+        backlog.reached_ms.set(23_000);
+        assert_eq!([0, 1000, 24_000].map(|position| backlog.oldest_due_ms(position)), [0, 23_000, 24_000]);
     }
 
     #[test]

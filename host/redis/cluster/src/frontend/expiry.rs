@@ -115,6 +115,7 @@ impl Task {
                 && !self.backlog.is_cleaned_elsewhere()
             {
                 let deleted = self.server().state.counters.expired.saturating_sub(expired);
+                let due_ms = self.backlog.oldest_due_ms(due_ms);
                 self.pace_expiry(began_ms, due_ms, (deleted as usize).max(1)).await;
                 result = self.expire_at_leaders().await.map(|done| done.map(|()| true));
             }
@@ -215,6 +216,7 @@ impl Task {
                 }
                 let deleted = self.expire_step(step, patience_ms).await;
                 done += deleted;
+                self.backlog.reached_ms.set(step[0].time);
                 self.pace_expiry(began_ms, step[0].time, deleted).await;
                 began_ms = self.router.now_ms();
             }

@@ -187,7 +187,10 @@ impl Frontend {
         }
         let blocked_ms = self.backlog.blocked_since.get().map(|time| clock.unix_ms().saturating_sub(time));
         let blocked_ms = blocked_ms.filter(|ms| *ms > super::backlog::BEHIND_MS);
-        state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms);
+        // Without a figure from here, `INFO` shows the age of the scan's position.
+        let due_ms = self.backlog.oldest_due_ms(keys.next_due());
+        let passed_ms = (due_ms > keys.next_due()).then(|| clock.unix_ms().saturating_sub(due_ms));
+        state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms).or(passed_ms);
 
         let rewinds = self.router.late_regions().take_rewinds();
         for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {

@@ -132,6 +132,7 @@ impl Frontend {
             Signal::Flushed(commit) => self.flush_caches(&mut server.state, commit),
             Signal::Size(size) => self.receive_size(&mut server.state, size),
             Signal::Cleaning(cleaner, report) => {
+                self.backlog.reached_ms.set(server.clock.unix_ms().saturating_sub(report.lag_ms));
                 if let owed @ 1.. =
                     self.backlog.receive(report, cleaner, cleaner_id(server), self.router.now_ms())
                 {
