@@ -21,6 +21,7 @@ use super::read_pool::ReadPool;
 use super::region_stats::RegionStats;
 use super::snapshots;
 use super::stage_timer::StageTimer;
+use super::throttling::ThrottleMeter;
 use super::utilization::UtilizationMeter;
 use super::workers::WorkerPool;
 use crate::group::{Now, Reply, Ticket};
@@ -127,6 +128,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let mut stages = StageTimer::new(self.inputs.diagnostics.clone());
         let mut idle_flush = IdleFlush::new(Instant::now());
         let mut meter = UtilizationMeter::new(Instant::now(), self.workers.has_threads());
+        let mut throttling = ThrottleMeter::default();
         self.store.set_utilization(0);
         let mut next_tick = Instant::now() + tick;
 
@@ -189,7 +191,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             self.dispatch(now, out);
 
             if let Some(percent) = meter.record(began, Instant::now()) {
-                self.store.set_utilization(percent);
+                self.store.set_utilization(percent.max(throttling.measure()));
             }
             if self.store.is_shut_down(now) {
                 return Ok(());

@@ -72,6 +72,7 @@ mod service;
 mod snapshots;
 mod stage_timer;
 mod threads;
+mod throttling;
 mod traffic;
 mod transfer;
 mod utilization;
