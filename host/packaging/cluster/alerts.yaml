@@ -8,7 +8,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is unreachable"
-          description: Restart the node. After one minute without a heartbeat, its regions are re-replicated on other nodes.
+          description: Restart the node. After five minutes without a heartbeat (the setting replace-after), its regions are re-replicated on other nodes.
 
       - alert: NokvUnhealthy
         expr: nokv_healthy == 0
@@ -35,7 +35,7 @@ groups:
           description: Run nokv cluster status, and start the nodes that are down.
 
       - alert: NokvNoFaultTolerance
-        expr: max by (job) (nokv_cluster_tolerated_failures) == 0 and max by (job) (nokv_cluster_stores) >= 3
+        expr: max by (job) (nokv_cluster_tolerated_failures) == 0 and sum by (job) (max by (job, store) (nokv_cluster_store_good)) >= 3
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} regions are under-replicated"
-          description: Add a node with nokv serve --join.
+          description: Add a node with nokv serve --join. To stay with fewer nodes, lower nokv cluster set replicas.
 
       - alert: NokvStoreSilent
         expr: min by (job, store) (nokv_cluster_store_silent_seconds) > 30 and max by (job, store) (nokv_cluster_store_replicas) > 0

@@ -447,7 +447,10 @@ function render() {
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
   // A single server counts in the engine, where a Redis write first reads its key.
   const countsLookups = redis && !vars["NoKV.Cluster"];
-  fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot, countsLookups) : none);
+  const hotKeys = stats.engine && (node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot);
+  fill(place("hot"), stats.engine ? hot(hotKeys, countsLookups) : none);
+  // A cluster always counts its busiest keys, in a card of their own.
+  place("hot").parentElement.hidden = Boolean(vars["NoKV.Cluster"]) && !hotKeys?.read_ring && !hotKeys?.write_ring;
   fill(place("work"), stats.engine ? work(stats) : none);
 }
 
