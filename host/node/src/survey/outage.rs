@@ -1,5 +1,6 @@
 //! Why a cluster cannot take writes to some or all keys.
 
+use nokv_client::ClusterError;
 use nokv_net::conditions::{Condition, Severity};
 use nokv_net::internal::units::plural;
 
@@ -46,9 +47,22 @@ impl Survey {
         })
     }
 
+    /// The answer of a node that is not in this cluster, if no member has answered. The network works then.
+    pub(super) fn foreign_answer(&self) -> Option<&ClusterError> {
+        let error = self.error.as_ref()?;
+        let is_foreign = matches!(error, ClusterError::NoCluster(_) | ClusterError::OtherCluster { .. });
+        (is_foreign && !self.stores.iter().any(StoreView::is_up)).then_some(error)
+    }
+
     /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not
     /// take all gateways out of service at once.
     pub fn outage(&self) -> Option<Condition> {
+        if let Some(error) = self.foreign_answer() {
+            let cause = format!("no node answers for this cluster: {error}");
+            let action = "if the cluster was wiped or replaced, restart this process once the new one is \
+                          initialized; otherwise start the nodes with their own directories";
+            return Some(Condition::new("outage", Severity::Unavailable, cause, action));
+        }
         let severity = if self.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
         Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))
     }

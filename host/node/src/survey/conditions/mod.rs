@@ -216,6 +216,11 @@ impl Survey {
     /// The conditions that a client such as a gateway reports. It tracks backups with
     /// [`Self::update_backup_warnings`].
     pub fn conditions_for_client(&self) -> Vec<Condition> {
+        // The outage names the cause. The advice for missing nodes would mislead.
+        if self.foreign_answer().is_some() {
+            return Vec::new();
+        }
+
         // A survey for a probe ends before the replicas have had their time to catch up.
         self.conditions()
             .into_iter()

@@ -162,3 +162,17 @@ fn regions_stay_under_replicated_after_a_removal_until_replicas_is_lowered() {
     survey.stores.truncate(1);
     assert_eq!(survey.under_replicated_regions(), 0, "a new cluster has lost nothing");
 }
+
+#[test]
+fn outage_of_a_wiped_cluster_advises_a_restart_and_not_the_network() {
+    let address = "10.0.0.1:20160".to_owned();
+    for error in [
+        nokv_client::ClusterError::NoCluster(address.clone()),
+        nokv_client::ClusterError::OtherCluster { address, expected: 7, found: 8 },
+    ] {
+        let survey = Survey { error: Some(error), ..Survey::default() };
+        let outage = survey.outage().expect("an outage");
+        assert!(outage.cause.contains("10.0.0.1:20160") && outage.action.contains("restart this process"));
+        assert!(survey.conditions_for_client().is_empty());
+    }
+}

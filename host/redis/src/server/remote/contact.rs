@@ -78,7 +78,9 @@ impl State {
             None if self.is_cut_off() => "the Redis gateway is cut off from the cluster".to_owned(),
             None => return None,
         };
-        Some(Condition::new("cut_off", severity, cause, "check the nodes, and this gateway's network"))
+        let action =
+            "check the nodes, and this gateway's network; if the cluster was wiped, restart this gateway";
+        Some(Condition::new("cut_off", severity, cause, action))
     }
 
     /// Called on each tick.
