@@ -54,7 +54,7 @@ const SENDER_MS: u64 = 600_000;
 /// The backoff after a failed request, and the minimum interval between two warnings.
 const PAUSE_MS: u64 = 1000;
 /// How long a gateway that stops waits for its last events to leave.
-const DRAIN_MS: u64 = 300;
+const DRAIN_MS: u64 = 1000;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
 /// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after

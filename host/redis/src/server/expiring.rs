@@ -42,7 +42,9 @@ impl Server {
     /// Returns whether expired keys may be deleted now. On a replica, the master decides.
     #[doc(hidden)]
     pub fn may_expire(&self) -> bool {
-        self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none()
+        // A gateway that stops leaves the due keys to the others.
+        let is_leaving = self.state.shutdown && self.state.is_gateway();
+        self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none() && !is_leaving
     }
 
     /// Returns whether keys may be evicted. A replica's master decides that too.

@@ -45,6 +45,27 @@ pub(super) const WORKER_STACK_BYTES: usize = 8 << 20;
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a gateway that stops waits for its requests to the cluster, in all.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Lets a gateway that stops finish some work, unless the cluster does not answer.
+async fn finish_in_flight(shared: &Shared, until: Instant, is_running: fn(&State) -> bool) {
+    let waits = || {
+        let server = shared.server.borrow();
+        server.state.is_gateway() && !server.state.is_cut_off() && is_running(&server.state)
+    };
+    while Instant::now() < until && waits() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn is_cleaning(state: &State) -> bool {
+    state.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_cleaning.get())
+}
+
+fn has_commands_in_flight(state: &State) -> bool {
+    state.clients.values().any(|client| client.borrow().is_in_flight())
+}
 
 /// Returns whether the server needs a plaintext TCP listener.
 const fn has_plain(config: &Config, has_tls: bool) -> bool {
@@ -382,10 +403,15 @@ impl Bound {
         let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
+        // Only the gateway that has sent a deletion learns of it, and can publish the key's event.
+        let in_flight_until = Instant::now() + IN_FLIGHT_TIMEOUT;
+        finish_in_flight(&shared, in_flight_until, is_cleaning).await;
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
         for client in &clients {
             client.borrow_mut().end(Close::AfterReplies);
         }
+        // Likewise, only the reply to a write names its entries for the expiry index.
+        finish_in_flight(&shared, in_flight_until, has_commands_in_flight).await;
         // Give clients time to read their pending replies.
         let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {

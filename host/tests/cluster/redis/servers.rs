@@ -99,6 +99,27 @@ fn cursors_expiries_and_slots_outlive_their_server() {
 }
 
 #[test]
+fn a_gateway_that_stops_while_it_deletes_expired_keys_loses_no_event() {
+    const KEYS: usize = 2000;
+    let world = World::for_redis(1);
+    let survivor = world.server();
+    let mut events = survivor.connect();
+    assert_eq!(events.ask("CONFIG SET notify-keyspace-events Ex"), "+OK");
+    events.ask("SUBSCRIBE __keyevent@0__:expired");
+    let leaving = world.server();
+    let mut writer = leaving.connect();
+    await_text(&mut survivor.connect(), "CLUSTER INFO", "cluster_known_nodes:4\r");
+    let writes = Vec::from_iter((0..KEYS).map(|nth| format!("SET k{nth} 1 PX 1000")));
+    assert!(writer.pipeline(&writes.join("\n")).iter().all(|reply| reply == "+OK"));
+
+    let mut heard = std::collections::BTreeSet::from([events.reply()]);
+    writer.send("SHUTDOWN");
+    while heard.len() < KEYS {
+        assert!(heard.insert(events.reply()), "a key has two events");
+    }
+}
+
+#[test]
 fn cluster_slots_is_the_same_at_all_gateways() {
     let world = World::for_redis(1);
     let servers = [world.server(), world.server(), world.server()];
