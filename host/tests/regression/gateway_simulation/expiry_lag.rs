@@ -12,10 +12,10 @@ use super::outage::take_majority;
 use super::workload::key;
 
 /// The keys of the `expired` events that a subscriber has received.
-struct Events(Arc<Mutex<Vec<String>>>);
+pub(super) struct Events(Arc<Mutex<Vec<String>>>);
 
 impl Events {
-    fn subscribe(lab: &mut Lab) -> Self {
+    pub(super) fn subscribe(lab: &mut Lab) -> Self {
         let subscriber = lab.connect();
         lab.ask(&subscriber, "CONFIG SET notify-keyspace-events Ex").expect("a reply");
         lab.ask(&subscriber, "SUBSCRIBE __keyevent@0__:expired").expect("a reply");
@@ -31,7 +31,7 @@ impl Events {
         Self(keys)
     }
 
-    fn count(&self, prefix: &str) -> usize {
+    pub(super) fn count(&self, prefix: &str) -> usize {
         let keys = self.0.lock().unwrap();
         assert_eq!(BTreeSet::from_iter(keys.iter()).len(), keys.len(), "a key has two events");
         keys.iter().filter(|key| key.starts_with(prefix)).count()

@@ -1,9 +1,10 @@
 //! Three nodes grow to six and shrink to four, while two gateways serve batches, scripts, a shared counter
-//! and sessions.
+//! and sessions. In a second life, nodes and gateways are restarted while both gateways write the same keys.
 
 use nokv_proto::v1::StoreState;
-use nokv_sim::WorldOptions;
+use nokv_sim::{Rng, WorldOptions};
 
+use super::expiry_lag::Events;
 use super::lab::{Lab, Shared};
 use super::workload::key;
 
@@ -64,6 +65,45 @@ impl Shop {
         }
     }
 
+    fn unix_seconds(&mut self) -> u64 {
+        self.lab.ask(&self.clients[0], "TIME").expect("the time").parts()[0].number()
+    }
+
+    /// Takes the expiry of `name` away at one gateway, and sets it again at either.
+    fn renew(&mut self, name: &str, deadline: u64, rng: &mut Rng) {
+        let set = format!("SET {name} 1 EXAT {deadline}");
+        let commands = if rng.next().is_multiple_of(2) {
+            [set.clone(), format!("DEL {name}"), set]
+        } else {
+            [set, format!("PERSIST {name}"), format!("EXPIREAT {name} {deadline}")]
+        };
+        for command in commands {
+            let client = &self.clients[(rng.next() % REGIONS) as usize];
+            self.lab.ask(client, &command).expect("a reply");
+        }
+    }
+
+    /// Stops the older gateway cleanly, and moves its clients to a new one.
+    fn replace_gateway(&mut self) {
+        drop(self.lab.ports.remove(0));
+        self.lab.gateway();
+        self.clients.drain(..REGIONS as usize / 2);
+        self.clients.extend((0..REGIONS / 2).map(|_| self.lab.connect()));
+    }
+
+    /// Stops a store cleanly and starts it again, under load.
+    fn restart_store(&mut self, store: u64) {
+        self.lab.clients.world.terminate(store);
+        for _ in 0..15 {
+            if self.lab.clients.world.store(store).is_some() {
+                self.serve(None);
+            }
+        }
+        assert!(self.lab.clients.world.store(store).is_none(), "store {store} does not stop");
+        self.lab.clients.world.start(store);
+        (0..5).for_each(|_| self.serve(None));
+    }
+
     fn copies(&self) -> u64 {
         self.lab.clients.world.counts().snapshots
     }
@@ -118,4 +158,36 @@ fn growing_and_shrinking_behind_gateways_spreads_leaders_with_few_copies() {
     // All sessions go. The counter and the gateways' first key stay.
     shop.lab.clients.run(5000);
     assert_eq!(shop.lab.number(&shop.clients[0], "DBSIZE"), REGIONS + shop.orders + 2);
+}
+
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn clean_stops_under_load_leave_one_event_for_each_key_that_several_gateways_wrote() {
+    const STOPS: u64 = 6;
+    const KEYS_PER_STOP: u64 = 10;
+    for seed in 1..=2 {
+        let mut rng = Rng::new(seed);
+        let mut shop = Shop::open();
+        // The subscriber has a gateway of its own, which is never stopped.
+        shop.lab.gateway();
+        let events = Events::subscribe(&mut shop.lab);
+        let _port = shop.lab.ports.pop();
+
+        let deadline = shop.unix_seconds() + 150;
+        for stop in 0..STOPS {
+            shop.serve(None);
+            for nth in 0..KEYS_PER_STOP {
+                shop.renew(&format!("k00:quota:{stop}:{nth}"), deadline, &mut rng);
+            }
+            if rng.next().is_multiple_of(2) {
+                shop.replace_gateway();
+            } else {
+                shop.restart_store(1 + rng.next() % 3);
+            }
+        }
+
+        let left = deadline.checked_sub(shop.unix_seconds()).expect("the stops end before the deadline");
+        shop.lab.clients.run(1000 * (left + 10));
+        assert_eq!(events.count("k00:quota:") as u64, STOPS * KEYS_PER_STOP, "seed {seed}");
+    }
 }
