@@ -14,6 +14,13 @@ pub fn redis_json(redis: &dyn RedisMetrics) -> Json {
     if let Some(keyspace) = redis.keyspace() {
         shown["keyspace"] = json!(keyspace);
     }
+    if let Some(replication) = redis.replication() {
+        shown["replication"] = json!({
+            "replicas": replication.replicas,
+            "replica_lag_bytes": replication.lag_bytes,
+            "replica_lag_seconds": replication.lag_seconds,
+        });
+    }
     shown
 }
 
@@ -179,5 +186,24 @@ mod tests {
         }
         assert!(!text.contains("maxmemory_used_bytes"), "{text}");
         assert_eq!(redis_json(&Unlimited)["keyspace"]["keys"], 5);
+    }
+
+    struct Master;
+
+    impl RedisMetrics for Master {
+        fn counts(&self) -> RedisSnapshot {
+            RedisSnapshot::default()
+        }
+
+        fn replication(&self) -> Option<RedisReplication> {
+            Some(RedisReplication { replicas: 2, lag_bytes: 300, lag_seconds: 4, ..Default::default() })
+        }
+    }
+
+    #[test]
+    fn the_page_gets_the_lag_of_replicas() {
+        let wanted = json!({"replicas": 2, "replica_lag_bytes": 300, "replica_lag_seconds": 4});
+        assert_eq!(redis_json(&Master)["replication"], wanted);
+        assert_eq!(redis_json(&Unlimited).get("replication"), None);
     }
 }

@@ -8,6 +8,7 @@
 //! | `node`, `gateway` | the assembly of a cluster's node, and the gateway inside it |
 //! | `listener`, `host` | the sockets of all Redis servers, and the name under which a gateway is listed |
 //! | `memory`, `backup`, `monitor` | the memory budget, the continuous backup, metrics and health |
+//! | `role` | a standalone server's role and master, for the status page |
 //! | `directory` | what a directory holds |
 
 #[doc(hidden)]
@@ -33,6 +34,8 @@ pub mod node;
 #[cfg(feature = "redis")]
 #[doc(hidden)]
 pub mod redis;
+#[cfg(feature = "redis")]
+mod role;
 #[doc(hidden)]
 pub mod settings;
 

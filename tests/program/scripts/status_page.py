@@ -154,6 +154,24 @@ def look_at_server(browser):
     picture(page, "gone")
 
 
+def look_at_pair(browser):
+    complaints = []
+    flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0"]
+    with running("master", "redis", "--workdir", str(DATA / "master"), *flags) as master:
+        at = master.find(r"serves .* at (127\.0\.0\.1:\d+)")
+        flags += ["--replicaof", at.replace(":", " ")]
+        with running("replica", "redis", "--workdir", str(DATA / "replica"), *flags) as replica:
+            of_master, of_replica = (
+                open_page(browser, server.find(r"(http://127\.0\.0\.1:\d+)"), complaints, viewport=PHONE)
+                for server in (master, replica)
+            )
+            expect(of_replica.locator("#links dd")).to_contain_text(["replica", at, "up", "ago", "B"])
+            expect(of_master.locator("#links dd")).to_contain_text(["master", "1", "B"])
+            assert_fits(of_replica)
+            picture(of_replica, "replica-phone")
+            assert complaints == [], complaints
+
+
 def assert_named(page):
     """What a screen reader needs: each section, picture and button has a name."""
     for role, least in [("region", 6), ("img", 2), ("button", 1)]:
@@ -221,6 +239,7 @@ def main():
         flags = ["--no-sandbox"] if os.geteuid() == 0 else []
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=flags)
         look_at_server(browser)
+        look_at_pair(browser)
         print("page of nokv redis: all checks")
         if has_cluster:
             look_at_cluster(browser)

@@ -335,6 +335,25 @@ function space({ entries, lsm, engine }, isCluster) {
   ];
 }
 
+/** A program that embeds the server reports no role. */
+function replication({ role, master, replicas, replica_lag_bytes: lagBytes, replica_lag_seconds: lagSeconds }) {
+  const links = { up: ["good", "up"], syncing: ["warn", "full sync"], down: ["bad", "down"] };
+  const [tone, link] = links[master?.link] ?? [];
+  return [
+    role && facts([
+      ["Role", role],
+      master && ["Master", h("code", null, `${name({ key: master.host })}:${master.port}`)],
+      master && ["Link", h("span", { class: "badge", "data-state": tone }, link)],
+    ]),
+    facts([
+      master && ["Last heard from the master", master.silent_seconds === null ? "never" : `${time(master.silent_seconds)} ago`],
+      master?.link === "up" && ["Received, not yet applied", bytes(master.unapplied_bytes)],
+      (!master || replicas > 0) && ["Replicas", count(replicas)],
+      replicas > 0 && ["Lag of the slowest replica", `${time(lagSeconds)}, ${bytes(lagBytes)}`],
+    ]),
+  ];
+}
+
 function keyspace({ keys, hits, misses, expired, evicted, maxmemory_bytes: limit, maxmemory_used_bytes: used }) {
   const use = used === null ? `– of ${bytes(limit)}` : `${bytes(used)} of ${bytes(limit)} (${share(used / limit)})`;
   return [
@@ -429,6 +448,8 @@ function render() {
   const own = state.curves.get("own").points;
   const chosen = node ? state.curves.get(node.id).points : own;
   const redis = vars["NoKV.Redis"];
+  place("replication").hidden = !redis?.replication;
+  fill(place("links"), redis?.replication && replication(redis.replication));
   place("keyspace").hidden = !redis?.keyspace;
   fill(place("keys"), redis?.keyspace && keyspace(redis.keyspace));
   const curves = (front, ...names) => [
