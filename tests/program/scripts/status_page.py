@@ -167,6 +167,8 @@ def look_at_pair(browser):
             )
             expect(of_replica.locator("#links dd")).to_contain_text(["replica", at, "up", "ago", "B"])
             expect(of_master.locator("#links dd")).to_contain_text(["master", "1", "B"])
+            expect(of_replica.locator("#space")).to_contain_text("Write-ahead log")
+            expect(of_replica.locator("#space")).not_to_contain_text("live 0 B")
             assert_fits(of_replica)
             picture(of_replica, "replica-phone")
             assert complaints == [], complaints

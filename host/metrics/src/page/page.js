@@ -310,8 +310,9 @@ const sum = (list, name) => list.reduce((total, item) => total + item[name], 0);
 function space({ entries, lsm, engine }, isCluster) {
   const { space, levels, value_log_segments: segments } = engine;
   const dead = sum(segments, "dead_bytes") + sum(segments, "expired_bytes");
-  const parts = [["a", "Tables", space.table_bytes], ["c", "Value log, live", space.value_log_bytes - dead],
-    ["d", "Value log, dead", dead], ["b", "Write-ahead log", space.wal_bytes]];
+  // Only large values go to the value log. Without any, "live 0 B" would read as a loss of data.
+  const valueLog = [["c", "Value log, live", space.value_log_bytes - dead], ["d", "Value log, dead", dead]];
+  const parts = [["a", "Tables", space.table_bytes], ...valueLog.filter(([, , part]) => part > 0), ["b", "Write-ahead log", space.wal_bytes]];
   const filled = levels.map((level, at) => ({ ...level, ...lsm.levels[at] }))
     .map((level) => ({ ...level, tables: (level.tables ?? 0) + (level.ingest_tables ?? 0), size: (level.size_bytes ?? 0) + (level.ingest_size_bytes ?? 0) }))
     .filter((level) => level.tables > 0);
