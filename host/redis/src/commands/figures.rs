@@ -158,10 +158,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let free = used.saturating_sub(seen.at_start);
     line(out, format_args!("used_memory_dataset_perc:{:.2}%", percent(dataset, free)));
     line(out, format_args!("maxmemory_policy:{}", shown("maxmemory-policy", call)));
-    if let Some(rss) = rss {
-        line(out, format_args!("mem_fragmentation_ratio:{:.2}", rss as f64 / allocated.max(1) as f64));
-        line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - allocated as i64));
-    }
+    fragmentation(&status, allocated, out);
     let libraries = &call.state.scripts.libraries;
     let (functions_vm, functions_texts) = libraries.usage();
     line(out, format_args!("used_memory_vm_eval:{vm}"));
@@ -197,6 +194,17 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("lazyfreed_objects:{}", call.state.counters.freed_lazily));
     budget(call, out);
     Ok(())
+}
+
+/// Compares the resident size in `status`, the text of `/proc/self/status`, with the memory in use.
+fn fragmentation(status: &str, allocated: u64, out: &mut String) {
+    let Some(rss) = bytes_in(status, "VmRSS:") else { return };
+    // The program's code and other mapped files are in use too, and dwarf what a small server allocates.
+    // Files on a tmpfs count as shared memory.
+    let mapped: u64 = ["RssFile:", "RssShmem:"].into_iter().filter_map(|name| bytes_in(status, name)).sum();
+    let in_use = allocated + mapped;
+    line(out, format_args!("mem_fragmentation_ratio:{:.2}", rss as f64 / in_use.max(1) as f64));
+    line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - in_use as i64));
 }
 
 /// Where the memory budget goes.
@@ -278,4 +286,23 @@ pub(super) fn cpu(_: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("used_cpu_user_main_thread:{user:.6}"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unused_heap_counts_as_fragmentation() {
+        let shown = |heap_kib: u64, allocated_kib: u64| {
+            let rss_kib = heap_kib + 20_000;
+            let status = format!("VmRSS:\t{rss_kib} kB\nRssFile:\t19000 kB\nRssShmem:\t1000 kB\n");
+            let mut out = String::new();
+            fragmentation(&status, allocated_kib * 1024, &mut out);
+            out
+        };
+        // A nearly empty server.
+        assert_eq!(shown(2_020, 20), "mem_fragmentation_ratio:1.10\r\nmem_fragmentation_bytes:2048000\r\n");
+        assert!(shown(980_000, 480_000).starts_with("mem_fragmentation_ratio:2.00\r\n"));
+    }
 }
