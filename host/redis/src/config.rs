@@ -167,6 +167,13 @@ pub struct Replicated {
     pub lag_seconds_max: u64,
 }
 
+impl Replicated {
+    /// Returns whether writes need healthy replicas. As in Redis, 0 in either setting turns that off.
+    pub(crate) const fn requires_replicas(&self) -> bool {
+        self.replicas_min != 0 && self.lag_seconds_max != 0
+    }
+}
+
 impl Default for Replicated {
     fn default() -> Self {
         Self {

@@ -272,10 +272,8 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     }
     let replicas = state.replicas_shown();
     line(out, format_args!("connected_slaves:{}", replicas.len()));
-    if settings.replicas_min > 0 {
-        let lag = settings.lag_seconds_max;
-        let good = replicas.iter().filter(|of| of.is_online && (lag == 0 || of.silent_seconds <= lag));
-        line(out, format_args!("min_slaves_good_slaves:{}", good.count()));
+    if settings.requires_replicas() {
+        line(out, format_args!("min_slaves_good_slaves:{}", state.count_good_replicas()));
     }
     for (at, (of, (_, replica))) in replicas.iter().zip(state.replicas()).enumerate() {
         let state = replica.state();

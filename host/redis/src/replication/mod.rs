@@ -187,7 +187,7 @@ const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale
 impl State {
     /// Returns whether no role check applies: not loading, not a replica, and no `min-replicas-to-write`.
     pub const fn takes_all(&self) -> bool {
-        self.loading.is_none() && !self.is_replica() && self.config.replicated.replicas_min == 0
+        self.loading.is_none() && !self.is_replica() && !self.config.replicated.requires_replicas()
     }
 
     /// Returns whether this replica's link is not up and it must not serve stale data.

@@ -237,14 +237,17 @@ impl State {
     /// Returns whether `min-replicas-to-write` is satisfied.
     pub fn has_replicas(&self) -> bool {
         let settings = &self.config.replicated;
-        let min = settings.replicas_min;
-        let lag = settings.lag_seconds_max;
-        let is_good = |replica: &&Replica| {
-            replica.stage == Stage::Online && (lag == 0 || replica.heard.elapsed().as_secs() <= lag)
-        };
-        min == 0
+        !settings.requires_replicas()
             || self.is_replica()
-            || self.replication.replicas.values().filter(is_good).count() as u64 >= min
+            || self.count_good_replicas() >= settings.replicas_min
+    }
+
+    /// Counts the replicas that are online and within `min-replicas-max-lag`.
+    pub(crate) fn count_good_replicas(&self) -> u64 {
+        let lag = self.config.replicated.lag_seconds_max;
+        let is_good =
+            |replica: &&Replica| replica.stage == Stage::Online && replica.heard.elapsed().as_secs() <= lag;
+        self.replication.replicas.values().filter(is_good).count() as u64
     }
 
     /// Counts the replicas that have acknowledged the wanted offset.
@@ -335,5 +338,22 @@ pub fn push_command(out: &mut Vec<u8>, args: &[impl AsRef<[u8]>]) {
         let _ = write!(out, "${}\r\n", arg.len());
         out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Bench;
+
+    #[test]
+    fn a_max_lag_of_zero_turns_min_replicas_off() {
+        let mut bench = Bench::new();
+        assert_eq!(bench.run("CONFIG SET min-replicas-to-write 1"), "+OK");
+        assert!(bench.run("SET a 1").starts_with("-NOREPLICAS"));
+        assert!(bench.run("INFO replication").contains("min_slaves_good_slaves:0"));
+
+        assert_eq!(bench.run("CONFIG SET min-replicas-max-lag 0"), "+OK");
+        assert_eq!(bench.run("SET a 1"), "+OK");
+        assert!(!bench.run("INFO replication").contains("min_slaves_good_slaves"));
     }
 }

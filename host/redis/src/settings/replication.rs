@@ -67,7 +67,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "min-slaves-max-lag",
         live(
             "min-replicas-max-lag",
-            "Seconds since a replica was last heard of, for `min-replicas-to-write`",
+            "Seconds since a replica was last heard of, for `min-replicas-to-write`; 0 turns that off",
             |c| c.replicated.lag_seconds_max.to_string(),
             |c, v| {
                 c.replicated.lag_seconds_max = number(v, 0, i64::from(i32::MAX))? as u64;
