@@ -279,7 +279,8 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         let state = replica.state();
         let port = of.port;
         let offset = of.offset;
-        let lag = of.silent_seconds;
+        // A replica acknowledges nothing during its full sync.
+        let lag = if of.is_online { of.silent_seconds } else { 0 };
         line(
             out,
             format_args!("slave{at}:ip={},port={port},state={state},offset={offset},lag={lag}", of.address),

@@ -343,6 +343,9 @@ pub fn push_command(out: &mut Vec<u8>, args: &[impl AsRef<[u8]>]) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use super::*;
     use crate::testing::Bench;
 
     #[test]
@@ -355,5 +358,16 @@ mod tests {
         assert_eq!(bench.run("CONFIG SET min-replicas-max-lag 0"), "+OK");
         assert_eq!(bench.run("SET a 1"), "+OK");
         assert!(!bench.run("INFO replication").contains("min_slaves_good_slaves"));
+    }
+
+    #[test]
+    fn a_replica_has_no_lag_during_its_full_sync() {
+        let mut bench = Bench::new();
+        let heard = Instant::now().checked_sub(Duration::from_secs(5)).expect("an earlier time");
+        for (stage, has_lag) in [(Stage::Sending, false), (Stage::Loading, false), (Stage::Online, true)] {
+            bench.server.state.replication.replicas.insert(99, Replica { stage, heard, ..Replica::new() });
+            let info = bench.run("INFO replication");
+            assert_eq!(!info.contains(",lag=0"), has_lag, "{info}");
+        }
     }
 }
