@@ -84,6 +84,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             changed.notified().await;
             continue;
         };
+        let outage = shared.server.borrow().state.replication.outage();
         let ended = tokio::select! {
             // ORDER: after a change of the role, the old link must not run once more.
             biased;
@@ -93,6 +94,9 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             }
             Err(ended) = follow(&shared, &host, port) => ended,
         };
+        if matches!(ended, Ended::Rejected(..)) {
+            shared.server.borrow_mut().state.replication.continue_outage_if_stuck(outage);
+        }
         if let Ended::Link(error) = &ended {
             shared.server.borrow_mut().note_failed_handover(error);
         }

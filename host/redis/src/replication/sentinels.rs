@@ -4,7 +4,9 @@
 //! its order, it makes it a replica again, and the full sync erases all writes since. A server obeys, as
 //! Redis does, because a failover needs that. A cluster takes no part in failovers, so it refuses.
 
-use super::is_replicaof;
+use std::time::Instant;
+
+use super::{Replication, is_replicaof};
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::server::client::ClientRef;
@@ -16,6 +18,27 @@ const ADVICE: &str = "send SENTINEL REMOVE to every Sentinel";
 fn is_sentinel(client: &ClientRef) -> bool {
     let client = client.borrow();
     client.name.starts_with(b"sentinel-") && client.name.ends_with(b"-cmd")
+}
+
+/// Where a replica stood before it connected to its master.
+#[derive(Clone, Copy)]
+pub(super) struct Outage {
+    since: Option<Instant>,
+    offset: u64,
+}
+
+impl Replication {
+    pub(super) const fn outage(&self) -> Outage {
+        Outage { since: self.link.down_since, offset: self.offset }
+    }
+
+    /// For a link that has ended at a failed command. If it has applied nothing, `outage` goes on: Sentinel
+    /// takes `master_link_down_since_seconds` for the age of the data, and promotes no stale replica.
+    pub(super) fn continue_outage_if_stuck(&mut self, outage: Outage) {
+        if self.offset == outage.offset {
+            self.link.down_since = outage.since;
+        }
+    }
 }
 
 impl State {
@@ -52,7 +75,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use crate::commands::Table;
+    use crate::replication::Replication;
     use crate::server::remote::Topology;
     use crate::testing::Bench;
 
@@ -68,6 +94,21 @@ mod tests {
         let info = bench.run("INFO replication");
         assert!(info.contains("slave_priority:7") && info.contains("replica_announced:0"), "{info}");
         assert_eq!(bench.server.state.announced_address(), ("a".to_owned(), 9));
+    }
+
+    #[test]
+    fn only_a_link_that_applies_something_ends_an_outage() {
+        let since = Some(Instant::now());
+        for (applied_bytes, down_since) in [(0, since), (14, None)] {
+            let mut replication = Replication::new();
+            replication.link.down_since = since;
+            let outage = replication.outage();
+
+            replication.link.down_since = None;
+            replication.offset += applied_bytes;
+            replication.continue_outage_if_stuck(outage);
+            assert_eq!(replication.link.down_since, down_since);
+        }
     }
 
     #[test]
