@@ -381,7 +381,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
                 Err(error) => return Err(error.to_string().into()),
             },
             () = tokio::time::sleep(ACK_EVERY) => {
-                if heard.elapsed() > wire.timeout {
+                let seconds = shared.server.borrow().state.config.replicated.timeout_seconds;
+                if heard.elapsed() > Duration::from_secs(seconds) {
                     return Err("the master is silent".to_owned().into());
                 }
             }

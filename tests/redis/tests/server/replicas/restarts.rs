@@ -25,6 +25,16 @@ fn a_rolling_restart_with_a_swap_of_roles_needs_no_full_sync() {
 }
 
 #[test]
+fn a_new_repl_timeout_applies_to_the_present_link() {
+    let mut master = Node::new("");
+    let mut replica = Node::new(&format!("repl-timeout 3600\n{}", master.as_master()));
+    replica.catch_up(&mut master);
+    // The master pings once an hour.
+    assert_eq!(replica.ask("CONFIG SET repl-timeout 1"), "+OK");
+    until("the replica reconnects", || master.info("sync_partial_ok") != "0");
+}
+
+#[test]
 fn a_promoted_replica_applies_nothing_that_it_had_already_received() {
     for _ in 0..8 {
         let (mut master, mut replica) = pair("");
