@@ -122,7 +122,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Seconds without a replica after which these bytes are dropped; 0: never",
         |c| c.replicated.backlog_seconds.to_string(),
         |c, v| {
-            c.replicated.backlog_seconds = number(v, 0, i64::from(i32::MAX))? as u64;
+            c.replicated.backlog_seconds = number(v, 0, i64::MAX)? as u64;
             Ok(())
         },
     ),
@@ -225,7 +225,7 @@ pub(super) const SETTINGS: &[Setting] = &[
                     c.replicated.master = match v.split_whitespace().collect::<Vec<_>>()[..] {
                         [] => None,
                         [no, one] if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => None,
-                        [host, port] => Some((host.to_owned(), number(port, 1, 65_535)? as u16)),
+                        [host, port] => Some((host.to_owned(), number(port, 0, 65_535)? as u16)),
                         _ => return Err("wrong number of arguments: HOST PORT".to_owned()),
                     };
                     Ok(())
@@ -234,3 +234,19 @@ pub(super) const SETTINGS: &[Setting] = &[
         },
     ),
 ];
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+    use crate::settings::find;
+
+    #[test]
+    fn edge_values_of_redis_are_accepted() {
+        for (name, value) in [("replicaof", "db1 0"), ("repl-backlog-ttl", "9223372036854775807")] {
+            let mut config = Config::default();
+            let setting = find(name).expect("a setting");
+            assert!(setting.set(&mut config, value).is_ok(), "{name}");
+            assert_eq!(setting.get(&config), value);
+        }
+    }
+}
