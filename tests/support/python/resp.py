@@ -45,8 +45,8 @@ def encode(words: Iterable[object]) -> bytes:
 class Client:
     """One connection that never retries. A reply is bytes, int, None, list, Status, Error or Typed."""
 
-    def __init__(self, port: int, protocol: int = 2, timeout: float = 120) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout)
+    def __init__(self, port: int, protocol: int = 2, timeout: float = 120, host: str = "127.0.0.1") -> None:
+        self.socket = socket.create_connection((host, port), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input = self.socket.makefile("rb")
         if protocol != 2:

@@ -1,6 +1,9 @@
 //! Masters and replicas that are all ours, with their databases on simulated disks.
 
 mod backlog;
+mod equality;
+mod failover;
+mod full_disk;
 mod model;
 mod node;
 mod restarts;

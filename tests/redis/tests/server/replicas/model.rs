@@ -1,4 +1,4 @@
-//! Three servers go through random writes, changes of role and faults.
+//! Three servers go through random writes, changes of role, planned switches and faults.
 //!
 //! 1. Whenever two servers report the same replication id and offset, even at different times, they have the
 //!    same data.
@@ -8,6 +8,7 @@
 //! seeds.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nokv_testkit::resp::Client;
 use nokv_testkit::{Rng, sampled};
@@ -137,7 +138,7 @@ impl World {
     }
 
     fn fault(&mut self, node: usize) -> &'static str {
-        match self.rng.below(14) {
+        match self.rng.below(18) {
             0..=2 => {
                 self.choose_role(node);
                 self.apply_role(node);
@@ -173,11 +174,54 @@ impl World {
                 self.restart(node, |node| node.open_db().set(b"offline", value.as_bytes()).unwrap());
                 "offline write"
             }
+            9 => {
+                let ttl = nokv_db::Expiry::In(Duration::from_secs(1));
+                self.restart(node, |node| node.open_db().set_with_ttl(b"session", b"9", ttl).unwrap());
+                "offline write that expires"
+            }
+            10 => {
+                self.fill_disk(node);
+                "full disk"
+            }
+            11 | 12 if self.upstream(node).len() == 2 => {
+                self.switch_to(node);
+                "planned switch"
+            }
             _ => {
                 self.heal(node);
                 "healing"
             }
         }
+    }
+
+    /// Leaves `node` without space while its master takes more than a log segment of writes.
+    fn fill_disk(&mut self, node: usize) {
+        let master = *self.upstream(node).last().unwrap();
+        self.pause_syncs(node);
+        self.nodes[node].disk.set_capacity(self.nodes[node].disk.used());
+        let writes = format!("SET large {}\nINCR count\n", "x".repeat(30_000)).repeat(50);
+        self.nodes[master].client().pipeline(&writes);
+        self.observe(node);
+        self.nodes[node].disk.set_capacity(u64::MAX);
+    }
+
+    /// Makes `node` the master of its master, with `FAILOVER`.
+    fn switch_to(&mut self, node: usize) {
+        let old = self.upstream(node)[1];
+        let command = format!("FAILOVER TO {} {}", self.nodes[node].at.ip(), self.nodes[node].at.port());
+        if self.nodes[node].info("master_link_status") != "up" {
+            self.heal(node);
+        }
+        let full_syncs = self.nodes[node].info("sync_full");
+        until("the master accepts the switch", || self.nodes[old].ask(&command) == "+OK");
+        until("the switch ends", || self.nodes[old].info("master_failover_state") == "no-failover");
+
+        assert_eq!([self.nodes[old].info("role"), self.nodes[node].info("role")], ["slave", "master"]);
+        if self.masters.iter().all(|master| *master != Some(node)) {
+            assert_eq!(self.nodes[node].info("sync_full"), full_syncs);
+        }
+        self.masters[old] = Some(node);
+        self.masters[node] = None;
     }
 
     fn observe(&mut self, node: usize) {

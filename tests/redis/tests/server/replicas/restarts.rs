@@ -142,3 +142,54 @@ fn a_full_sync_includes_keys_that_have_expired_but_are_not_deleted() {
     old.catch_up(&mut new);
     assert_eq!(old.ask("GET session"), "1");
 }
+
+/// Stops a master whose replica lacks 1,000 writes, and returns its number of full syncs once both are back.
+fn stop_ahead_of_replica(meanwhile: impl FnOnce(&std::path::Path)) -> String {
+    let (mut master, mut replica) = pair("");
+    replica.stop();
+    master.client().pipeline(&"INCR count\n".repeat(1000));
+    master.stop();
+    meanwhile(&master.dir.path().join("replica.backlog"));
+
+    master.start("");
+    replica.start(&master.as_master());
+    replica.catch_up(&mut master);
+    assert_eq!(replica.ask("GET count"), "1001");
+    assert!(master.files().is_empty());
+    master.info("sync_full")
+}
+
+#[test]
+fn a_clean_stop_keeps_the_backlog_that_a_replica_needs() {
+    assert_eq!(stop_ahead_of_replica(|_| {}), "0");
+}
+
+#[test]
+fn a_kept_backlog_that_is_damaged_causes_a_full_sync() {
+    let damages: [fn(&mut Vec<u8>); 4] =
+        [|file| file[5000] ^= 1, |file| file[40] ^= 1, |file| file.truncate(5000), Vec::clear];
+    for damage in damages {
+        let full_syncs = stop_ahead_of_replica(|path| {
+            let mut file = std::fs::read(path).unwrap();
+            damage(&mut file);
+            std::fs::write(path, file).unwrap();
+        });
+        assert_eq!(full_syncs, "1");
+    }
+}
+
+#[test]
+fn a_replica_knows_after_a_restart_whether_it_has_local_writes() {
+    for (command, count, full_syncs) in [("INCR count", "2", "1"), ("GET count", "1", "0")] {
+        let (mut first, mut second) = pair("");
+        second.client().pipeline(&format!("CONFIG SET replica-read-only no\n{command}"));
+        second.stop();
+        second.start(&first.as_master());
+        second.catch_up(&mut first);
+
+        second.ask("REPLICAOF NO ONE");
+        first.ask(&second.as_master());
+        first.catch_up(&mut second);
+        assert_eq!([first.ask("GET count"), second.info("sync_full")], [count, full_syncs]);
+    }
+}
