@@ -34,6 +34,9 @@ fn miss_much(conf: &str, meanwhile: impl FnOnce(&mut Node)) -> String {
     replica.start(&master.as_master());
     replica.catch_up(&mut master);
     assert_eq!(replica.ask("GET count"), "601");
+    until("the replica acknowledges all", || {
+        master.info("slave0").contains(&format!("offset={},", master.info("master_repl_offset")))
+    });
     let full_syncs = master.info("sync_full");
     master.stop();
     assert!(master.files().is_empty() && replica.files().is_empty());
