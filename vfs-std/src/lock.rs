@@ -85,9 +85,10 @@ pub(crate) fn probe(path: &sys::Name) -> IoResult<()> {
 
 /// The shared lock that this takes ends with `file`.
 fn probe_open(file: &File) -> IoResult<()> {
-    match sys::try_lock(file, Lock::Shared)? {
-        true => Ok(()),
-        false => Err(IoError { kind: IoErrorKind::WouldBlock, code: holder(file) }),
+    if sys::try_lock(file, Lock::Shared)? {
+        Ok(())
+    } else {
+        Err(IoError { kind: IoErrorKind::WouldBlock, code: holder(file) })
     }
 }
 

@@ -80,14 +80,10 @@ impl Catalog {
     pub(super) fn find<T>(&self, at: u64, mut check: impl FnMut(&Point) -> Result<T>) -> Result<(Point, T)> {
         let found = self.plan.clone().try_routes(at, |Route { base, changes }| {
             let backup = self.backups[base].clone().ok_or(BackupError::NotCovered(at))?;
-            let point = match backup.timestamp == at {
-                true => Point::of(backup),
-                false => Point {
-                    backup,
-                    at,
-                    offset: self.offset_at(at),
-                    segments: self.segments[changes].to_vec(),
-                },
+            let point = if backup.timestamp == at {
+                Point::of(backup)
+            } else {
+                Point { backup, at, offset: self.offset_at(at), segments: self.segments[changes].to_vec() }
             };
             let checked =
                 check(&point).map_err(|error| RouteError { damaged: self.part_of(&error), error })?;

@@ -126,9 +126,10 @@ fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> 
 
 /// The name of a point in the restore marker.
 fn name_of(&Backup { number, timestamp, .. }: &Backup, at: u64) -> String {
-    match at == timestamp {
-        true => format!("backup {number} (timestamp {timestamp})"),
-        false => format!("timestamp {at} (backup {number} and later changes)"),
+    if at == timestamp {
+        format!("backup {number} (timestamp {timestamp})")
+    } else {
+        format!("timestamp {at} (backup {number} and later changes)")
     }
 }
 

@@ -93,9 +93,10 @@ impl Segment {
             self.format = FORMAT_PACKED;
         }
         let mut row = Vec::new();
-        match change.deleted {
-            true => Version::Deleted.encode(&mut row),
-            false => Version::Value { value: &change.value, expires_at: change.expires_at }.encode(&mut row),
+        if change.deleted {
+            Version::Deleted.encode(&mut row);
+        } else {
+            Version::Value { value: &change.value, expires_at: change.expires_at }.encode(&mut row);
         }
         self.changes.extend(change.commit.to_le_bytes());
         self.changes.push(change.meta as u8);

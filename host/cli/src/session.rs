@@ -124,10 +124,7 @@ impl<'a, B: Backend> Session<'a, B> {
         {
             return store.close().and(Err(failure));
         }
-        match store.is_cluster_node() {
-            true => store.close().and(Err(db::node_failure(dir))),
-            false => Ok(store),
-        }
+        if store.is_cluster_node() { store.close().and(Err(db::node_failure(dir))) } else { Ok(store) }
     }
 
     pub(crate) fn notes(&mut self, notes: &[String]) -> Result<()> {

@@ -85,9 +85,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub(crate) fn flush_up_to(&self, target: Seq) -> Result<()> {
         let engine = &self.inner.engine;
         self.retry_at_pace(|| engine.rotate_memtable())?;
-        self.retry_at_pace(|| match engine.is_flushed_up_to(target) {
-            true => Ok(()),
-            false => Err(Error::Busy("a flush is pending")),
+        self.retry_at_pace(|| {
+            if engine.is_flushed_up_to(target) { Ok(()) } else { Err(Error::Busy("a flush is pending")) }
         })
     }
 

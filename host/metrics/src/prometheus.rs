@@ -152,13 +152,18 @@ pub(super) fn sample(text: &mut String, name: &str, suffix: &str, labels: &[(&st
 /// Returns the factor that converts the statistic at `path` to the unit of the metric `name`.
 fn scale(path: &str, name: &str) -> f64 {
     let last = path.rsplit('.').next().unwrap_or(path);
-    match () {
-        () if !name.contains("_seconds") => 1.0,
-        () if last.ends_with("_ms") => 1e-3,
-        () if last.ends_with("_ns") || last.contains("_ns_") => 1e-9,
-        // These NoKV 0.7 fields are in nanoseconds, although their names have no unit.
-        () if last == "window_slot_duration" || last == "decay_interval" => 1e-9,
-        () => 1.0,
+    if !name.contains("_seconds") {
+        return 1.0;
+    }
+
+    // These NoKV 0.7 fields are in nanoseconds, although their names have no unit.
+    let is_implicit_ns = last == "window_slot_duration" || last == "decay_interval";
+    if last.ends_with("_ms") {
+        1e-3
+    } else if last.ends_with("_ns") || last.contains("_ns_") || is_implicit_ns {
+        1e-9
+    } else {
+        1.0
     }
 }
 

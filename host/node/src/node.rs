@@ -235,9 +235,10 @@ impl Node {
 
         let is_member = rows::load(&db)?.identity.is_some();
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
-        let seeds: Vec<String> = match is_member {
-            true => Vec::new(),
-            false => options.others.iter().map(|store| store.address.clone()).collect(),
+        let seeds: Vec<String> = if is_member {
+            Vec::new()
+        } else {
+            options.others.iter().map(|store| store.address.clone()).collect()
         };
         let hints = options.join.iter().map(|at| StoreInfo { address: at.clone(), ..StoreInfo::default() });
 

@@ -80,9 +80,10 @@ pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()
 
 /// Adds this store's bootstrap vote and assigned id to `batch`. The default value deletes the row.
 pub(crate) fn put_founder_vote(batch: &mut WriteBatch, vote: FounderVote) -> Result<()> {
-    match vote == FounderVote::default() {
-        true => batch.delete(FAMILY, FOUNDER),
-        false => batch.put(FAMILY, FOUNDER, &vote.encode_to_vec()),
+    if vote == FounderVote::default() {
+        batch.delete(FAMILY, FOUNDER)
+    } else {
+        batch.put(FAMILY, FOUNDER, &vote.encode_to_vec())
     }
 }
 

@@ -148,13 +148,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         pressure: &Pressure,
     ) -> Option<(Choice, Task)> {
         let estimates = self.estimates(tables, pressure.now_ms, !self.is_disk_short());
-        let (factor, waiting) = match self.leaves_garbage_to_writers() {
-            true => (BUSY_GAIN_FACTOR, &tables.levels()[0].tables[..]),
-            false => (1, &[][..]),
+        let (factor, waiting) = if self.leaves_garbage_to_writers() {
+            (BUSY_GAIN_FACTOR, &tables.levels()[0].tables[..])
+        } else {
+            (1, &[][..])
         };
-        let garbage = |table: &Arc<Table<V>>| match waiting.iter().any(|other| Arc::ptr_eq(other, table)) {
-            true => Garbage::default(),
-            false => estimates.of(table),
+        let garbage = |table: &Arc<Table<V>>| {
+            if waiting.iter().any(|other| Arc::ptr_eq(other, table)) {
+                Garbage::default()
+            } else {
+                estimates.of(table)
+            }
         };
         let choice = picker.reclaim(pressure, self.gain_percent().saturating_mul(factor), &garbage)?;
         let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));

@@ -88,14 +88,16 @@ impl<V: Vfs> Survey<'_, V> {
                     (None, _) => ("start a new, empty log".to_string(), "that were not flushed to a table"),
                 };
                 let is_gone = segments_of(self.fs, self.dir)?.is_empty();
-                parts.push(match is_gone {
-                    true => format!("all writes {gone}"),
-                    false => format!("all writes {gone}: {what}"),
+                parts.push(if is_gone {
+                    format!("all writes {gone}")
+                } else {
+                    format!("all writes {gone}: {what}")
                 });
                 parts.extend(typed);
-                let what = match is_gone {
-                    true => format!("{done}: {what}"),
-                    false => format!("{done}; it is damaged at byte {offset}"),
+                let what = if is_gone {
+                    format!("{done}: {what}")
+                } else {
+                    format!("{done}; it is damaged at byte {offset}")
                 };
                 self.step(file, what, parts.join("; "));
                 true

@@ -237,9 +237,10 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
     }
 
     fn check_family(&self, cf: CfId, path: &str) -> Result<()> {
-        match self.engine.families().is_live(cf) {
-            true => Ok(()),
-            false => refused(path, "holds keys of a column family that does not exist"),
+        if self.engine.families().is_live(cf) {
+            Ok(())
+        } else {
+            refused(path, "holds keys of a column family that does not exist")
         }
     }
 

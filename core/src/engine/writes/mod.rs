@@ -99,9 +99,10 @@ pub type Prepared<'b, 'e, V, I> = (Cow<'b, WriteBatch>, Option<Separated<'e, V, 
 
 /// Checks that seqs remain for another batch. Only a corrupt manifest or 2^56 writes can exhaust them.
 pub(super) fn check_seqs(next: Seq) -> Result<()> {
-    match next <= Seq::BATCH_START_MAX {
-        true => Ok(()),
-        false => Err(Error::ReadOnly("sequence numbers are exhausted".to_string())),
+    if next <= Seq::BATCH_START_MAX {
+        Ok(())
+    } else {
+        Err(Error::ReadOnly("sequence numbers are exhausted".to_string()))
     }
 }
 

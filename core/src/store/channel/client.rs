@@ -40,11 +40,11 @@ pub(in crate::store) fn connect(
         _ => return Ok(None),
     };
 
-    let opened = match exists {
-        true => fs.open(&path, OpenMode::ReadWrite),
-        false => fs
-            .create(&path)
-            .and_then(|file| file.write_at(wire::HELLO, 0).and_then(|()| file.sync()).map(|()| file)),
+    let opened = if exists {
+        fs.open(&path, OpenMode::ReadWrite)
+    } else {
+        fs.create(&path)
+            .and_then(|file| file.write_at(wire::HELLO, 0).and_then(|()| file.sync()).map(|()| file))
     };
 
     // The wrapper may have looked for the file's directory, or for a file of its own beside it.

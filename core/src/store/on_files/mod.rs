@@ -150,9 +150,12 @@ impl<V: Vfs> FileStore<V> {
         if let Some(cause) = &self.failure {
             return Err(Error::ReadOnly(cause.clone()));
         }
-        step(self).inspect_err(|error| match error.is_no_space() {
-            true => self.is_swept = false,
-            false => self.failure = Some(error.to_string()),
+        step(self).inspect_err(|error| {
+            if error.is_no_space() {
+                self.is_swept = false;
+            } else {
+                self.failure = Some(error.to_string());
+            }
         })
     }
 }

@@ -36,14 +36,12 @@ mod tests {
         fn check(command: &clap::Command) {
             for arg in command.get_arguments().filter(|arg| arg.get_action().takes_values()) {
                 let name = arg.get_long().unwrap_or_default();
-                let value = match () {
-                    () if ["-bytes", "-size", "-rate", "memory"].iter().any(|end| name.ends_with(end)) => {
-                        "16MiB"
-                    }
-                    () if ["timeout", "interval", "gc-lifetime"].iter().any(|end| name.ends_with(end)) => {
-                        "1h"
-                    }
-                    () => continue,
+                let value = if ["-bytes", "-size", "-rate", "memory"].iter().any(|end| name.ends_with(end)) {
+                    "16MiB"
+                } else if ["timeout", "interval", "gc-lifetime"].iter().any(|end| name.ends_with(end)) {
+                    "1h"
+                } else {
+                    continue;
                 };
                 let value = if name == "client-bytes" { "1GiB" } else { value };
                 let alone = clap::Arg::new("value").value_parser(arg.get_value_parser().clone());

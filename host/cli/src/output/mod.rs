@@ -120,10 +120,13 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
 /// Truncates `text` to one line of at most `width` columns. Keys are already escaped, so printable ASCII is
 /// not escaped again.
 fn short(text: &str, width: usize) -> String {
-    match text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) {
-        true if text.len() <= width => text.to_owned(),
-        true => text.chars().take(width.saturating_sub(2)).chain("..".chars()).collect(),
-        false => clip(text.as_bytes(), width),
+    let is_printable = text.bytes().all(|b| b == b' ' || b.is_ascii_graphic());
+    if !is_printable {
+        clip(text.as_bytes(), width)
+    } else if text.len() <= width {
+        text.to_owned()
+    } else {
+        text.chars().take(width.saturating_sub(2)).chain("..".chars()).collect()
     }
 }
 

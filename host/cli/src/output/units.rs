@@ -61,11 +61,13 @@ pub fn plain(value: &Json) -> Option<String> {
         (None, n) if n.fract() == 0.0 || n.abs() >= 1e6 => format!("{n:.0}"),
         (None, n) => format!("{n:.6}").trim_end_matches('0').trim_end_matches('.').to_owned(),
     };
-    Some(match text.len() <= WIDTH_MAX {
-        true => text,
+    Some(if text.len() <= WIDTH_MAX {
+        text
+    } else if number.as_f64()?.abs() < 1e6 {
         // Six digits in front of the point leave room for two behind it.
-        false if number.as_f64()?.abs() < 1e6 => format!("{:.2}", number.as_f64()?),
-        false => amount(number.as_f64()?, Unit::Count, 0),
+        format!("{:.2}", number.as_f64()?)
+    } else {
+        amount(number.as_f64()?, Unit::Count, 0)
     })
 }
 

@@ -112,12 +112,11 @@ impl<R: BufRead> Reader<R> {
         }
         let trimmed = self.key.trim_ascii();
         if trimmed.is_empty() {
-            let what = match found {
-                true => format!("the field {} of the stanza is empty", self.field),
-                false => {
-                    let names = self.stanza.split(|b| *b == b'\n').filter_map(field_name);
-                    format!("the stanza has no field {}, but {}", self.field, list_names(names))
-                }
+            let what = if found {
+                format!("the field {} of the stanza is empty", self.field)
+            } else {
+                let names = self.stanza.split(|b| *b == b'\n').filter_map(field_name);
+                format!("the stanza has no field {}, but {}", self.field, list_names(names))
             };
             let next = "use a --key field that every stanza has, or fix the stanza";
             return Err(ReadError::new(first, what, next));

@@ -154,9 +154,10 @@ impl<R: BufRead> Lines<R> {
             }
         }
         let any = to.len() > start;
-        match to[start..].iter().all(u8::is_ascii_whitespace) {
-            true => self.blank.add((to.len() - start) as u64, line)?,
-            false => self.blank.end(),
+        if to[start..].iter().all(u8::is_ascii_whitespace) {
+            self.blank.add((to.len() - start) as u64, line)?;
+        } else {
+            self.blank.end();
         }
         let feed = to.pop_if(|b| *b == b'\n');
         while to.len() > start && to.pop_if(|b| *b == b'\r').is_some() {}

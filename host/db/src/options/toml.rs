@@ -217,9 +217,10 @@ fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&st
             absent.push(text);
         }
     }
-    match absent.is_empty() {
-        true => String::new(),
-        false => format!("; not in the file, so with its default: {}", absent.join(", ")),
+    if absent.is_empty() {
+        String::new()
+    } else {
+        format!("; not in the file, so with its default: {}", absent.join(", "))
     }
 }
 

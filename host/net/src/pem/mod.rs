@@ -105,11 +105,10 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
     let keys: Vec<_> = rest.iter().map(key_of).collect();
     let mut next = keys.iter().position(|key| key.is_some() && *key == signer.public_key());
     if next.is_none() {
-        return Err(match keys.contains(&None) {
-            true => cert.refuse("a certificate in it is malformed"),
-            false => {
-                key.refuse(format_args!("the key does not match the certificate in {}", cert.1.display()))
-            }
+        return Err(if keys.contains(&None) {
+            cert.refuse("a certificate in it is malformed")
+        } else {
+            key.refuse(format_args!("the key does not match the certificate in {}", cert.1.display()))
         });
     }
 

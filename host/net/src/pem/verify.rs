@@ -143,9 +143,10 @@ impl ClientCertVerifier for Verifier {
             return self.clients.verify_tls12_signature(message, certificate, signed);
         };
         let mut schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        match schemes.any(|(_, algorithms)| is_signed(&key, algorithms, message, signed.signature())) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if schemes.any(|(_, algorithms)| is_signed(&key, algorithms, message, signed.signature())) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -192,8 +192,9 @@ impl Group {
 /// The answer to a write into a leased range.
 pub(super) fn refusal(range: &KeyRange, is_prewrite: bool) -> Answer {
     let is_one_key = range.end.strip_suffix(&[0]) == Some(&range.start[..]);
-    refused(match is_prewrite && is_one_key {
-        true => Why::Conflict(Conflict { key: range.start.clone(), version: 0 }),
-        false => Why::Busy(RETRY_MS),
+    refused(if is_prewrite && is_one_key {
+        Why::Conflict(Conflict { key: range.start.clone(), version: 0 })
+    } else {
+        Why::Busy(RETRY_MS)
     })
 }

@@ -417,15 +417,15 @@ impl Scheduler {
                 .filter(|status| status.free_bytes > 0)
                 .map_or(u64::MAX, |status| status.free_bytes.saturating_sub(status.reserve_bytes));
 
-            let state = match () {
-                () if silent_ms >= self.replace_after_ms.unwrap_or(Setting::REPLACE_AFTER_MS)
-                    || states.get(&info.id) == Some(&StoreState::Gone) =>
-                {
-                    StoreState::Gone
-                }
-                () if self.is_replaced(info, stores, now_ms) => StoreState::Gone,
-                () if is_full || states.contains_key(&info.id) => StoreState::Leaving,
-                () => StoreState::Good,
+            let is_gone = silent_ms >= self.replace_after_ms.unwrap_or(Setting::REPLACE_AFTER_MS)
+                || states.get(&info.id) == Some(&StoreState::Gone)
+                || self.is_replaced(info, stores, now_ms);
+            let state = if is_gone {
+                StoreState::Gone
+            } else if is_full || states.contains_key(&info.id) {
+                StoreState::Leaving
+            } else {
+                StoreState::Good
             };
 
             views.insert(

@@ -36,10 +36,12 @@ impl Watched {
         cluster.on_behalf_of(move |now_ms| {
             // ORDER: the cancellations of a check are visible once its time is.
             let is_watched = now_ms.saturating_sub(watched_ms.load(Ordering::Acquire)) < UNWATCHED_MS;
-            match clients.iter().any(Cancellation::is_set) {
-                true => Presence::Left,
-                false if is_watched => Presence::Waiting,
-                false => Presence::Unknown,
+            if clients.iter().any(Cancellation::is_set) {
+                Presence::Left
+            } else if is_watched {
+                Presence::Waiting
+            } else {
+                Presence::Unknown
             }
         })
     }

@@ -160,11 +160,14 @@ impl Selector {
 
     fn may_subscribe(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_channels
-            || self.channels.iter().any(|pattern| match is_pattern {
-                // A subscription pattern must equal an allowed pattern; glob matching would not prove
-                // containment.
-                true => pattern == channel,
-                false => glob::matches(pattern, channel, false),
+            || self.channels.iter().any(|pattern| {
+                if is_pattern {
+                    // A subscription pattern must equal an allowed pattern; glob matching would not prove
+                    // containment.
+                    pattern == channel
+                } else {
+                    glob::matches(pattern, channel, false)
+                }
             })
     }
 }

@@ -231,9 +231,10 @@ fn after_all(word: &str, reset: &str, what: &str) -> String {
 }
 
 fn checked(pattern: &[u8]) -> Result<Vec<u8>, String> {
-    match pattern.iter().any(|b| b.is_ascii_whitespace() || *b == 0 || *b == 0x0b) {
-        true => Err(SYNTAX.to_owned()),
-        false => Ok(pattern.to_vec()),
+    if pattern.iter().any(|b| b.is_ascii_whitespace() || *b == 0 || *b == 0x0b) {
+        Err(SYNTAX.to_owned())
+    } else {
+        Ok(pattern.to_vec())
     }
 }
 

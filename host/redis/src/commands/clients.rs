@@ -319,12 +319,16 @@ fn kind(arg: &[u8]) -> Answer<Kind> {
 }
 
 fn is_kind(client: &Client, kind: Kind) -> bool {
-    kind == match () {
-        () if client.is_master => Kind::Master,
-        () if client.feed.is_some() => Kind::Replica,
-        () if client.subscriptions() > 0 => Kind::PubSub,
-        () => Kind::Normal,
-    }
+    let actual = if client.is_master {
+        Kind::Master
+    } else if client.feed.is_some() {
+        Kind::Replica
+    } else if client.subscriptions() > 0 {
+        Kind::PubSub
+    } else {
+        Kind::Normal
+    };
+    kind == actual
 }
 
 fn list(call: &mut Call<'_>) -> Answer<Reply> {

@@ -92,13 +92,14 @@ pub const COMMANDS: &[Command] = &[Command {
 fn allow(call: &Call<'_>) -> Answer<()> {
     // A script skips the check: `enable-debug-command` was checked when `DEBUG` set `may_run_all`.
     let is_script = call.state.scripts.may_run_all && call.state.scripts.is_client(call.client);
-    match is_script || is_allowed(call, call.state.config.debug) {
-        true => Ok(()),
-        false => Err(Fail::of(
+    if is_script || is_allowed(call, call.state.config.debug) {
+        Ok(())
+    } else {
+        Err(Fail::of(
             "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it \
              from a local connection, otherwise you need to set this option in the configuration file, and then \
              restart the server.",
-        )),
+        ))
     }
 }
 

@@ -67,9 +67,10 @@ fn is_pattern(part: &std::ffi::OsStr) -> bool {
 /// Counts one more path that is looked at.
 fn count(paths: &mut usize) -> Result<(), String> {
     *paths += 1;
-    match *paths > PATHS_MAX {
-        true => Err(format!("include: the patterns look at more than {PATHS_MAX} paths")),
-        false => Ok(()),
+    if *paths > PATHS_MAX {
+        Err(format!("include: the patterns look at more than {PATHS_MAX} paths"))
+    } else {
+        Ok(())
     }
 }
 

@@ -57,9 +57,10 @@ pub(crate) fn read_bounded(path: &Path, bytes_before: usize) -> io::Result<Vec<u
 
 /// Refuses a line of settings or users that is too long to be split into words.
 pub(crate) fn check_line(line: &[u8]) -> Result<(), String> {
-    match line.len() > LINE_BYTES_MAX {
-        true => Err(format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)),
-        false => Ok(()),
+    if line.len() > LINE_BYTES_MAX {
+        Err(format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20))
+    } else {
+        Ok(())
     }
 }
 

@@ -62,9 +62,10 @@ impl Source {
     /// The space of each database. On a cluster, only the view knows which mapping belongs to its keys.
     fn spaces(&self) -> Answer<[u8; SPACES]> {
         let mut row = self.view.scan(Table::System, SYSTEM_SPACES, Some(&[SYSTEM_SPACES, b"\0"].concat()))?;
-        match row.advance()? {
-            true => Ok(redis::decode_spaces(&row.entry()?.value)?),
-            false => Ok(std::array::from_fn(|space| space as u8)),
+        if row.advance()? {
+            Ok(redis::decode_spaces(&row.entry()?.value)?)
+        } else {
+            Ok(std::array::from_fn(|space| space as u8))
         }
     }
 

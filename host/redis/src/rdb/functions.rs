@@ -42,9 +42,10 @@ pub fn read(payload: &[u8]) -> Answer<Vec<Vec<u8>>> {
             return Err(Fail::of("ERR given type is not a function"));
         }
         let code = reader.string();
-        let code = code.ok_or(Fail::of(match reader.is_over_limit() {
-            true => "ERR failed loading the given functions payload: it expands to more than 64 MiB",
-            false => "ERR failed loading the given functions payload",
+        let code = code.ok_or(Fail::of(if reader.is_over_limit() {
+            "ERR failed loading the given functions payload: it expands to more than 64 MiB"
+        } else {
+            "ERR failed loading the given functions payload"
         }))?;
         libraries.push(code.into_owned());
     }

@@ -155,9 +155,10 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
     }
     state.resync.retention.note_return(&replica.name());
     state.resync.syncs.partial += 1;
-    match replica.knows_names {
-        true => Reply::Status(format!("CONTINUE {}", state.replication.id).into()),
-        false => Reply::Status("CONTINUE".into()),
+    if replica.knows_names {
+        Reply::Status(format!("CONTINUE {}", state.replication.id).into())
+    } else {
+        Reply::Status("CONTINUE".into())
     }
 }
 
@@ -182,9 +183,10 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     source.target = replica.target.unwrap_or_else(|| state.config.rdb_target());
     // A cluster does not keep a snapshot for as long as a slow reader may take.
-    let framing = match replica.knows_marks && !call.keys.is_shared() {
-        true => Framing::Mark,
-        false => Framing::Length(dir.unwrap_or_else(std::env::temp_dir)),
+    let framing = if replica.knows_marks && !call.keys.is_shared() {
+        Framing::Mark
+    } else {
+        Framing::Length(dir.unwrap_or_else(std::env::temp_dir))
     };
     let pieces =
         dump::start(source, framing, replica.stop_dump.clone()).map_err(|error| not_written(&error))?;

@@ -199,10 +199,13 @@ impl State {
 
     /// The error for client writes, if they are refused now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
-        match self.is_replica() {
-            true if self.config.replicated.is_read_only || self.is_gateway() => Some(READ_ONLY),
-            false if !self.has_replicas() => Some(TOO_FEW),
-            _ => None,
+        if self.is_replica() {
+            let is_read_only = self.config.replicated.is_read_only || self.is_gateway();
+            is_read_only.then_some(READ_ONLY)
+        } else if self.has_replicas() {
+            None
+        } else {
+            Some(TOO_FEW)
         }
     }
 

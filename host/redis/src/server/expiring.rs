@@ -91,13 +91,14 @@ impl Server {
     ) -> Answer<bool> {
         let scheduler = self.state.scheduler.as_ref();
         let result =
-            match scheduler.is_some_and(|scheduler| self.state.is_gateway() || scheduler.is_cleaning.get()) {
-                true => Err(WOULD_BLOCK),
-                false => self.without_blocking(|server| {
+            if scheduler.is_some_and(|scheduler| self.state.is_gateway() || scheduler.is_cleaning.get()) {
+                Err(WOULD_BLOCK)
+            } else {
+                self.without_blocking(|server| {
                     server.begin();
                     let is_done = delete(&mut server.keys, &met)?;
                     Ok(server.commit_deletions()? && is_done)
-                }),
+                })
             };
         if !would_block(&result) {
             return result;

@@ -66,11 +66,10 @@ pub(super) fn listen(hosts: &[Host], port: u16, backlog: i32) -> io::Result<Vec<
             listener => listeners.push(listener?),
         }
     }
-    match listeners.is_empty() {
-        true => {
-            Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "this machine has none of the addresses"))
-        }
-        false => Ok(listeners),
+    if listeners.is_empty() {
+        Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "this machine has none of the addresses"))
+    } else {
+        Ok(listeners)
     }
 }
 

@@ -50,13 +50,16 @@ fn of_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
     // A container may see only its own subtree of the hierarchy.
     let below = Path::new(path).strip_prefix(mounted).ok().filter(|below| !below.starts_with(".."))?;
     let top = root.join(mount_point.trim_start_matches('/'));
-    let limits = below.ancestors().map(|group| top.join(group)).flat_map(|dir| match is_v2 {
-        true => [number(&dir.join("memory.max")), number(&dir.join("memory.high"))],
-        // `memory.stat` includes the ancestors that are not mounted.
-        false => [
-            number(&dir.join("memory.limit_in_bytes")),
-            field(&dir.join("memory.stat"), "hierarchical_memory_limit "),
-        ],
+    let limits = below.ancestors().map(|group| top.join(group)).flat_map(|dir| {
+        if is_v2 {
+            [number(&dir.join("memory.max")), number(&dir.join("memory.high"))]
+        } else {
+            // `memory.stat` includes the ancestors that are not mounted.
+            [
+                number(&dir.join("memory.limit_in_bytes")),
+                field(&dir.join("memory.stat"), "hierarchical_memory_limit "),
+            ]
+        }
     });
     limits.flatten().min()
 }

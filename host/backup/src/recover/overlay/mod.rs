@@ -227,9 +227,10 @@ impl VfsFile for File {
             let page = at / PAGE_BYTES;
             let is_original = at < content.original_len && !content.copied.contains(&page);
             let page_end = if content.copied.is_empty() { end } else { end.min((page + 1) * PAGE_BYTES) };
-            let (source, to) = match is_original {
-                true => (&self.original, page_end.min(content.original_len)),
-                false => (&content.scratch, page_end),
+            let (source, to) = if is_original {
+                (&self.original, page_end.min(content.original_len))
+            } else {
+                (&content.scratch, page_end)
             };
             let part = &mut buf[(at - offset) as usize..(to - offset) as usize];
             let read = source.as_ref().map_or(Ok(0), |file| file.read_at(part, at))?;

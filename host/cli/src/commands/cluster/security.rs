@@ -128,9 +128,10 @@ impl<B: Backend> Session<'_, B> {
         append(&args.tokens, &token.line).map_err(|error| {
             Failure::new(error.to_string(), args.tokens.display().to_string(), "check the file of --tokens")
         })?;
-        let written = match self.json {
-            true => writeln!(self.out, "{}", serde_json::json!({"name": args.name, "token": token.secret})),
-            false => writeln!(self.out, "{}", token.secret),
+        let written = if self.json {
+            writeln!(self.out, "{}", serde_json::json!({"name": args.name, "token": token.secret}))
+        } else {
+            writeln!(self.out, "{}", token.secret)
         };
         written.map_err(|error| Failure::output(&error))
     }

@@ -52,9 +52,10 @@ impl<B: Backend> Session<'_, B> {
         store.close()?;
         let Some(value) = value else {
             let place = format!("key {} in {}", key.escape_ascii(), dir.display());
-            let next = match !args.escaped && is_escaped(&key) {
-                true => "KEY was used literally; if it has escapes, as scan prints them, add --escaped",
-                false => "nokv scan --prefix lists the keys that exist",
+            let next = if !args.escaped && is_escaped(&key) {
+                "KEY was used literally; if it has escapes, as scan prints them, add --escaped"
+            } else {
+                "nokv scan --prefix lists the keys that exist"
             };
             return Err(Failure::new("there is no such key", place, next).with_exit(Exit::Negative));
         };

@@ -79,10 +79,11 @@ impl<B: Backend> Session<'_, B> {
                 let what = format!("the log is damaged ({what}), and {behind} {follow}");
                 let place = format!("{dir} segment {segment} offset {offset}");
                 // Only a database can be repaired. A standalone log can only be verified.
-                let next = match is_database(&log.dir.join("..")) {
-                    true => "keep a copy of the directory; nokv repair shows what can be saved",
-                    false => "keep a copy of the directory; nokv wal verify shows all damage",
-                };
+                let next = if is_database(&log.dir.join("..")) {
+"keep a copy of the directory; nokv repair shows what can be saved"
+} else {
+"keep a copy of the directory; nokv wal verify shows all damage"
+};
                 Err(Failure::new(what, place, next).with_exit(Exit::Negative))
             }
         }
@@ -208,13 +209,12 @@ impl<B: Backend> Session<'_, B> {
 
 fn no_segments(log: &WalDir) -> Failure {
     let dir = log.dir.display();
-    let next = match is_database(&log.dir) {
-        true => {
-            format!("this is the directory of a database; its log is in {}", log.dir.join("wal").display())
-        }
-        false => "give the directory of a walfs log, and --ext if its files have another extension; \
+    let next = if is_database(&log.dir) {
+        format!("this is the directory of a database; its log is in {}", log.dir.join("wal").display())
+    } else {
+        "give the directory of a walfs log, and --ext if its files have another extension; \
                   logs of other formats, such as NoKV 0.7's, cannot be read"
-            .to_owned(),
+            .to_owned()
     };
     Failure::new(format!("there are no log segments (NNNNNNNNN{})", log.ext), dir.to_string(), next)
 }

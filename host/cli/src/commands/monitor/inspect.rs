@@ -136,9 +136,10 @@ impl<B: Backend> Session<'_, B> {
         if self.json {
             return self.answer(&pins);
         }
-        match screen::is_empty(&pins) {
-            true => self.print(&["nothing is pinned".to_owned()]),
-            false => self.print(&screen::lines(&json!({ "pins": pins }), now())),
+        if screen::is_empty(&pins) {
+            self.print(&["nothing is pinned".to_owned()])
+        } else {
+            self.print(&screen::lines(&json!({ "pins": pins }), now()))
         }
     }
 

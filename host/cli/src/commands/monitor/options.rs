@@ -79,9 +79,10 @@ fn print_field(out: &mut dyn Write, field: &OptionField, options: &Options) -> i
     let value = field.value(options);
     let default = field.default_value();
     let mut notes = Vec::new();
-    match value == default {
-        true => notes.push("default".to_string()),
-        false => notes.push(format!("default {default}")),
+    if value == default {
+        notes.push("default".to_string());
+    } else {
+        notes.push(format!("default {default}"));
     }
     if field.is_superseded() {
         notes.push("superseded".to_string());

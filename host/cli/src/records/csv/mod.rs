@@ -200,9 +200,10 @@ impl<R: BufRead> Reader<R> {
                 self.parser.read_record(there, &mut self.text[filled..], &mut self.ends[self.cells..]);
             self.line += count(&there[..taken], b'\n');
             self.quotes.take(&there[..taken], self.separator);
-            match is_marked {
-                true => self.marked.consume(taken),
-                false => self.input.consume(taken),
+            if is_marked {
+                self.marked.consume(taken);
+            } else {
+                self.input.consume(taken);
             }
             filled += written;
             self.cells += cells;
@@ -366,9 +367,10 @@ impl<R: BufRead> Reader<R> {
         }
         if (names..cells).any(|at| !self.content(at).is_empty()) {
             let what = format!("the row has {cells} cells, and there are {names} columns");
-            let next = match self.quotes.has_indented {
-                true => "remove the spaces before opening quotes",
-                false => "put cells with a separator, a quote or a line end into quotes",
+            let next = if self.quotes.has_indented {
+                "remove the spaces before opening quotes"
+            } else {
+                "put cells with a separator, a quote or a line end into quotes"
             };
             return Err(ReadError::new(line, what, next));
         }

@@ -187,9 +187,10 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
         }
         Error::Corrupt { file, offset, what } => {
             // A missing file has no offset.
-            let (said, place) = match is_missing_file(error) {
-                true => (format!("the database is damaged ({what})"), file.clone()),
-                false => (format!("the file is damaged ({what})"), format!("{file} byte {offset}")),
+            let (said, place) = if is_missing_file(error) {
+                (format!("the database is damaged ({what})"), file.clone())
+            } else {
+                (format!("the file is damaged ({what})"), format!("{file} byte {offset}"))
             };
             Failure::new(said, place, beside(DAMAGE_ADVICE))
         }

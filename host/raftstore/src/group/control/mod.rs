@@ -92,9 +92,10 @@ fn below_settings_version(data: &dyn Data) -> Result<AdminStatus> {
         (1..Feature::Settings.since()).contains(&store.level)
             && states.get(&store.id) != Some(&v1::StoreState::Gone)
     };
-    Ok(match map::stores(data)?.iter().any(is_old) {
-        true => AdminStatus::Invalid(SETTINGS_NEED_UPGRADE),
-        false => AdminStatus::Pending,
+    Ok(if map::stores(data)?.iter().any(is_old) {
+        AdminStatus::Invalid(SETTINGS_NEED_UPGRADE)
+    } else {
+        AdminStatus::Pending
     })
 }
 

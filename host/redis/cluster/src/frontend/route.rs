@@ -396,13 +396,20 @@ impl Frontend {
             unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
         let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
 
-        match () {
-            () if unit.needs_server || unit.needs_transaction => return Err(Reason::Command),
-            () if invalidates(state, unit) => return Err(Reason::Tracking),
-            () if is_traced => return Err(Reason::Monitor),
-            () if is_custom => return Err(Reason::Settings),
-            () if unit.size() > BATCH_BYTES_MAX => return Err(Reason::Size),
-            () => {}
+        if unit.needs_server || unit.needs_transaction {
+            return Err(Reason::Command);
+        }
+        if invalidates(state, unit) {
+            return Err(Reason::Tracking);
+        }
+        if is_traced {
+            return Err(Reason::Monitor);
+        }
+        if is_custom {
+            return Err(Reason::Settings);
+        }
+        if unit.size() > BATCH_BYTES_MAX {
+            return Err(Reason::Size);
         }
 
         let mut keys = unit.space_keys(&server.keys);

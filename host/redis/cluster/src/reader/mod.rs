@@ -254,9 +254,10 @@ impl<N: BlockingNet> Reader<N> {
 
             let before = ranges.rows_before(span);
             let rows = (PAGE_GROWTH * before).clamp(ahead, PAGE_ROWS_MAX) as u32;
-            let wide = match span.reverse {
-                true => Span { start: whole.start.clone(), ..span.clone() },
-                false => Span { end: whole.end.clone(), ..span.clone() },
+            let wide = if span.reverse {
+                Span { start: whole.start.clone(), ..span.clone() }
+            } else {
+                Span { end: whole.end.clone(), ..span.clone() }
             };
 
             if cache.trial.guesses(std::slice::from_ref(first), before >= LARGE_READ_ROWS)? {

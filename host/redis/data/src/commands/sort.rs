@@ -121,9 +121,10 @@ fn check_patterns(call: &Call<'_>, options: &Options<'_>) -> Answer<()> {
     if call.host.may_read_any_key(call.args) {
         return Ok(());
     }
-    Err(Fail::of(match by_keys {
-        true => "ERR BY option of SORT denied due to insufficient ACL permissions.",
-        false => "ERR GET option of SORT denied due to insufficient ACL permissions.",
+    Err(Fail::of(if by_keys {
+        "ERR BY option of SORT denied due to insufficient ACL permissions."
+    } else {
+        "ERR GET option of SORT denied due to insufficient ACL permissions."
     }))
 }
 
@@ -156,9 +157,10 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         let has_order = kind != Kind::Set;
         let reverse = has_order && !is_sorted && options.is_descending;
         let (lower, upper) = collection.bounds(table);
-        let mut cursor = match has_order {
-            true => call.keys.scan_elements(&collection, table, (&lower, &upper), reverse)?,
-            false => call.keys.all_elements(&collection)?,
+        let mut cursor = if has_order {
+            call.keys.scan_elements(&collection, table, (&lower, &upper), reverse)?
+        } else {
+            call.keys.all_elements(&collection)?
         };
 
         let len = usize::try_from(collection.head.count).unwrap_or(usize::MAX);

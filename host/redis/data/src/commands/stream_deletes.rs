@@ -82,11 +82,14 @@ fn xdelex(call: &mut Call<'_>) -> Answer<Reply> {
     let mut removal = Removal::new(call.keys, &of, policy)?;
     let mut replies = Vec::with_capacity(wanted.len());
     for id in ids::ids(wanted)? {
-        replies.push(match removal.release(call.keys, &of, id)? {
-            false => STILL_REFERENCED,
-            true if removal.delete(call.keys, &mut of, id)? => DELETED,
-            true => NOT_FOUND,
-        });
+        let reply = if !removal.release(call.keys, &of, id)? {
+            STILL_REFERENCED
+        } else if removal.delete(call.keys, &mut of, id)? {
+            DELETED
+        } else {
+            NOT_FOUND
+        };
+        replies.push(reply);
     }
     finish(call, &of, removal)?;
     Ok(Reply::Array(replies))
@@ -123,9 +126,10 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Answer<()> {
     if removal.save(call.keys, of)? {
-        match removal.deleted.is_empty() {
-            true => call.keys.save_unseen(of)?,
-            false => call.keys.save(of)?,
+        if removal.deleted.is_empty() {
+            call.keys.save_unseen(of)?;
+        } else {
+            call.keys.save(of)?;
         }
         call.replicate_as(|| stream_effects::removed(of.key, &removal, Id::MIN));
     }

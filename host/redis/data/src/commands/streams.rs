@@ -232,9 +232,10 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
         let names = idempotency.names(fields);
         // A master sends the ID of a new entry, and `*` for a duplicate. Follow its decision: the idempotency
         // records of this replica may differ.
-        let original = match call.session.is_master {
-            true => (asked == NewId::Auto).then_some(of.stream.last),
-            false => producers.find(call.keys, &of, names)?,
+        let original = if call.session.is_master {
+            (asked == NewId::Auto).then_some(of.stream.last)
+        } else {
+            producers.find(call.keys, &of, names)?
         };
         if let Some(original) = original {
             producers.duplicates = producers.duplicates.saturating_add(1);

@@ -309,9 +309,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let value = call.args[2];
     let options = Options::parse(&call.args[3..], Form::Set)?;
     let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
-    let slot = match options.get || options.condition.is_some() {
-        true => call.keys.slot(call.db, key)?,
-        false => call.keys.metadata_slot(call.db, key)?,
+    let slot = if options.get || options.condition.is_some() {
+        call.keys.slot(call.db, key)?
+    } else {
+        call.keys.metadata_slot(call.db, key)?
     };
     let mut old = Reply::Nil;
     if options.get {

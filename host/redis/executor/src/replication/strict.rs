@@ -18,9 +18,12 @@ pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> 
         Some(line) => Err(Fail::text(line.to_owned())),
         None => Ok(reply),
     });
-    result.map_err(|fail| match in_exec && fail.is_of_command() {
-        true => Fail::text(format!("{} (in {})", fail.line(), shown(args))),
-        false => fail,
+    result.map_err(|fail| {
+        if in_exec && fail.is_of_command() {
+            Fail::text(format!("{} (in {})", fail.line(), shown(args)))
+        } else {
+            fail
+        }
     })
 }
 

@@ -160,11 +160,10 @@ impl Server {
         }
         let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
         let user = request.multi.map(|_| client.borrow().user.clone());
-        let outcome = match mode.is_tentative {
-            true => {
-                self.without_blocking(|server| server.run_with_retries(client, request, mode, &mut execution))
-            }
-            false => self.run_with_retries(client, request, mode, &mut execution),
+        let outcome = if mode.is_tentative {
+            self.without_blocking(|server| server.run_with_retries(client, request, mode, &mut execution))
+        } else {
+            self.run_with_retries(client, request, mode, &mut execution)
         };
         if let Some(user) = user
             && !outcome.keeps_changes()

@@ -244,9 +244,10 @@ impl Task {
         // writers must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
         let pool_bytes = self.server().state.pool_capacity();
-        let (mut turn, start) = match attempts.is_exclusive {
-            true => (self.turn_for(attempts.writes).await, None),
-            false => (None, scheduler.start(pool_bytes).await),
+        let (mut turn, start) = if attempts.is_exclusive {
+            (self.turn_for(attempts.writes).await, None)
+        } else {
+            (None, scheduler.start(pool_bytes).await)
         };
         self.until_resumed(false).await;
         if self.ends_cancelled(client) {

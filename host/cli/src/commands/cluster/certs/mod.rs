@@ -77,9 +77,10 @@ fn host(text: &str) -> Result<String, &'static str> {
     let host = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let host = host.map_or(text, |(host, _)| host);
     if let Some(ip) = ip(text).or_else(|| ip(host)) {
-        return match ip.is_unspecified() {
-            true => Err("pass the address that clients connect to, not the wildcard address"),
-            false => Ok(ip.to_string()),
+        return if ip.is_unspecified() {
+            Err("pass the address that clients connect to, not the wildcard address")
+        } else {
+            Ok(ip.to_string())
         };
     }
     let host = host.strip_suffix('.').unwrap_or(host);

@@ -129,9 +129,10 @@ fn json_of(directory: &Directory, entry: &Entry) -> Json {
 /// Quotes a path for a shell, if it needs that.
 fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        text.into_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

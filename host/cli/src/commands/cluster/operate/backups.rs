@@ -76,9 +76,10 @@ impl BackupTarget {
             Err(error) => return self.fail(&error),
         };
         let covered: Vec<String> = catalog.periods().iter().map(text_of_period).collect();
-        let next = match covered.is_empty() {
-            true => "only nokv cluster backup --follow stores them; choose a backup with --number".to_owned(),
-            false => format!("choose a backup with --number, or a time {}", covered.join(", or ")),
+        let next = if covered.is_empty() {
+            "only nokv cluster backup --follow stores them; choose a backup with --number".to_owned()
+        } else {
+            format!("choose a backup with --number, or a time {}", covered.join(", or "))
         };
         let cause = catalog.damage.first().map(|error| format!(" ({error})")).unwrap_or_default();
         Failure::new(format!("the stored changes do not cover {asked}{cause}"), &self.address, next)

@@ -54,10 +54,12 @@ impl Admin {
         loop {
             let survey = self.survey(&surveyor)?;
             let is_new = survey.cluster == 0 && survey.error.is_none();
-            let timeout = match () {
-                () if survey.has_majority() => ELECTION_TIMEOUT,
-                () if survey.error.is_some() => REFUSED_TIMEOUT,
-                () => MAJORITY_TIMEOUT,
+            let timeout = if survey.has_majority() {
+                ELECTION_TIMEOUT
+            } else if survey.error.is_some() {
+                REFUSED_TIMEOUT
+            } else {
+                MAJORITY_TIMEOUT
             };
             if survey.control_leader().is_some()
                 || is_new

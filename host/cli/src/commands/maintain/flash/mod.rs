@@ -110,9 +110,10 @@ impl<B: Backend> Session<'_, B> {
             Err(Failure::new(what, source.image.display().to_string(), REPAIR).with_exit(Exit::Negative))
         })
         .map_err(|failure| {
-            match [files::DAMAGED, files::DAMAGED_KEYS].contains(&&failure.what[..]) {
-                true => failure.with_exit(Exit::Negative),
-                false => failure,
+            if [files::DAMAGED, files::DAMAGED_KEYS].contains(&&failure.what[..]) {
+                failure.with_exit(Exit::Negative)
+            } else {
+                failure
             }
         })
     }

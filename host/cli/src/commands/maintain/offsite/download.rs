@@ -29,13 +29,20 @@ fn sync_dir(fs: &impl Vfs, dir: &str) -> Result<()> {
 fn find_manifest(fs: &impl Vfs, dir: &str) -> Result<Manifest> {
     let names = names(fs, dir)?;
     let has = |end: &str| names.iter().any(|name| name.ends_with(end));
-    Err(Error::InvalidArgument(String::from(match () {
-        () if has(NAME) => return Manifest::load(fs, dir),
-        () if has(PIECE) => "the upload of this checkpoint is not finished",
-        () if has(CURRENT) => "this is a database already; to restore it, copy the directory",
-        () if has(".manifest") => "these are backups of a cluster; use nokv cluster restore",
-        () => "there is no checkpoint or backup at this address",
-    })))
+    if has(NAME) {
+        return Manifest::load(fs, dir);
+    }
+
+    let what = if has(PIECE) {
+        "the upload of this checkpoint is not finished"
+    } else if has(CURRENT) {
+        "this is a database already; to restore it, copy the directory"
+    } else if has(".manifest") {
+        "these are backups of a cluster; use nokv cluster restore"
+    } else {
+        "there is no checkpoint or backup at this address"
+    };
+    Err(Error::InvalidArgument(String::from(what)))
 }
 
 /// Fails unless `dir` is empty, or holds the unfinished download that `marker` stands for.
@@ -43,11 +50,14 @@ fn check_target(fs: &impl Vfs, dir: &str, marker: &str) -> Result<()> {
     let mut names = names(fs, dir)?;
     names.retain(|name| name != "LOCK" && name != "lost+found");
     let has = |start: &str| names.iter().any(|name| name.starts_with(start));
-    let what = match () {
-        () if names.iter().any(|name| name == CURRENT) => "holds a database; restore into a new directory",
-        () if names.is_empty() || has(marker) => return Ok(()),
-        () if has(MARKER) => "holds a part of another checkpoint; empty it first",
-        () => "is not empty; restore into a new directory",
+    let what = if names.iter().any(|name| name == CURRENT) {
+        "holds a database; restore into a new directory"
+    } else if names.is_empty() || has(marker) {
+        return Ok(());
+    } else if has(MARKER) {
+        "holds a part of another checkpoint; empty it first"
+    } else {
+        "is not empty; restore into a new directory"
     };
     Err(Error::InvalidArgument(format!("{dir} {what}")))
 }

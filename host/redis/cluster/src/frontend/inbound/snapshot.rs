@@ -31,9 +31,10 @@ const AHEAD_BYTES: u64 = 1 << 20;
 /// the system frees it.
 pub(super) fn unnamed_file(dir: &Path) -> io::Result<File> {
     let create = nokv_redis::replication::dump::unnamed_file;
-    match dir.as_os_str().is_empty() {
-        true => create(&std::env::temp_dir()),
-        false => create(dir).or_else(|error| create(&std::env::temp_dir()).map_err(|_| error)),
+    if dir.as_os_str().is_empty() {
+        create(&std::env::temp_dir())
+    } else {
+        create(dir).or_else(|error| create(&std::env::temp_dir()).map_err(|_| error))
     }
 }
 

@@ -263,11 +263,13 @@ impl<'c> Runner<'c> {
         self.state.execute(keys, &self.client, &mut execution, false, |executor| {
             let mut missed = None;
             for args in commands.map(borrowed) {
-                let result =
-                    table.resolve(&args).and_then(|entry| match is_trial && table.data(entry).is_none() {
-                        true => Err(nokv_redis::internal::WOULD_BLOCK),
-                        false => executor.execute(Request::command(entry, &args)),
-                    });
+                let result = table.resolve(&args).and_then(|entry| {
+                    if is_trial && table.data(entry).is_none() {
+                        Err(nokv_redis::internal::WOULD_BLOCK)
+                    } else {
+                        executor.execute(Request::command(entry, &args))
+                    }
+                });
 
                 let result = result.or_else(|fail| match unsupported::after_failure(&args, &fail) {
                     Some(instead) if skips => {

@@ -128,9 +128,10 @@ impl Keyspace {
     /// A cursor over the hash's by-time rows whose expiry is within `times`.
     fn fields_by_time(&mut self, of: &Collection<'_>, times: RangeInclusive<u64>) -> Answer<Box<dyn Cursor>> {
         let first = field_expiry::first(&of.head).unwrap_or(0);
-        let resume = match of.head.has(Head::HAS_GAPS) && *times.start() <= first {
-            true => self.txn.get(Table::Scores, &of.element(RESUME))?,
-            false => None,
+        let resume = if of.head.has(Head::HAS_GAPS) && *times.start() <= first {
+            self.txn.get(Table::Scores, &of.element(RESUME))?
+        } else {
+            None
         };
         let lower = by_time(first.max(*times.start()), resume.as_ref().map_or(&[][..], |row| &row.value[..]));
         let upper = times.end().checked_add(1).map_or(RESUME.to_vec(), |end| by_time(end, &[]));
