@@ -182,7 +182,9 @@ impl<D: Device> Tree<D> {
             page.apply(op)?;
         }
 
-        page.limit.take_if(|limit| Some(&limit[..]) == end);
+        if page.limit.as_ref().is_some_and(|limit| Some(&limit[..]) == end) {
+            page.limit = None;
+        }
         Ok(page)
     }
 

@@ -334,7 +334,9 @@ impl<D: Device> Flash<D> {
             let block = self.block(segment.head, index)?;
             self.device.with(|chip, pool| {
                 pool.clear(block, USED | STORE);
-                pool.weak.take_if(|head| *head == block);
+                if pool.weak == Some(block) {
+                    pool.weak = None;
+                }
                 if chip.is_blank(block, at, at + unit)? {
                     chip.program(block, at, &mark[..unit])
                 } else {

@@ -148,7 +148,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         log.visit(from, &mut |record: &BatchLogRecord<'_>| {
             let mut seq = record.first_seq;
             // If the seq of a marker is used again, its commit failed.
-            table_commit.take_if(|marked| *marked == seq);
+            if table_commit == Some(seq) {
+                table_commit = None;
+            }
             if Marker::of(record) == Some(Marker::Intent) && seq > since && seq <= published {
                 table_commit.get_or_insert(seq);
             }

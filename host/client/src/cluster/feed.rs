@@ -268,7 +268,9 @@ impl<N: Net> Feed<N> {
             let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
             if is_one {
                 left.end = right.end.clone();
-                left.mark.take_if(|mark| right.mark.as_ref() != Some(mark));
+                if left.mark != right.mark {
+                    left.mark = None;
+                }
                 left.hint.seq = left.hint.seq.min(right.hint.seq);
             }
             is_one

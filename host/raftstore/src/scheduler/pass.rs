@@ -95,12 +95,18 @@ impl RegionStatus {
             self.transferee = None;
         }
         let is_abandoned = |to| is_due && (!is_on(&self.region, to) || now_ms >= self.version_ms + MOVE_MS);
-        self.next_leader.take_if(|to| *to == self.leader || is_abandoned(*to));
+        if self.next_leader.is_some_and(|to| to == self.leader || is_abandoned(to)) {
+            self.next_leader = None;
+        }
         self.count_transfer(views);
         let voters = self.report.members.as_ref().map_or(0, |members| members.voters.len());
         let has_spare = self.region.peers.len() > odd(voters);
-        self.source.take_if(|from| !is_on(&self.region, *from) || is_due && !has_spare);
-        self.target.take_if(|to| is_due || is_on(&self.region, *to));
+        if self.source.is_some_and(|from| !is_on(&self.region, from) || (is_due && !has_spare)) {
+            self.source = None;
+        }
+        if self.target.is_some_and(|to| is_due || is_on(&self.region, to)) {
+            self.target = None;
+        }
         self.count_move(views);
         if now_ms >= self.version_ms + MOVE_MS {
             return;

@@ -127,7 +127,9 @@ pub(crate) async fn run(shared: Rc<Shared>) {
                 }
                 Ended::Link(error) => {
                     let wait = pause.after(link.state, copied);
-                    rejected.take_if(|_| link.state == LinkState::Up);
+                    if link.state == LinkState::Up {
+                        rejected = None;
+                    }
                     let error =
                         rejected.as_ref().map_or(error.clone(), |first| format!("{first}; then: {error}"));
                     if link.failure.as_ref() != Some(&error) {
@@ -193,7 +195,9 @@ pub async fn handshake(
         // The login succeeded, so clear a login error. Other errors stay until the replica is in sync: this
         // connection may fail in the same way.
         let link = &mut shared.server.borrow_mut().state.replication.link;
-        link.failure.take_if(|failure| is_login_failure(failure));
+        if link.failure.as_deref().is_some_and(is_login_failure) {
+            link.failure = None;
+        }
     }
     if !own_host.is_empty() {
         wire.call(&[b"REPLCONF", b"ip-address", own_host.as_bytes()]).await?;

@@ -385,7 +385,9 @@ impl Bound {
                 () = done.notified() => shared.server.borrow_mut().poll_threads(),
                 _ = ticks.tick() => {
                     shared.server.borrow_mut().tick();
-                    saturation.take_if(Saturation::report);
+                    if saturation.as_mut().is_some_and(Saturation::report) {
+                        saturation = None;
+                    }
                     serve_fresh(&shared)?;
                     expire(&shared).await;
                 }

@@ -64,7 +64,9 @@ impl Progress {
     /// Skips the remaining clients of the last client's class: it found no element, so they would find none
     /// either.
     pub(crate) fn found_nothing(&mut self) {
-        self.last.take_if(|(_, class)| *class != Class::Each);
+        if self.last.as_ref().is_some_and(|(_, class)| *class != Class::Each) {
+            self.last = None;
+        }
     }
 }
 

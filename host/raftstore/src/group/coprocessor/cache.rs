@@ -177,7 +177,11 @@ impl LeaderCache {
     /// Records that a lock is proposed, or its removal.
     pub(crate) fn set_lock(&mut self, key: &[u8], is_locked: bool) {
         self.dead.cut(key);
-        self.locks.take_if(|locks| !locks.set(key, is_locked));
+        if let Some(locks) = &mut self.locks
+            && !locks.set(key, is_locked)
+        {
+            self.locks = None;
+        }
     }
 
     /// Prepares for a coprocessor request.

@@ -252,7 +252,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.contacts.connectivity.update(self.ticks, |store| health.of(store).is_some());
 
         health.free_bytes = engine.free_bytes();
-        health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
+        if health.recovering.is_some_and(|(_, until_ms)| now.mono_ms >= until_ms) {
+            health.recovering = None;
+        }
         health.is_unreadable &= health.recovering.is_some();
         let reads_hang = health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen);
         if reads_hang || !engine.read_errors().is_empty() {

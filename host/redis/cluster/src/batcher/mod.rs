@@ -251,7 +251,11 @@ impl<N: Net> Batcher<N> {
                 }
 
                 // An expired timer is dropped here, and set again below only if a lane is still held back.
-                pace.take_if(|timer| is_over(timer, context));
+                if let Some(timer) = &mut pace
+                    && is_over(timer, context)
+                {
+                    pace = None;
+                }
                 let now_ms = self.cluster.net().now_ms();
                 let mut state = self.state.lock();
                 let waves = state.lanes.each_mut().map(|lane| lane.next_wave(now_ms));

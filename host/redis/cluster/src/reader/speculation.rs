@@ -43,12 +43,16 @@ impl Trial {
     }
 
     pub(super) fn hit(&mut self, key: &Bytes) {
-        self.expected.take_if(|expected| expected == key);
+        if self.expected.as_ref() == Some(key) {
+            self.expected = None;
+        }
     }
 
     /// As [`Trial::hit`] for a scan, whose pages end at other keys in each trial.
     pub(super) fn hit_span(&mut self, span: &Span) {
-        self.expected.take_if(|expected| (&span.start..=&span.end).contains(&&*expected));
+        if self.expected.as_ref().is_some_and(|expected| (&span.start..=&span.end).contains(&expected)) {
+            self.expected = None;
+        }
     }
 
     /// Returns whether to guess instead of waiting. A large read is worth a round of its own.

@@ -213,7 +213,9 @@ impl State {
     /// [`MemoryAccount::end_upload`].
     pub(in crate::server) fn reserve_upload(&self, client: &mut Client, bytes: usize) -> bool {
         let upload = &mut client.request.memory.upload;
-        upload.take_if(|upload| upload.asked < bytes);
+        if upload.as_ref().is_some_and(|upload| upload.asked < bytes) {
+            *upload = None;
+        }
         upload
             .get_or_insert_with(|| Reservation::new(&self.pool, (client.id, Need::Request), bytes))
             .is_granted()

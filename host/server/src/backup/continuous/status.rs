@@ -182,7 +182,9 @@ impl Status {
         let facts = &mut *self.facts.lock();
         let has_stored =
             writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());
-        facts.failure.take_if(|_| has_stored);
+        if has_stored {
+            facts.failure = None;
+        }
         facts.base_failure = writer.base_failure().map(|error| place.fail(error).what);
         facts.loss =
             writer.loss().map(|error| format!("a file is lost, and a new base is not finished: {error}"));

@@ -80,7 +80,9 @@ impl Baseline {
     }
 
     pub(crate) fn note(&mut self, delta: &Delta) {
-        self.0[usize::from(delta.space)].take_if(|_| delta.is_flushed);
+        if delta.is_flushed {
+            self.0[usize::from(delta.space)] = None;
+        }
     }
 
     /// Corrects the running totals of `space` by what the recount has found.

@@ -76,7 +76,12 @@ impl<V: Vfs, I: MemIndex> Cursor for Walk<V, I> {
         };
         moved.inspect_err(|error| self.failure = Some(error.clone()))?;
         // The walk reports an error when it gets there itself.
-        self.scout.take_if(|scout| self.iter.key().is_some_and(|key| scout.follow(key).is_err()));
+        if let Some(scout) = &mut self.scout
+            && let Some(key) = self.iter.key()
+            && scout.follow(key).is_err()
+        {
+            self.scout = None;
+        }
         Ok(self.iter.valid())
     }
 

@@ -147,7 +147,9 @@ impl Contents {
         if self.heap_bytes() > self.collect_at {
             let live = self.collect();
             self.collect_at = (2 * live + GARBAGE_BYTES_MIN).min(heap_bytes_max);
-            self.lua.take_if(|_| live > heap_bytes_max / 4 * 3);
+            if live > heap_bytes_max / 4 * 3 {
+                self.lua = None;
+            }
         }
         let lua = self.lua.get_or_insert_with(|| {
             for script in self.scripts.values_mut() {
