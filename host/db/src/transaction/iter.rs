@@ -37,10 +37,35 @@ type OwnWrite = (Vec<u8>, Option<Vec<u8>>);
 /// Fewer deleted keys in a row are passed one by one.
 const GAP_DELETES_MIN: usize = 4;
 
+/// A range of user keys: its inclusive start, and its exclusive end if it has one.
+type KeySpan<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The [parked](Parked) iterators of a transaction, at most one for each direction.
+#[derive(Default)]
+pub(super) struct ParkedIters {
+    forward: Option<Parked>,
+    reverse: Option<Parked>,
+}
+
+impl ParkedIters {
+    const fn slot_for(&mut self, options: &IterOptions) -> &mut Option<Parked> {
+        if options.reverse { &mut self.reverse } else { &mut self.forward }
+    }
+
+    /// Discards the iterators that have passed `key`, because they would miss a put of it.
+    pub(super) fn discard_past(&mut self, key: KeyRef<'_>) {
+        for slot in [&mut self.forward, &mut self.reverse] {
+            if slot.as_ref().is_some_and(|parked| parked.has_passed(key)) {
+                *slot = None;
+            }
+        }
+    }
+}
+
 /// What remains of an iterator that has returned just one row. Once that row is deleted, the next iterator
 /// over the same range goes on from here without a seek. A put among the keys that it has passed must discard
 /// it.
-pub(super) struct Parked {
+struct Parked {
     /// With both bounds.
     options: IterOptions,
     position: Vec<u8>,
@@ -49,17 +74,21 @@ pub(super) struct Parked {
 }
 
 impl Parked {
-    pub(super) fn has_passed(&self, KeyRef { cf, user_key: key }: KeyRef<'_>) -> bool {
+    fn has_passed(&self, KeyRef { cf, user_key: key }: KeyRef<'_>) -> bool {
         let IterOptions { lower, upper, reverse, .. } = &self.options;
+        let position = self.position.as_slice();
+        let is_behind = if *reverse { key >= position } else { key < position };
         cf == self.options.cf
-            && (key < &self.position[..]) != *reverse
+            && is_behind
             && lower.as_deref() <= Some(key)
             && upper.as_deref().is_none_or(|upper| key < upper)
     }
 
+    /// Whether `asked` has the same options, and the row that this iterator returned has been deleted.
     fn continues(&self, asked: &IterOptions, writes: &WriteSet) -> bool {
         let IterOptions { cf, prefix: _, lower, upper, key_only, reverse, no_cache } = &self.options;
-        let returned = &self.position[..self.position.len() - usize::from(!reverse)];
+        // An ascending position is the returned key followed by a zero byte.
+        let returned = if *reverse { &self.position[..] } else { &self.position[..self.position.len() - 1] };
         (*cf, lower, upper, *key_only, *no_cache)
             == (asked.cf, &asked.lower, &asked.upper, asked.key_only, asked.no_cache)
             && writes.get(&sort_key(*cf, returned)).is_some_and(|row| row.value().is_none())
@@ -110,12 +139,11 @@ impl TransactionIter {
         options.upper = upper;
         let parked = {
             let state = &mut *state.lock();
-            state.parked[usize::from(options.reverse)]
-                .take_if(|parked| parked.continues(&options, &state.writes))
+            state.parked.slot_for(&options).take_if(|parked| parked.continues(&options, &state.writes))
         };
         let mut iter = if let Some(parked) = parked {
             let mut iter = Self::at(state.clone(), parked);
-            iter.own = iter.first_write(iter.halves()[1]);
+            iter.own = iter.first_write(iter.remaining());
             iter
         } else {
             Self::new(state.clone(), options.clone(), open(options)?)
@@ -143,7 +171,7 @@ impl TransactionIter {
     }
 
     /// The transaction's next write in `start..end`.
-    fn first_write(&self, (start, end): (&[u8], Option<&[u8]>)) -> Option<OwnWrite> {
+    fn first_write(&self, (start, end): KeySpan<'_>) -> Option<OwnWrite> {
         let state = self.state.lock();
         let cf = self.options.cf;
         if state.writes.size().ops == 0 || end.is_some_and(|end| end <= start) {
@@ -166,17 +194,30 @@ impl TransactionIter {
         }
     }
 
-    /// Returns the keys that it has passed and those that remain, each as inclusive start and exclusive end.
-    fn halves(&self) -> [(&[u8], Option<&[u8]>); 2] {
-        let below = (self.lower.as_slice(), Some(self.position.as_slice()));
-        let above = (self.position.as_slice(), self.upper.as_deref());
-        if self.options.reverse { [above, below] } else { [below, above] }
+    /// The keys that it has passed.
+    fn passed(&self) -> KeySpan<'_> {
+        if self.options.reverse { self.above_position() } else { self.below_position() }
+    }
+
+    /// The keys that it has yet to pass.
+    fn remaining(&self) -> KeySpan<'_> {
+        if self.options.reverse { self.below_position() } else { self.above_position() }
+    }
+
+    fn below_position(&self) -> KeySpan<'_> {
+        (self.lower.as_slice(), Some(self.position.as_slice()))
+    }
+
+    fn above_position(&self) -> KeySpan<'_> {
+        (self.position.as_slice(), self.upper.as_deref())
     }
 
     /// Moves past the next visible row and returns it.
     fn next_row(&mut self) -> Result<Option<ScannedRow>> {
         let mut deletes = 0;
-        let mut gap = [Vec::new(), Vec::new()];
+        // The sort keys of the first and the last delete that this call passes.
+        let mut first_deleted = Vec::new();
+        let mut last_deleted = Vec::new();
         let row = loop {
             if self.ahead.is_none()
                 && let Some(stored) = &mut self.stored
@@ -187,30 +228,31 @@ impl TransactionIter {
                 }
             }
 
-            let own_comes = match (&self.own, &self.ahead) {
+            // On equal keys, the transaction's write hides the stored row.
+            let own_order = match (&self.own, &self.ahead) {
                 (Some((own, _)), Some((key, ..))) if self.options.reverse => key.cmp(own),
                 (Some((own, _)), Some((key, ..))) => own.cmp(key),
                 _ => Ordering::Less,
             };
-            let own = if own_comes.is_le() { self.own.take() } else { None };
+            let own = if own_order.is_le() { self.own.take() } else { None };
             let Some((key, value)) = own else {
                 break self.ahead.take().inspect(|(key, ..)| self.move_past(key));
             };
 
-            if own_comes.is_eq() {
+            if own_order.is_eq() {
                 self.ahead = None;
             }
             self.move_past(&key);
 
             if value.is_none() {
-                gap[1] = sort_key(self.options.cf, &key);
+                last_deleted = sort_key(self.options.cf, &key);
                 if deletes == 0 {
-                    gap[0] = gap[1].clone();
+                    first_deleted.clone_from(&last_deleted);
                 }
-                deletes += if self.jump_over_gap(&gap[1])? { GAP_DELETES_MIN } else { 1 };
+                deletes += if self.jump_over_gap(&last_deleted)? { GAP_DELETES_MIN } else { 1 };
             }
 
-            self.own = self.first_write(self.halves()[1]);
+            self.own = self.first_write(self.remaining());
             if let Some(value) = value {
                 break Some((key, Value::owned(value), None));
             }
@@ -218,17 +260,22 @@ impl TransactionIter {
 
         // Remember a long run of deletes, so that later iterators jump over it.
         if deletes >= GAP_DELETES_MIN {
-            gap.sort();
-            let [first, last] = gap;
-            self.state.lock().writes.add_gap(self.stamp, first, last);
+            let (lowest, highest) = if first_deleted <= last_deleted {
+                (first_deleted, last_deleted)
+            } else {
+                (last_deleted, first_deleted)
+            };
+            self.state.lock().writes.add_gap(self.stamp, lowest, highest);
         }
         Ok(row)
     }
 
     /// Moves past the known gap around the sort key `deleted`, if there is one.
     fn jump_over_gap(&mut self, deleted: &[u8]) -> Result<bool> {
-        let far_end =
-            |gap: [&[u8]; 2]| split_sort_key(gap[usize::from(!self.options.reverse)]).user_key.to_vec();
+        let far_end = |[lowest, highest]: [&[u8]; 2]| {
+            let end = if self.options.reverse { lowest } else { highest };
+            split_sort_key(end).user_key.to_vec()
+        };
         let Some(key) = self.state.lock().writes.gap_around(self.stamp, deleted).map(far_end) else {
             return Ok(false);
         };
@@ -242,7 +289,7 @@ impl TransactionIter {
             return Ok(true);
         }
 
-        let [_, (start, end)] = self.halves();
+        let (start, end) = self.remaining();
         let is_empty = end.is_some_and(|end| end <= start);
         let rest = IterOptions {
             lower: Some(start.to_vec()),
@@ -271,7 +318,7 @@ impl Drop for TransactionIter {
                 upper: self.upper.take(),
                 ..self.options.clone()
             };
-            state.parked[usize::from(self.options.reverse)] = Some(Parked {
+            *state.parked.slot_for(&self.options) = Some(Parked {
                 options,
                 position: take(&mut self.position),
                 stored: self.stored.take(),
@@ -290,7 +337,7 @@ impl Iterator for TransactionIter {
         }
         match self.next_row().transpose() {
             Some(Ok((key, value, expires_at))) => {
-                let [(start, end), _] = self.halves();
+                let (start, end) = self.passed();
                 self.state.note_read(self.options.cf, start, end, expires_at);
                 self.returned = self.returned.map(|rows| rows + 1);
                 Some(Ok((key, value)))

@@ -166,10 +166,8 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         }
         let is_expired = expiry_of(expires_at).is_some_and(|at| at <= self.snapshot.0.time_ms());
         let mut state = self.state.lock();
-        for parked in &mut state.parked {
-            if value.is_some() && parked.as_ref().is_some_and(|parked| parked.has_passed(key)) {
-                *parked = None;
-            }
+        if value.is_some() {
+            state.parked.discard_past(key);
         }
         state.writes.write(Row::new(key, value, expires_at, is_expired), |Size { ops, bytes }| {
             if bytes > WRITTEN_BYTES_MAX {

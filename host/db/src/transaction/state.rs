@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nokv_core::formats::{CfId, KeyRef, NEVER};
 
-use super::iter::{Parked, StoredRows, TransactionIter};
+use super::iter::{ParkedIters, StoredRows, TransactionIter};
 use super::ranges::{ScannedRange, ScannedRanges};
 use super::row::Row;
 use super::write_set::WriteSet;
@@ -27,8 +27,7 @@ impl Default for TransactionState {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) writes: WriteSet,
-    /// One for each direction.
-    pub(super) parked: [Option<Parked>; 2],
+    pub(super) parked: ParkedIters,
     ranges: ScannedRanges,
     /// The earliest expiry time of the rows that iterators have returned.
     expires_at: Option<u64>,

@@ -215,8 +215,8 @@ impl Lua {
                 self.heap.event(pair[0], Event::Concat).or_else(|| self.heap.event(pair[1], Event::Concat));
             let Some(event) = event else {
                 let is_first_bad = to_text(&self.heap, pair[0]).is_none();
-                let operand = if is_first_bad { count - 2 } else { count - 1 };
-                return Err(self.cannot("concatenate", operand as u8, pair[usize::from(!is_first_bad)]));
+                let (operand, value) = if is_first_bad { (count - 2, pair[0]) } else { (count - 1, pair[1]) };
+                return Err(self.cannot("concatenate", operand as u8, value));
             };
             let then = Then::Concat { to: to as u32, from: from as u32, count: count as u8 - 1 };
             return self.invoke(host, event, &pair, then);

@@ -88,6 +88,11 @@ struct State {
 }
 
 impl State {
+    const fn lane(&mut self, writes: bool) -> &mut Lane {
+        let [read_lane, write_lane] = &mut self.lanes;
+        if writes { write_lane } else { read_lane }
+    }
+
     /// Returns the task's waker, unless its timer will bring it to the new batches in time.
     fn take_waker(&mut self) -> Option<Waker> {
         let wakes = !self.is_pacing || self.lanes.iter().any(Lane::is_due);
@@ -201,7 +206,7 @@ impl<N: Net> Batcher<N> {
         };
 
         let mut state = self.state.lock();
-        state.lanes[usize::from(writes)].push(region, waiter);
+        state.lane(writes).push(region, waiter);
         let starts = !std::mem::replace(&mut state.is_running, true);
         let is_first = wake == Wake::AfterTurn && !std::mem::replace(&mut state.will_flush, true);
         let waker = if wake == Wake::Now { state.take_waker() } else { None };
@@ -305,7 +310,7 @@ impl<N: Net> Batcher<N> {
             }
             Err(error) => again = self.fail(waiters, &error),
         }
-        self.state.lock().lanes[usize::from(writes)].end(region, wave, commands, again);
+        self.state.lock().lane(writes).end(region, wave, commands, again);
     }
 
     /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others,
