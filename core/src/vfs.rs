@@ -376,6 +376,12 @@ pub trait VfsFile: Send + Sync + 'static {
     }
 }
 
+/// Whether `file` supports [`VfsFile::start_read`], so that its reads can overlap. It starts no read.
+#[inline]
+pub(crate) fn can_overlap_reads<F: VfsFile + ?Sized>(file: &F) -> bool {
+    file.start_read(0, 0)
+}
+
 /// A writable map of a file. Stores reach the kernel at once and survive a process crash; they are
 /// durable after [`VfsMap::flush`]. Reads of the file see them, and the map sees writes to the file.
 pub trait VfsMap: Send + Sync + 'static {

@@ -8,7 +8,7 @@
 
 use crate::error::{Error, Result};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Ordering};
-use crate::vfs::VfsFile;
+use crate::vfs::{VfsFile, can_overlap_reads};
 
 /// Where a read may get bytes that the engine does not cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub(crate) fn read_from_memory<L: Loader + Clone>(
     }
     // Reads that cannot overlap are faster on threads of their own.
     Err(miss((id, offset, buf.len()), || {
-        open.with_file(&mut |file| file.start_read(0, 0)).then(|| open.clone())
+        open.with_file(&mut |file| can_overlap_reads(file)).then(|| open.clone())
     }))
 }
 

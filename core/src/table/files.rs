@@ -12,7 +12,7 @@ use hashbrown::HashTable;
 use super::TableShared;
 use crate::read::budget::Loader;
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
-use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile};
+use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, can_overlap_reads};
 
 struct Slot {
     key: u64,
@@ -108,7 +108,7 @@ pub(super) struct ClosedTable<V> {
 impl<V: Vfs> ClosedTable<V> {
     /// `None` unless an open file shows that reads can overlap.
     pub fn of(fs: &V, path: &str, shared: &Arc<TableShared>, key: u64) -> Option<Self> {
-        let overlaps = shared.files.inner.lock().slots.first()?.file.start_read(0, 0);
+        let overlaps = can_overlap_reads(&*shared.files.inner.lock().slots.first()?.file);
         let removals = shared.files.removals.load(Ordering::SeqCst);
         overlaps.then(|| Self { fs: fs.clone(), path: path.into(), shared: shared.clone(), key, removals })
     }

@@ -10,7 +10,7 @@ use super::files::segment_path;
 use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::read::budget::{FileId, Loader};
 use crate::sync::{Arc, ArcCell, AtomicU64, Mutex, Ordering};
-use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
+use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, can_overlap_reads};
 
 /// A bucket and a segment number.
 type SegmentId = (u16, u32);
@@ -78,7 +78,7 @@ impl<V: Vfs> SealedFiles<V> {
             if header != (SegmentHeader { db_id: self.db_id, bucket, segment }) {
                 return Err(Error::corrupt(path, 0, "the header belongs to another segment"));
             }
-            let overlaps = reader.file.start_read(0, 0);
+            let overlaps = can_overlap_reads(&reader.file);
             let mut state = self.state.lock();
             state.checked.insert(id);
             state.overlaps = overlaps;

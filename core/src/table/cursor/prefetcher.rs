@@ -13,8 +13,14 @@ use crate::table::slots::{BlockHint, Part};
 /// reaches.
 const AHEAD_BYTES: usize = 768;
 
+/// As the end of the fetched range: nothing ahead remains to be prefetched, in this block or the next one.
+const NOTHING_AHEAD: usize = usize::MAX;
+/// The fetched range before the first move. Its bounds are inverted, so a move in either direction
+/// prefetches.
+const NOTHING_FETCHED: Range<usize> = Range { start: usize::MAX, end: 0 };
+
 pub(super) struct Prefetcher {
-    /// The part of the block that was asked for. An end of `usize::MAX` includes the start of the next block.
+    /// The part of the block that was asked for.
     fetched: Range<usize>,
     previous_block: BlockHint,
     next_block: BlockHint,
@@ -23,12 +29,12 @@ pub(super) struct Prefetcher {
 impl Prefetcher {
     /// For a block that was just decoded, and so is in the CPU's cache.
     pub(super) const IDLE: Self =
-        Self { fetched: 0..usize::MAX, previous_block: BlockHint::NONE, next_block: BlockHint::NONE };
+        Self { fetched: 0..NOTHING_AHEAD, previous_block: BlockHint::NONE, next_block: BlockHint::NONE };
 
     /// For a block from the block cache.
     #[inline]
     pub(super) const fn new(previous_block: BlockHint, next_block: BlockHint) -> Self {
-        Self { fetched: Range { start: usize::MAX, end: 0 }, previous_block, next_block }
+        Self { fetched: NOTHING_FETCHED, previous_block, next_block }
     }
 
     /// The cursor is about to read forwards from offset `at`.
@@ -46,7 +52,7 @@ impl Prefetcher {
         self.fetched = self.fetched.start.min(at)..wanted.end;
         if wanted.end >= block.len() {
             self.next_block.prefetch(Part::Start);
-            self.fetched.end = usize::MAX;
+            self.fetched.end = NOTHING_AHEAD;
         }
     }
 
@@ -58,7 +64,7 @@ impl Prefetcher {
         }
         prefetch::bytes(block.get(interval.clone()).unwrap_or_default());
         // What lies ahead is not wanted.
-        self.fetched = interval.start..usize::MAX;
+        self.fetched = interval.start..NOTHING_AHEAD;
         if is_first_restart {
             self.previous_block.prefetch(Part::End);
         }

@@ -7,7 +7,7 @@
 use nokv_formats::KeyRef;
 use nokv_formats::block::HEADER_BYTES;
 
-use super::walk::Walk;
+use super::walk::{BLOCK_END, Walk};
 use crate::error::Result;
 use crate::table::open::Table;
 use crate::table::slots::Part;
@@ -49,7 +49,7 @@ impl Walk {
 
     pub(crate) fn seek_last<V: Vfs>(&mut self, table: &Table<V>) -> Result<()> {
         self.moved(table, |this, open| match open.index.blocks().checked_sub(1) {
-            Some(last) => this.last_of(open, last, usize::MAX),
+            Some(last) => this.last_of(open, last, BLOCK_END),
             None => Ok(()),
         })
     }

@@ -25,6 +25,9 @@ use crate::vfs::Vfs;
 /// Key bytes up to this length are copied as a whole array, which needs no call.
 const PADDED_KEY_BYTES: usize = 32;
 
+/// An offset past every entry of a block. With it, [`Walk::last_of`] finds the block's last key.
+pub(super) const BLOCK_END: usize = usize::MAX;
+
 /// A position in a table.
 pub(crate) struct Walk {
     pub(super) is_valid: bool,
@@ -458,7 +461,7 @@ impl Walk {
             self.is_valid = false;
             let Some(previous) = i.checked_sub(1) else { return Ok(()) };
             i = previous;
-            before = usize::MAX;
+            before = BLOCK_END;
         }
     }
 }
