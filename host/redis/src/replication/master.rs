@@ -264,12 +264,14 @@ impl Server {
                 watch(replica, &mut client.borrow_mut(), timeout, backlog_start);
             }
         }
-        let has_replicas = state.replicas().any(|(_, replica)| replica.reads_stream());
-        match has_replicas {
-            // A replica only passes its master's stream on.
-            _ if state.is_replica() => {}
-            true => ping_if_due(state),
-            false => end_backlog_if_unused(state),
+        // A replica only passes its master's stream on.
+        if !state.is_replica() {
+            let has_replicas = state.replicas().any(|(_, replica)| replica.reads_stream());
+            if has_replicas {
+                ping_if_due(state);
+            } else {
+                end_backlog_if_unused(state);
+            }
         }
     }
 }
