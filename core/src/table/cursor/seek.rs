@@ -38,7 +38,7 @@ impl SeekStep {
 
 impl Walk {
     pub(crate) fn seek_first<V: Vfs>(&mut self, table: &Table<V>) -> Result<()> {
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             if open.index.blocks() == 0 {
                 return Ok(());
             }
@@ -48,7 +48,7 @@ impl Walk {
     }
 
     pub(crate) fn seek_last<V: Vfs>(&mut self, table: &Table<V>) -> Result<()> {
-        self.moved(table, |this, open| match open.index.blocks().checked_sub(1) {
+        self.run_move(table, |this, open| match open.index.blocks().checked_sub(1) {
             Some(last) => this.last_of(open, last, BLOCK_END),
             None => Ok(()),
         })
@@ -88,7 +88,7 @@ impl Walk {
 
     fn find_block<V: Vfs>(&mut self, table: &Table<V>, key: KeyRef<'_>) -> Result<()> {
         self.readahead.note_seek();
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             let i = this.index.find(open, key)?;
             this.sought_block = (i < open.index.blocks()).then_some(i);
             Ok(())
@@ -96,14 +96,14 @@ impl Walk {
     }
 
     fn find_slot<V: Vfs>(&mut self, table: &Table<V>, i: usize) -> Result<()> {
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             this.index.of_block(open, i)?.hint(i).prefetch(Part::Restarts);
             Ok(())
         })
     }
 
     fn load_block<V: Vfs>(&mut self, table: &Table<V>, i: usize) -> Result<()> {
-        self.moved(table, |this, open| this.load(open, i))?;
+        self.run_move(table, |this, open| this.load(open, i))?;
         // Of two restarts, a search reads only the key that the slot has named.
         if let Some(block) = self.block.as_ref().filter(|block| block.layout().restarts() > 2) {
             block.prefetch_restart_keys();
@@ -112,7 +112,7 @@ impl Walk {
     }
 
     fn find_restart<V: Vfs>(&mut self, table: &Table<V>, key: KeyRef<'_>) -> Result<()> {
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             let Some(block) = &this.block else { return Ok(()) };
             match block.view().seek_restart(key).and_then(|restart| block.view().restart(restart)) {
                 Ok(at) => {
@@ -126,7 +126,7 @@ impl Walk {
     }
 
     fn find_key<V: Vfs>(&mut self, table: &Table<V>, key: KeyRef<'_>) -> Result<()> {
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             this.enter_or(open, this.next)?;
             while this.is_valid && this.key() < key {
                 if !this.enter_short(this.next) {

@@ -34,18 +34,22 @@ pub(crate) struct Walk {
     pub(super) key: KeyBuf,
     /// The current entry; `None` after the key's last.
     entry: Option<Entry>,
-    /// The block with the number `number`, which is only meaningful while there is one.
+
+    /// The current block.
     pub(super) block: Option<Arc<Block>>,
-    number: usize,
+    /// The index of `block` in the table. It is meaningful only while there is a block.
+    block_number: usize,
     /// The block offset after the current entry.
     pub(super) next: usize,
-    /// Where the first entry of the key lies.
-    head_number: usize,
-    head_at: usize,
+    /// The block number and the offset of the key's first entry, which is its newest.
+    head_block: usize,
+    head_offset: usize,
     /// The seq of all entries, if the table was ingested.
     global_seq: Option<Seq>,
     /// Between the steps of a seek, the block of its key; `None` if the key is past the table's end.
     pub(super) sought_block: Option<usize>,
+
+    // How blocks are found and read. These fields do not affect the position.
     fills_cache: bool,
     has_missed_cache: bool,
     pub(super) index: IndexReader,
@@ -61,10 +65,10 @@ impl Walk {
             key: KeyBuf { cf: CfId::DEFAULT, user_key: Vec::new() },
             entry: None,
             block: None,
-            number: 0,
+            block_number: 0,
             next: 0,
-            head_number: 0,
-            head_at: 0,
+            head_block: 0,
+            head_offset: 0,
             global_seq: None,
             sought_block: None,
             fills_cache: options.fill_cache,
@@ -128,8 +132,9 @@ impl Walk {
         self.block.as_ref()
     }
 
+    /// The block number and the offset of the key's first entry.
     pub(super) const fn head(&self) -> (usize, usize) {
-        (self.head_number, self.head_at)
+        (self.head_block, self.head_offset)
     }
 
     /// The common case of [`Walk::next_key`], which needs no table. It does not move if it returns false.
@@ -142,7 +147,7 @@ impl Walk {
     /// Moves to the next key. The walk must be valid.
     #[inline(never)]
     pub(crate) fn next_key<V: Vfs>(&mut self, table: &Table<V>) -> Result<()> {
-        self.moved(table, Self::step)
+        self.run_move(table, Self::step)
     }
 
     /// The common case of [`Walk::prev_key`], which needs no table. If it returns false, only that may
@@ -152,20 +157,20 @@ impl Walk {
         let (number, before) = self.head();
         // A block's first key may have started in the previous one, which only the index knows.
         let may_continue = self.block.as_ref().is_none_or(|block| block.layout().continues());
-        if number != self.number || before == HEADER_BYTES || may_continue {
+        if number != self.block_number || before == HEADER_BYTES || may_continue {
             return false;
         }
         if self.enter_last_before(before).is_ok() {
             return true;
         }
         // The general move meets the same damage, and reports it.
-        self.head_at = before;
+        self.head_offset = before;
         false
     }
 
     /// Moves to the previous key. The walk must be valid.
     pub(crate) fn prev_key<V: Vfs>(&mut self, table: &Table<V>) -> Result<()> {
-        self.moved(table, |this, open| this.last_of(open, this.head_number, this.head_at))
+        self.run_move(table, |this, open| this.last_of(open, this.head_block, this.head_offset))
     }
 
     /// Moves to the key's next older entry. The walk must be on an entry.
@@ -178,13 +183,13 @@ impl Walk {
             return Ok(());
         }
 
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             if is_block_end {
-                if !this.index.continues(open, this.number + 1)? {
+                if !this.index.continues(open, this.block_number + 1)? {
                     this.is_valid = true;
                     return Ok(());
                 }
-                this.load(open, this.number + 1)?;
+                this.load(open, this.block_number + 1)?;
                 this.next = HEADER_BYTES;
             }
             let entry = this.entry_at(this.next).map_err(|m| this.damaged(open, m))?;
@@ -202,7 +207,7 @@ impl Walk {
         i: usize,
         visit: &mut dyn FnMut(KeyRef<'_>, EntryRef<'_>),
     ) -> Result<()> {
-        self.moved(table, |this, open| {
+        self.run_move(table, |this, open| {
             this.load(open, i)?;
             let Some(block) = this.block.clone() else { return Ok(()) };
             let view = block.view();
@@ -222,7 +227,7 @@ impl Walk {
 
     /// Runs a move, which must make the walk valid if it arrives at a key.
     #[inline]
-    pub(super) fn moved<V: Vfs>(
+    pub(super) fn run_move<V: Vfs>(
         &mut self,
         table: &Table<V>,
         step: impl FnOnce(&mut Self, &Open<'_, V>) -> Result<()>,
@@ -244,11 +249,11 @@ impl Walk {
 
     /// Makes block `i` the current one.
     pub(super) fn load<V: Vfs>(&mut self, open: &Open<'_, V>, i: usize) -> Result<()> {
-        if self.block.is_some() && self.number == i {
+        if self.block.is_some() && self.block_number == i {
             return Ok(());
         }
         let old = self.block.take();
-        self.number = i;
+        self.block_number = i;
         self.global_seq = open.table.meta().global_seq;
 
         let partition = self.index.of_block(open, i)?;
@@ -264,7 +269,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Reads block `self.number` from the file. `old` is the previous block.
+    /// Reads block `self.block_number` from the file. `old` is the previous block.
     #[inline(never)]
     fn read_block<V: Vfs>(
         &mut self,
@@ -272,7 +277,7 @@ impl Walk {
         partition: &Partition,
         old: Option<Arc<Block>>,
     ) -> Result<Arc<Block>> {
-        let i = self.number;
+        let i = self.block_number;
         let tier = self.index.tier;
         if self.fills_cache {
             self.has_missed_cache = true;
@@ -294,8 +299,8 @@ impl Walk {
 
     #[cold]
     pub(super) fn damaged<V: Vfs>(&mut self, open: &Open<'_, V>, malformed: Malformed) -> Error {
-        match self.index.of_block(open, self.number) {
-            Ok(partition) => open.table.damaged(&partition, self.number, malformed),
+        match self.index.of_block(open, self.block_number) {
+            Ok(partition) => open.table.damaged(&partition, self.block_number, malformed),
             Err(error) => error,
         }
     }
@@ -371,8 +376,8 @@ impl Walk {
     const fn arrive(&mut self, at: usize, entry: Entry) {
         self.next = entry.next();
         self.entry = Some(entry);
-        self.head_number = self.number;
-        self.head_at = at;
+        self.head_block = self.block_number;
+        self.head_offset = at;
         self.is_valid = true;
     }
 
@@ -392,7 +397,7 @@ impl Walk {
                 return self.enter_or(open, at);
             }
 
-            let mut i = self.number + 1;
+            let mut i = self.block_number + 1;
             if i >= open.index.blocks() {
                 return Ok(());
             }
@@ -447,7 +452,7 @@ impl Walk {
             if before > HEADER_BYTES {
                 self.load(open, i)?;
                 self.enter_last_before(before).map_err(|m| self.damaged(open, m))?;
-                if self.head_at > HEADER_BYTES || !self.index.continues(open, i)? {
+                if self.head_offset > HEADER_BYTES || !self.index.continues(open, i)? {
                     return Ok(());
                 }
                 if i > 1 && self.index.continues(open, i - 1)? {

@@ -9,7 +9,7 @@ use nokv_db::{Error, Result};
 use nokv_proto::attached;
 
 use crate::gateway::Shared;
-use crate::late_regions::{DueKey, patience_ms};
+use crate::late_regions::{DueKey, region_timeout_ms};
 use crate::reader::Reader;
 use crate::rows::{Expiry, owner_of};
 
@@ -40,7 +40,7 @@ impl<N: BlockingNet> Shared<N> {
     pub(crate) fn scan_due(&self, reader: &Reader<N>, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let began_ms = self.now_ms();
         let mut page = reader.scan(at, span, limit)?;
-        let deadline_ms = self.now_ms() + patience_ms(self.now_ms() - began_ms);
+        let deadline_ms = self.now_ms() + region_timeout_ms(self.now_ms() - began_ms);
 
         let mut entries = page.pairs.iter().map(|pair| Entry::of(&pair.key)).collect::<Result<Vec<_>>>()?;
         entries.retain(|entry| entry.due.time <= nokv_client::unix_ms(at));

@@ -13,8 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A region is late after this time, plus a multiple of what a read of the expiry index has just taken.
-const PATIENCE_MS: u64 = 1000;
-const PATIENCE_FACTOR: u64 = 4;
+const REGION_TIMEOUT_MS: u64 = 1000;
+const REGION_TIMEOUT_FACTOR: u64 = 4;
 const IDLE_MS: u64 = 10_000;
 const AWAITED_MS: u64 = 10_000;
 const AGE_MS_MAX: u64 = 60_000;
@@ -23,8 +23,8 @@ const BYTES_MAX: usize = 4 << 20;
 const ENTRY_BYTES: usize = 64;
 
 /// How long the cleanup waits for one region. A slow network slows the index too, and makes no region late.
-pub(crate) const fn patience_ms(index_read_ms: u64) -> u64 {
-    PATIENCE_MS + PATIENCE_FACTOR * index_read_ms
+pub(crate) const fn region_timeout_ms(index_read_ms: u64) -> u64 {
+    REGION_TIMEOUT_MS + REGION_TIMEOUT_FACTOR * index_read_ms
 }
 
 /// An entry of the expiry index.
@@ -128,7 +128,7 @@ impl LateRegions {
             }
         }
         queue.answered_ms = now_ms;
-        queue.is_prompt = now_ms < began_ms + PATIENCE_MS / 2;
+        queue.is_prompt = now_ms < began_ms + REGION_TIMEOUT_MS / 2;
     }
 
     /// Records that only a transaction can delete some of the region's keys.

@@ -81,14 +81,15 @@ pub(super) struct GcState {
     deletes_index: u64,
     /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may
     /// add versions later, but only above its start timestamp, so the value is at most that start timestamp.
-    seen: u64,
-    /// In this store's engine, all versions up to this sequence number are below `seen`.
-    seen_seq: Seq,
+    /// It is 0 until a pass has scanned the versions, or a predecessor's progress has been loaded.
+    scanned_below: u64,
+    /// In this store's engine, all versions up to this sequence number are below `scanned_below`.
+    scanned_seq: Seq,
     /// The earliest future expiry time that the last GC pass found.
     expires_at: Option<u64>,
     expiring: ExpiringKeys,
     /// The region has no lock with a start timestamp below this one.
-    settled: u64,
+    no_locks_below: u64,
     /// The region's old locks, which keep the cluster from collecting their transactions' status records. The
     /// next field holds the transaction statuses that this region looked up for old locks of other regions.
     pub locks: Vec<OldLock>,
@@ -98,7 +99,7 @@ pub(super) struct GcState {
 impl GcState {
     pub fn report(&self) -> RegionReport {
         RegionReport {
-            settled: self.settled,
+            settled: self.no_locks_below,
             expires_at: self.expires_at.unwrap_or(0),
             // A report of deleted bytes needs one more safe point.
             clean: !self.was_written_above(self.collected.outcomes) && self.bytes_to_report() == 0,
@@ -139,20 +140,20 @@ impl GcState {
 impl Group {
     /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report
     /// with it.
-    pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
+    pub(super) fn propose_safe_point(&mut self, safe_point: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
         // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand
         // for.
         self.propose_change();
 
-        let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
-            .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
+        let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.scanned_below > 0)
+            .then_some(GcProgress { seen: self.gc.scanned_below, expires_at: self.gc.expires_at });
         let state = self.applied.state();
         let collected_bytes = self.gc.bytes_to_report();
         let garbage_samples = if collected_bytes > 0 { self.gc.sampler.keys.clone() } else { Vec::new() };
 
-        if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
+        if (safe_point > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
             && self.propose_region_step(&RegionStep {
-                step: Some(Step::Forget(from)),
+                step: Some(Step::Forget(safe_point)),
                 outcomes_from,
                 collected_bytes,
                 gc_progress,
@@ -170,7 +171,7 @@ impl Group {
     /// Applies a safe point entry, which schedules a GC pass.
     pub(super) fn apply_safe_point(
         &mut self,
-        from: u64,
+        safe_point: u64,
         outcomes_from: u64,
         collected_bytes: u64,
         samples: Vec<Bytes>,
@@ -178,7 +179,7 @@ impl Group {
     ) {
         self.applied.stage(PeerState {
             gc_progress: progress.or(self.applied.state().gc_progress),
-            readable_from: from.max(self.applied.state().readable_from),
+            readable_from: safe_point.max(self.applied.state().readable_from),
             outcomes_from: outcomes_from.max(self.applied.state().outcomes_from),
             ..self.applied.state().clone()
         });
@@ -300,14 +301,14 @@ impl Group {
         self.load_spaces(ctx)?;
 
         if finished.contains(&CfId::LOCK) {
-            self.gc.settled = pass.oldest_lock;
+            self.gc.no_locks_below = pass.oldest_lock;
             self.gc.locks = std::mem::take(&mut pass.locks);
         }
         if finished.contains(&CfId::DEFAULT) {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
             self.gc.expiring = std::mem::take(&mut pass.findings.expiring);
-            self.gc.seen = pass.oldest_lock;
-            self.gc.seen_seq = pass.findings.seqs.next;
+            self.gc.scanned_below = pass.oldest_lock;
+            self.gc.scanned_seq = pass.findings.seqs.next;
         }
 
         let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
@@ -350,8 +351,10 @@ impl Group {
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         // A new leader continues from the progress that its predecessor has replicated.
-        if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {
-            self.gc.seen = seen;
+        if let (0, Some(GcProgress { seen, expires_at })) =
+            (self.gc.scanned_below, self.applied.state().gc_progress)
+        {
+            self.gc.scanned_below = seen;
             self.gc.expires_at = expires_at;
             self.gc.expiring = ExpiringKeys::Anywhere;
         }
@@ -364,10 +367,10 @@ impl Group {
             && ctx.now.mono_ms >= self.gc.full_pass_ms + ctx.history_ms / FULL_PASSES_MAX;
 
         let mut findings = Findings::new(u64::MAX);
-        let reread = if finds_expired || self.gc.seen == 0 {
+        let reread = if finds_expired || self.gc.scanned_below == 0 {
             self.gc.full_pass_ms = ctx.now.mono_ms;
             findings.expiring = ExpiringKeys::Nowhere;
-            if self.gc.seen == 0 { ExpiringKeys::Anywhere } else { self.gc.expiring.clone() }
+            if self.gc.scanned_below == 0 { ExpiringKeys::Anywhere } else { self.gc.expiring.clone() }
         } else {
             (findings.expires_at, findings.expiring) = self
                 .gc
@@ -383,8 +386,8 @@ impl Group {
             end: region.end.clone(),
             families: self.gc.families(to, finds_expired),
             key: region.start.to_vec(),
-            since: self.gc.seen,
-            since_seq: self.gc.seen_seq,
+            since: self.gc.scanned_below,
+            since_seq: self.gc.scanned_seq,
             reread,
             locks: Vec::new(),
             oldest_lock: to.versions,

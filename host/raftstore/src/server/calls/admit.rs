@@ -17,7 +17,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use tokio::sync::mpsc;
 
-use super::{Backlog, Calls, ReplyTo, Requests, Share};
+use super::{Backlog, Calls, InFlight, ReplyTo, Requests};
 use crate::group::Reply;
 use crate::limits;
 use crate::refusal::refused;
@@ -35,7 +35,7 @@ struct Batch<'a> {
     admitted: Vec<Input>,
     /// The number of requests since the last wait, and the time at which the first of them was taken.
     count: usize,
-    came: Option<Instant>,
+    first_arrival: Option<Instant>,
 }
 
 impl Batch<'_> {
@@ -46,11 +46,11 @@ impl Batch<'_> {
             self.inputs.send(input);
         }
         self.count = 0;
-        self.came = None;
+        self.first_arrival = None;
     }
 
-    /// Awaits `work`, and flushes the batch if that takes a wait.
-    async fn before<T>(&mut self, work: impl Future<Output = T>) -> T {
+    /// Awaits `work`. If it is not ready at once, flushes the batch first.
+    async fn flush_if_pending<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
             let polled = work.as_mut().poll(cx);
@@ -68,45 +68,47 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     caller: &Caller,
     actor: &Actor,
     mut requests: R,
-    stream: mpsc::UnboundedSender<(Reply, Share)>,
+    stream: mpsc::UnboundedSender<(Reply, InFlight)>,
 ) -> Result<(), Status> {
-    let own = Pool::new(limits::STREAM_BYTES_WAITING);
+    let stream_pool = Pool::new(limits::STREAM_BYTES_WAITING);
     let backlog = Arc::<Backlog>::default();
     let mut recorded = audit::Recorded::default();
     let compare_only = !authorize::covers_all(caller, Level::Write);
-    let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, came: None };
+    let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, first_arrival: None };
 
-    while let Some((arrived, weight)) = batch.before(requests.next()).await?
+    while let Some((encoded, weight)) = batch.flush_if_pending(requests.next()).await?
         && !calls.inputs.is_closed()
     {
-        let came = *batch.came.get_or_insert_with(Instant::now);
+        let arrived_at = *batch.first_arrival.get_or_insert_with(Instant::now);
         let quotas = async {
             // Every request takes a minimum share of the quota, which also bounds the number of waiting
             // requests.
-            let own = own.take(weight.max(limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING)).await;
+            let weight_min = limits::STREAM_BYTES_WAITING / limits::STREAM_CALLS_WAITING;
+            let stream_quota = stream_pool.take(weight.max(weight_min)).await;
             backlog.within_limit().await;
-            (own, calls.commands.take(weight).await)
+            (stream_quota, calls.commands.take(weight).await)
         };
-        let (quota, of_store) = batch.before(quotas).await;
+        let (stream_quota, store_quota) = batch.flush_if_pending(quotas).await;
 
-        let (mut request, held) = R::decode(arrived)?;
+        let (mut request, held) = R::decode(encoded)?;
         request.compare_only |= compare_only;
         let command = request.command.as_ref();
 
-        let is_large = matches!(command, Some(Command::Run(_) | Command::Overview(_) | Command::Poll(_)))
-            || matches!(command, Some(Command::Status(_))) && (request.with_details || !request.brief);
-        let timed = command.and_then(Timed::of).map(|kind| (kind, came));
-        let deadline =
-            came + Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
-        let share = Share {
+        let has_large_reply =
+            matches!(command, Some(Command::Run(_) | Command::Overview(_) | Command::Poll(_)))
+                || matches!(command, Some(Command::Status(_))) && (request.with_details || !request.brief);
+        let timed = command.and_then(Timed::of).map(|kind| (kind, arrived_at));
+        let deadline = arrived_at
+            + Duration::from_millis(u64::from(request.timeout_ms).clamp(1, limits::TIMEOUT_MS_MAX));
+        let in_flight = InFlight {
             id: request.id,
             timed,
             deadline,
             held,
-            backlog: is_large.then(|| backlog.clone()),
-            quota,
+            backlog: has_large_reply.then(|| backlog.clone()),
+            quota: stream_quota,
         };
-        let mut to = ReplyTo { stream: stream.clone(), share, audited: None };
+        let mut to = ReplyTo { stream: stream.clone(), in_flight, audited: None };
 
         if let Some(command) = command
             && let Err(lack) = authorize::check(caller, command)
@@ -118,8 +120,9 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
                 recorded.note(actor, command);
             }
             to.audited = command.and_then(|command| Audited::of(actor, caller, command));
-            let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
-            batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });
+            let slot =
+                if has_large_reply { Some(batch.flush_if_pending(calls.slots.take(1)).await) } else { None };
+            batch.admitted.push(Input::Call { request, to, quotas: (store_quota, slot), deadline });
         }
 
         batch.count += 1;

@@ -11,18 +11,18 @@ use nokv_net::Account;
 use nokv_proto::v1::refusal::Why;
 use tokio::task::JoinSet;
 
-use super::{Calls, Share, weight};
+use super::{Calls, InFlight, weight};
 use crate::group::{Permit, Read, Reply};
 use crate::read::point::QUICK_KEYS_MAX;
 use crate::refusal::refused;
 use crate::{limits, read};
 
-pub(super) type Replies = Vec<(Reply, Share)>;
+pub(super) type Replies = Vec<(Reply, InFlight)>;
 
 #[derive(Default)]
 pub(super) struct ReadQueue {
     /// Reads that have not started.
-    pub waiting: VecDeque<(Permit, Share)>,
+    pub waiting: VecDeque<(Permit, InFlight)>,
     /// Reads on other threads; `None` if one has panicked.
     pub running: JoinSet<Option<Replies>>,
 }
@@ -32,8 +32,8 @@ pub(super) fn is_long(permit: &Permit) -> bool {
     !matches!(&permit.read, Read::Get(get) if get.keys.len() <= QUICK_KEYS_MAX)
 }
 
-fn too_late(share: Share) -> (Reply, Share) {
-    (Reply::Answer(refused(Why::Deadline(true))), share)
+fn too_late(in_flight: InFlight) -> (Reply, InFlight) {
+    (Reply::Answer(refused(Why::Deadline(true))), in_flight)
 }
 
 impl ReadQueue {
@@ -47,15 +47,15 @@ impl ReadQueue {
         &mut self,
         calls: &Calls<V, I>,
         account: &Account,
-        ready: &mut VecDeque<(Reply, Share)>,
+        ready: &mut VecDeque<(Reply, InFlight)>,
     ) {
-        while let Some((permit, share)) = self.waiting.pop_front() {
-            if share.deadline <= Instant::now() {
-                ready.push_back(too_late(share));
+        while let Some((permit, in_flight)) = self.waiting.pop_front() {
+            if in_flight.deadline <= Instant::now() {
+                ready.push_back(too_late(in_flight));
             } else if self.has_room(account) {
-                self.start(calls, permit, share);
+                self.start(calls, permit, in_flight);
             } else {
-                self.waiting.push_front((permit, share));
+                self.waiting.push_front((permit, in_flight));
                 return;
             }
         }
@@ -63,7 +63,7 @@ impl ReadQueue {
         self.waiting = VecDeque::new();
     }
 
-    fn start<V: Vfs, I: MemIndex>(&mut self, calls: &Calls<V, I>, permit: Permit, mut share: Share) {
+    fn start<V: Vfs, I: MemIndex>(&mut self, calls: &Calls<V, I>, permit: Permit, mut in_flight: InFlight) {
         let readers = &calls.readers;
         let reads = calls.inputs.reads.clone();
         let db = calls.db.clone();
@@ -73,13 +73,13 @@ impl ReadQueue {
 
         // Reserve memory quota for the response before the read runs, so that under memory pressure client
         // streams stop starting reads before their responses exceed the limit.
-        share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
+        in_flight.held.set(in_flight.held.bytes() + limits::ANSWER_BYTES);
 
         self.running.spawn(async move {
             let long = if let Some(permits) = long_permits { Some(permits.take(1).await) } else { None };
             let thread = (long, permits.take(1).await);
-            if share.deadline <= Instant::now() {
-                return Some(vec![too_late(share)]);
+            if in_flight.deadline <= Instant::now() {
+                return Some(vec![too_late(in_flight)]);
             }
 
             let find = move || {
@@ -90,8 +90,8 @@ impl ReadQueue {
                 )
             };
             let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
-            share.held.set(weight(&answer));
-            Some(vec![(Reply::Answer(answer), share)])
+            in_flight.held.set(weight(&answer));
+            Some(vec![(Reply::Answer(answer), in_flight)])
         });
     }
 }

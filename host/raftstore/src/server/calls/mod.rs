@@ -127,7 +127,7 @@ impl Backlog {
 }
 
 /// The stream resources that a command holds until its response is sent.
-struct Share {
+struct InFlight {
     id: u64,
     /// The kind of request and its time of arrival, if its latency is recorded.
     timed: Option<(Timed, Instant)>,
@@ -141,8 +141,8 @@ struct Share {
 
 /// The channel that returns a command's reply to its client stream.
 pub(super) struct ReplyTo {
-    stream: mpsc::UnboundedSender<(Reply, Share)>,
-    share: Share,
+    stream: mpsc::UnboundedSender<(Reply, InFlight)>,
+    in_flight: InFlight,
     audited: Option<Box<Audited>>,
 }
 
@@ -154,12 +154,12 @@ impl ReplyTo {
             audited.answered(&reply);
         }
         if let Reply::Answer(answer) = &reply {
-            self.share.held.set(weight(answer));
+            self.in_flight.held.set(weight(answer));
         }
-        if let Some(backlog) = &self.share.backlog {
-            backlog.bytes.fetch_add(self.share.held.bytes(), Ordering::AcqRel);
+        if let Some(backlog) = &self.in_flight.backlog {
+            backlog.bytes.fetch_add(self.in_flight.held.bytes(), Ordering::AcqRel);
         }
-        let _ = self.stream.send((reply, self.share));
+        let _ = self.stream.send((reply, self.in_flight));
     }
 }
 

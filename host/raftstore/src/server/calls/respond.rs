@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
 use super::cold::{ReadQueue, Replies, is_long};
-use super::{Calls, PARCEL_BYTES, Responses, Share, weight};
+use super::{Calls, InFlight, PARCEL_BYTES, Responses, weight};
 use crate::group::{Permit, Read, Reply};
 use crate::server::authorize::{self, ResponseFilter};
 use crate::server::diagnostics::Answered;
@@ -39,7 +39,7 @@ struct Responder<'a, V: Vfs, I: MemIndex> {
     account: &'a Account,
     filter: ResponseFilter,
     /// The replies to send next.
-    ready: VecDeque<(Reply, Share)>,
+    ready: VecDeque<(Reply, InFlight)>,
     /// Point reads on other threads, or waiting for one; and scans and reads of many keys.
     points: ReadQueue,
     long: ReadQueue,
@@ -53,7 +53,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     calls: &Calls<V, I>,
     caller: &Caller,
     account: &Account,
-    mut replies: mpsc::UnboundedReceiver<(Reply, Share)>,
+    mut replies: mpsc::UnboundedReceiver<(Reply, InFlight)>,
     mut responses: impl Responses,
 ) -> Result<(), Status> {
     let mut responder = Responder {
@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
     /// when all earlier results have been sent, which bounds the results in memory.
     async fn refill(
         &mut self,
-        replies: &mut mpsc::UnboundedReceiver<(Reply, Share)>,
+        replies: &mut mpsc::UnboundedReceiver<(Reply, InFlight)>,
     ) -> Result<bool, Status> {
         // An idle stream is not charged for the capacity of its queues.
         self.ready = VecDeque::new();
@@ -139,10 +139,10 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         // The stream's quota and the diagnostics each take a lock, once for the batch.
         let mut quota: Option<Quota> = None;
         while self.keys < KEYS_PER_TURN
-            && let Some((reply, mut share)) = self.ready.pop_front()
+            && let Some((reply, mut in_flight)) = self.ready.pop_front()
         {
-            if let Some(backlog) = share.backlog.take() {
-                backlog.remove(share.held.bytes());
+            if let Some(backlog) = in_flight.backlog.take() {
+                backlog.remove(in_flight.held.bytes());
             }
 
             let answer = match reply {
@@ -151,19 +151,19 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
                     self.keys += keys_of(&permit);
                     let Some(answer) = read_cached(&self.calls.db, &permit) else {
                         let queue = if is_long(&permit) { &mut self.long } else { &mut self.points };
-                        queue.waiting.push_back((permit, share));
+                        queue.waiting.push_back((permit, in_flight));
                         continue;
                     };
                     answer
                 }
             };
 
-            let answer = self.diagnose(&share, answer);
+            let answer = self.diagnose(&in_flight, answer);
             match &mut quota {
-                Some(quota) => quota.merge(share.quota),
-                None => quota = Some(share.quota),
+                Some(quota) => quota.merge(in_flight.quota),
+                None => quota = Some(in_flight.quota),
             }
-            if responses.push(Response { id: share.id, answer: Some(self.filter.pass(answer)) }) {
+            if responses.push(Response { id: in_flight.id, answer: Some(self.filter.pass(answer)) }) {
                 break;
             }
         }
@@ -175,9 +175,9 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
     }
 
     /// Notes a response for the diagnostics, and adds their recent figures to a status response.
-    fn diagnose(&mut self, share: &Share, mut answer: Answer) -> Answer {
-        if let Some((kind, came)) = share.timed {
-            self.answered.push(Answered::new(kind, came, &answer));
+    fn diagnose(&mut self, in_flight: &InFlight, mut answer: Answer) -> Answer {
+        if let Some((kind, arrived_at)) = in_flight.timed {
+            self.answered.push(Answered::new(kind, arrived_at, &answer));
         } else if let Answer::StatusAnswer(status) = &mut answer
             && status.settings.is_some()
         {
@@ -209,12 +209,12 @@ fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<An
 fn read_chunk<V: Vfs, I: MemIndex>(db: &Db<V, I>, mut chunk: Replies) -> Replies {
     let mut bytes = 0;
     let mut keys = 0;
-    for (reply, share) in &mut chunk {
+    for (reply, in_flight) in &mut chunk {
         let Reply::Read(permit) = reply else { continue };
         keys += keys_of(permit);
         if let Some(answer) = read_cached(db, permit) {
-            share.held.set(weight(&answer));
-            bytes += share.held.bytes();
+            in_flight.held.set(weight(&answer));
+            bytes += in_flight.held.bytes();
             *reply = Reply::Answer(answer);
         }
         if bytes >= 2 * PARCEL_BYTES || keys >= KEYS_PER_TURN {

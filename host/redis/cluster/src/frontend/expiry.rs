@@ -24,7 +24,7 @@ use super::backlog::{BEHIND_MS, Report};
 use super::region_expiry::Failure;
 use super::signals::Signal;
 use super::{Frontend, Task};
-use crate::late_regions::{DueKey, patience_ms};
+use crate::late_regions::{DueKey, region_timeout_ms};
 
 /// The index entries of one scan, and the keys that are deleted between two pauses, while nothing is owed.
 const SCAN_KEYS: usize = 2048;
@@ -208,13 +208,13 @@ impl Task {
                 Err(fail) => return Some(Err(fail)),
             };
 
-            let patience_ms = patience_ms(self.router.now_ms() - began_ms);
+            let wait_ms = region_timeout_ms(self.router.now_ms() - began_ms);
             let mut done = 0;
             for step in due.chunks(self.step_keys()) {
                 if !may_expire_actively(&self.server()) || self.backlog.is_cleaned_elsewhere() {
                     return Some(Ok(()));
                 }
-                let deleted = self.expire_step(step, patience_ms).await;
+                let deleted = self.expire_step(step, wait_ms).await;
                 done += deleted;
                 self.backlog.reached_ms.set(step[0].time);
                 self.pace_expiry(began_ms, step[0].time, deleted).await;
@@ -234,11 +234,11 @@ impl Task {
 
     /// Sends keys to their leaders, all regions at once. Returns the number of keys that are handled or
     /// deferred.
-    async fn expire_step(&self, due: &[DueKey], patience_ms: u64) -> usize {
+    async fn expire_step(&self, due: &[DueKey], wait_ms: u64) -> usize {
         let steps = self.by_region(due).into_iter().map(async |(region, keys)| {
             let is_late = self.router.late_regions().contains(region);
             if !is_late {
-                match self.expire_in_region(region, &keys, patience_ms).await {
+                match self.expire_in_region(region, &keys, wait_ms).await {
                     Ok(done) => return done,
                     Err(Failure::Refused) => return 0,
                     Err(Failure::Silent) => {}

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::expiry::may_expire_actively;
 use super::{Frontend, Task};
-use crate::late_regions::{DueKey, Step, patience_ms};
+use crate::late_regions::{DueKey, Step, region_timeout_ms};
 use crate::services::Target;
 
 const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
@@ -121,7 +121,7 @@ impl Task {
 
     fn is_timeout(&self, error: &nokv_db::Error, sent_ms: u64) -> bool {
         // Only a transaction may use the reserve of a full disk.
-        self.router.now_ms() >= sent_ms + patience_ms(0) && !error.is_no_space()
+        self.router.now_ms() >= sent_ms + region_timeout_ms(0) && !error.is_no_space()
     }
 
     /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has

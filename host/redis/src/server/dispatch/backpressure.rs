@@ -25,14 +25,14 @@ const EXPIRY_LAG_MS: u64 = 1000;
 /// Keys that expiry then deletes for each new expiring key.
 const DELETED_PER_ADDED: i64 = 2;
 /// After this many cleanups that evict nothing, because they fail or conflict, a writer is let through.
-const VAIN_CLEANUPS_MAX: usize = 16;
+const EMPTY_CLEANUPS_MAX: usize = 16;
 
 pub(super) struct Backpressure {
     /// The writers that wait for the store. Only the first one watches it.
-    parked: Semaphore,
+    stall_queue: Semaphore,
     is_stalled: Cell<bool>,
     /// The same for eviction.
-    lacking_room: Semaphore,
+    eviction_queue: Semaphore,
     /// While expiry is behind: the deletions that writers have not used up.
     expiry_credit: Cell<Option<i64>>,
     cleaned: Notify,
@@ -48,8 +48,8 @@ fn added_expiries(changes: &Changes) -> i64 {
 impl Backpressure {
     pub(super) fn new() -> Self {
         Self {
-            parked: Semaphore::new(1),
-            lacking_room: Semaphore::new(1),
+            stall_queue: Semaphore::new(1),
+            eviction_queue: Semaphore::new(1),
             is_stalled: Cell::new(false),
             expiry_credit: Cell::new(None),
             cleaned: Notify::new(),
@@ -65,7 +65,7 @@ impl Backpressure {
     }
 
     pub(super) fn awaits_eviction(&self) -> bool {
-        self.lacking_room.available_permits() == 0
+        self.eviction_queue.available_permits() == 0
     }
 
     fn lacks_expiry_credit(&self) -> bool {
@@ -105,13 +105,13 @@ impl Task {
     /// Parks a writer while cold keys are evicted. Returns false if there is no room, and no key can go.
     pub(super) async fn until_evicted(&self) -> Option<bool> {
         let pressure = &self.scheduler.backpressure;
-        let _first = pressure.lacking_room.acquire().await.ok()?;
-        let before = self.server().state.counters.evicted;
-        for _ in 0..VAIN_CLEANUPS_MAX {
+        let _first = pressure.eviction_queue.acquire().await.ok()?;
+        let evicted_before = self.server().state.counters.evicted;
+        for _ in 0..EMPTY_CLEANUPS_MAX {
             self.until_resumed(true).await;
-            let patience = self.server().state.config.eviction.patience();
-            let result = self.server().evict_to_limit(patience);
-            if result != Evicted::Loading || self.server().state.counters.evicted != before {
+            let time_limit = self.server().state.config.eviction.patience();
+            let result = self.server().evict_to_limit(time_limit);
+            if result != Evicted::Loading || self.server().state.counters.evicted != evicted_before {
                 return Some(result != Evicted::NoCandidate);
             }
             pressure.cleaned.notified().await;
@@ -121,7 +121,7 @@ impl Task {
 
     async fn until_writable(&self) -> Option<()> {
         let backpressure = &self.scheduler.backpressure;
-        let _first = backpressure.parked.acquire().await.ok()?;
+        let _first = backpressure.stall_queue.acquire().await.ok()?;
         while self.write_pace() != WritePace::Free {
             let backend = self.server().keys.txn_ref().backend().clone();
             backpressure.is_stalled.set(true);
