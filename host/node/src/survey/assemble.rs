@@ -214,6 +214,97 @@ fn members(region: &Region, claims: &[Claim<'_>], report: Option<&RegionOverview
     })
 }
 
+/// The claim of `peer`. Its store may still have an earlier replica of the region, with another peer id.
+fn claim_of<'a>(peer: &Peer, claims: &[Claim<'a>]) -> Option<Claim<'a>> {
+    claims
+        .iter()
+        .copied()
+        .find(|claim| claim.store == peer.store && claim.raft.is_none_or(|raft| raft.peer == peer.id))
+}
+
+/// A replica that claims to lead its region.
+#[derive(Clone, Copy)]
+struct Leader<'a> {
+    peer_id: u64,
+    claim: Claim<'a>,
+}
+
+impl Leader<'_> {
+    /// Whether the replica of `claim` names this leader, is in its term, and has a link to it.
+    fn is_followed_by(&self, facts: &Facts, claim: &Claim<'_>) -> bool {
+        let is_same_term =
+            claim.raft.zip(self.claim.raft).is_none_or(|(own, leader)| own.term == leader.term);
+        claim.raft.is_none_or(|raft| raft.leader == self.peer_id)
+            && is_same_term
+            && facts.are_linked(claim.store, self.claim.store)
+    }
+}
+
+/// The leader that a majority follows. One that has been cut off may not know it yet, so its own claim is not
+/// enough. Among several, the one that the overview names wins.
+fn find_leader<'a>(
+    facts: &Facts,
+    view: &RegionView,
+    claims: &[Claim<'a>],
+    report: Option<&RegionOverview>,
+) -> Option<Leader<'a>> {
+    let peers = &view.region.peers;
+    let is_follower = |leader: &Leader<'_>, store: u64| {
+        peers
+            .iter()
+            .filter(|peer| peer.store == store)
+            .filter_map(|peer| claim_of(peer, claims))
+            .any(|claim| leader.is_followed_by(facts, &claim))
+    };
+    peers
+        .iter()
+        .filter_map(|peer| claim_of(peer, claims).map(|claim| Leader { peer_id: peer.id, claim }))
+        .filter(|leader| leader.claim.leads)
+        .filter(|leader| view.has_majority(|replica| is_follower(leader, replica.store)))
+        .max_by_key(|leader| report.is_some_and(|report| report.leader == leader.claim.store))
+}
+
+/// Fills in how far the replica of `peer` is behind `leader`.
+fn fill_progress(
+    replica: &mut ReplicaView,
+    facts: &Facts,
+    region: &Region,
+    peer: &Peer,
+    claim: Option<Claim<'_>>,
+    leader: Leader<'_>,
+    report: Option<&RegionOverview>,
+) {
+    if let Some(raft) = leader.claim.raft {
+        let mut missing = leader.claim.region.peers.iter().zip(&raft.missing_log_bytes);
+        replica.missing_log_bytes = missing.find(|(of, _)| of.id == peer.id).map_or(0, |(_, bytes)| *bytes);
+        replica.needs_snapshot = raft.snapshot_peers.contains(&peer.id);
+    }
+
+    let Some(claim) = claim else { return };
+    let takes_part = leader.is_followed_by(facts, &claim)
+        && claim.region.version > 0
+        && claim.raft.is_none_or(|raft| !raft.installing);
+    if let (Some(raft), Some(leader_raft)) = (claim.raft, leader.claim.raft) {
+        // Compare with the commit index that the survey saw first. Under load, a replica may never reach the
+        // latest one.
+        let committed = leader_raft.committed;
+        let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
+        replica.has_log = takes_part && raft.last_index >= target;
+        replica.is_caught_up = takes_part && raft.applied >= target;
+        replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
+    } else {
+        // The log positions cannot be compared, so rely on a probe or on the leader's report.
+        let is_proven = if region.id != control::REGION && facts.can_probe() {
+            facts.probed.contains(&(region.id, peer.store))
+        } else {
+            let reported = report.and_then(|report| report.report.as_ref());
+            peer.id == leader.peer_id || reported.is_some_and(|report| report.ready.contains(&peer.id))
+        };
+        replica.is_caught_up = takes_part && is_proven;
+        replica.has_log = replica.is_caught_up;
+    }
+}
+
 fn region_view(
     facts: &Facts,
     region: &Region,
@@ -221,52 +312,26 @@ fn region_view(
     report: Option<&RegionOverview>,
 ) -> RegionView {
     let members = members(region, claims, report);
-    // A store may still have an earlier replica of the region, with another peer id.
-    let claim_of = |peer: &Peer| {
-        claims
-            .iter()
-            .find(|claim| claim.store == peer.store && claim.raft.is_none_or(|raft| raft.peer == peer.id))
-    };
-    let peers: Vec<(&Peer, Option<&Claim<'_>>)> =
-        region.peers.iter().map(|peer| (peer, claim_of(peer))).collect();
-
-    let follows = |claim: &Claim<'_>, (peer, leader): (&Peer, &Claim<'_>)| {
-        let is_same_term = claim.raft.zip(leader.raft).is_none_or(|(own, leader)| own.term == leader.term);
-        claim.raft.is_none_or(|raft| raft.leader == peer.id)
-            && is_same_term
-            && facts.are_linked(claim.store, leader.store)
-    };
-
-    let replica = |(peer, claim): &(&Peer, Option<&Claim<'_>>)| ReplicaView {
+    let replica = |peer: &Peer| ReplicaView {
         store: peer.store,
         votes: [members.voters.contains(&peer.id), members.voters_outgoing.contains(&peer.id)],
         is_up: facts.nodes.contains_key(&peer.store),
-        commands_per_second: claim.and_then(|claim| claim.raft).map_or(0, |raft| raft.commands_per_second),
+        commands_per_second: claim_of(peer, claims)
+            .and_then(|claim| claim.raft)
+            .map_or(0, |raft| raft.commands_per_second),
         ..ReplicaView::default()
     };
     let mut view = RegionView {
         region: region.clone(),
-        replicas: peers.iter().map(replica).collect(),
+        replicas: region.peers.iter().map(replica).collect(),
         ..RegionView::default()
     };
 
-    // A leader that has been cut off may not know it yet, so its own word is not enough.
-    let is_followed = |leader: &(&Peer, &Claim<'_>)| {
-        let is_follower = |store| {
-            peers.iter().any(|(peer, claim)| {
-                peer.store == store && claim.is_some_and(|claim| follows(claim, *leader))
-            })
-        };
-        view.has_majority(|replica| is_follower(replica.store))
-    };
-
-    let leaders = peers.iter().filter_map(|(peer, claim)| Some((*peer, claim.filter(|claim| claim.leads)?)));
-    let is_reported = |store| report.is_some_and(|report| report.leader == store);
-    let leader = leaders.filter(is_followed).max_by_key(|(peer, _)| is_reported(peer.store));
-    view.leader = leader.map(|(peer, _)| peer.store);
-
-    let leader_raft = leader.and_then(|(_, claim)| claim.raft);
+    let leader = find_leader(facts, &view, claims, report);
+    let leader_raft = leader.and_then(|leader| leader.claim.raft);
+    view.leader = leader.map(|leader| leader.claim.store);
     view.committed = leader_raft.map(|raft| raft.committed);
+
     let reported = report.and_then(|report| report.report.as_ref());
     view.kept_whole_up_to = reported.filter(|report| report.kept_whole).map(|report| report.bytes_max);
     view.crossings_per_minute = report.map_or(0, |report| report.crossings_per_minute);
@@ -276,33 +341,9 @@ fn region_view(
     view.bytes =
         leader_raft.map(|raft| raft.bytes).or(reported.map(|report| report.bytes)).or(measured).unwrap_or(0);
 
-    for (replica, (peer, claim)) in view.replicas.iter_mut().zip(&peers) {
-        if let (Some((_, leader)), Some(raft)) = (leader, leader_raft) {
-            let mut missing = leader.region.peers.iter().zip(&raft.missing_log_bytes);
-            replica.missing_log_bytes =
-                missing.find(|(of, _)| of.id == peer.id).map_or(0, |(_, bytes)| *bytes);
-            replica.needs_snapshot = raft.snapshot_peers.contains(&peer.id);
-        }
-        let (Some(claim), Some(leader)) = (claim, leader) else { continue };
-        let takes_part = follows(claim, leader)
-            && claim.region.version > 0
-            && claim.raft.is_none_or(|raft| !raft.installing);
-        if let (Some(raft), Some(committed)) = (claim.raft, view.committed) {
-            // Compare with the commit index that the survey saw first. Under load, a replica may never reach
-            // the latest one.
-            let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
-            replica.has_log = takes_part && raft.last_index >= target;
-            replica.is_caught_up = takes_part && raft.applied >= target;
-            replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
-        } else {
-            // The log positions cannot be compared, so rely on a probe or on the leader's report.
-            let is_proven = if region.id != control::REGION && facts.can_probe() {
-                facts.probed.contains(&(region.id, peer.store))
-            } else {
-                peer.id == leader.0.id || reported.is_some_and(|report| report.ready.contains(&peer.id))
-            };
-            replica.is_caught_up = takes_part && is_proven;
-            replica.has_log = replica.is_caught_up;
+    if let Some(leader) = leader {
+        for (replica, peer) in view.replicas.iter_mut().zip(&region.peers) {
+            fill_progress(replica, facts, region, peer, claim_of(peer, claims), leader, report);
         }
     }
 

@@ -90,25 +90,32 @@ impl RegionStatus {
 
     /// Counts what earlier passes have begun.
     fn count_pending(&mut self, views: &mut Stores, now_ms: u64) {
-        let is_due = self.cooldown_until <= now_ms;
-        if is_due || planted::is(Bug::MovingLeadersAreMiscounted) {
+        let has_cooled_down = self.cooldown_until <= now_ms;
+        let has_timed_out = now_ms >= self.version_ms + MOVE_MS;
+
+        // Leader transfers.
+        if has_cooled_down || planted::is(Bug::MovingLeadersAreMiscounted) {
             self.transferee = None;
         }
-        let is_abandoned = |to| is_due && (!is_on(&self.region, to) || now_ms >= self.version_ms + MOVE_MS);
+        let is_abandoned = |to| has_cooled_down && (!is_on(&self.region, to) || has_timed_out);
         if self.next_leader.is_some_and(|to| to == self.leader || is_abandoned(to)) {
             self.next_leader = None;
         }
         self.count_transfer(views);
+
+        // Replica moves. A source stops counting once it has left, and a target once it has joined.
         let voters = self.report.members.as_ref().map_or(0, |members| members.voters.len());
         let has_spare = self.region.peers.len() > odd(voters);
-        if self.source.is_some_and(|from| !is_on(&self.region, from) || (is_due && !has_spare)) {
+        if self.source.is_some_and(|from| !is_on(&self.region, from) || (has_cooled_down && !has_spare)) {
             self.source = None;
         }
-        if self.target.is_some_and(|to| is_due || is_on(&self.region, to)) {
+        if self.target.is_some_and(|to| has_cooled_down || is_on(&self.region, to)) {
             self.target = None;
         }
         self.count_move(views);
-        if now_ms >= self.version_ms + MOVE_MS {
+
+        // Snapshots for learners.
+        if has_timed_out {
             return;
         }
         for peer in &self.region.peers {

@@ -7,6 +7,9 @@
 //! Raft entries    delete them; the next safe point tells every replica how many bytes a compaction would free
 //! region report   gives the start timestamp below which this region has no lock and never will
 //! ```
+//! Two timestamps, named as in the protocol, bound what is deleted. `readable_from` is the safe point, and
+//! bounds versions. `outcomes_from` bounds transaction status records, which are also called outcomes.
+//!
 //! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a
 //!    version.
 //! 2. A write that started below the safe point is refused unless it has already committed: its conflict
@@ -54,6 +57,8 @@ const FULL_PASSES_MAX: u64 = 5;
 const REPORT_BYTES_MIN: u64 = 256 << 10;
 /// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
+/// The earliest expiry time of a pass that has found no expiring key.
+const NO_EXPIRY: u64 = u64::MAX;
 
 /// The leader's in-memory GC progress for its region.
 #[derive(Debug, Default)]
@@ -151,20 +156,23 @@ impl Group {
         let collected_bytes = self.gc.bytes_to_report();
         let garbage_samples = if collected_bytes > 0 { self.gc.sampler.keys.clone() } else { Vec::new() };
 
-        if (safe_point > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
-            && self.propose_region_step(&RegionStep {
-                step: Some(Step::Forget(safe_point)),
-                outcomes_from,
-                collected_bytes,
-                gc_progress,
-                garbage_samples,
-                ..RegionStep::default()
-            })
-        {
+        let advances = safe_point > state.readable_from || outcomes_from > state.outcomes_from;
+        if !advances && collected_bytes == 0 {
+            return;
+        }
+
+        let step = RegionStep {
+            step: Some(Step::Forget(safe_point)),
+            outcomes_from,
+            collected_bytes,
+            gc_progress,
+            garbage_samples,
+            ..RegionStep::default()
+        };
+        let is_proposed = self.propose_region_step(&step);
+        if is_proposed && collected_bytes > 0 {
             self.gc.deleted_bytes = self.gc.deleted_bytes.saturating_sub(collected_bytes);
-            if collected_bytes > 0 {
-                self.gc.sampler.keys.clear();
-            }
+            self.gc.sampler.keys.clear();
         }
     }
 
@@ -186,8 +194,10 @@ impl Group {
         self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
         self.gc.collected_samples.extend(samples);
         self.gc.is_due = true;
-        self.gc.speedup_shift =
-            (self.gc.speedup_shift + u32::from(self.gc.is_in_pass())).min(SPEEDUP_SHIFT_MAX);
+        // GC is behind if the pass for the previous safe point is still running.
+        if self.gc.is_in_pass() {
+            self.gc.speedup_shift = (self.gc.speedup_shift + 1).min(SPEEDUP_SHIFT_MAX);
+        }
     }
 
     /// Takes the number of bytes that GC has deleted in this replica since the last call, and their samples.
@@ -305,7 +315,7 @@ impl Group {
             self.gc.locks = std::mem::take(&mut pass.locks);
         }
         if finished.contains(&CfId::DEFAULT) {
-            self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
+            self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != NO_EXPIRY);
             self.gc.expiring = std::mem::take(&mut pass.findings.expiring);
             self.gc.scanned_below = pass.oldest_lock;
             self.gc.scanned_seq = pass.findings.seqs.next;
@@ -321,7 +331,9 @@ impl Group {
 
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
-            self.gc.speedup_shift = self.gc.speedup_shift.saturating_sub((!self.gc.is_due).into());
+            if !self.gc.is_due {
+                self.gc.speedup_shift = self.gc.speedup_shift.saturating_sub(1);
+            }
         } else {
             self.gc.pass = Some(pass);
         }
@@ -351,8 +363,8 @@ impl Group {
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         // A new leader continues from the progress that its predecessor has replicated.
-        if let (0, Some(GcProgress { seen, expires_at })) =
-            (self.gc.scanned_below, self.applied.state().gc_progress)
+        if self.gc.scanned_below == 0
+            && let Some(GcProgress { seen, expires_at }) = self.applied.state().gc_progress
         {
             self.gc.scanned_below = seen;
             self.gc.expires_at = expires_at;
@@ -366,16 +378,18 @@ impl Group {
         let finds_expired = self.gc.has_expired(to.versions)
             && ctx.now.mono_ms >= self.gc.full_pass_ms + ctx.history_ms / FULL_PASSES_MAX;
 
-        let mut findings = Findings::new(u64::MAX);
-        let reread = if finds_expired || self.gc.scanned_below == 0 {
+        let is_first_pass = self.gc.scanned_below == 0;
+        let mut findings = Findings::new(NO_EXPIRY);
+        findings.expiring = ExpiringKeys::Nowhere;
+        let reread = if finds_expired || is_first_pass {
             self.gc.full_pass_ms = ctx.now.mono_ms;
-            findings.expiring = ExpiringKeys::Nowhere;
-            if self.gc.scanned_below == 0 { ExpiringKeys::Anywhere } else { self.gc.expiring.clone() }
+            if is_first_pass { ExpiringKeys::Anywhere } else { self.gc.expiring.clone() }
         } else {
-            (findings.expires_at, findings.expiring) = self
-                .gc
-                .expires_at
-                .map_or((u64::MAX, ExpiringKeys::Nowhere), |at| (at, self.gc.expiring.clone()));
+            // This pass does not read the expiring keys again, so it keeps what the last one found.
+            if let Some(expires_at) = self.gc.expires_at {
+                findings.expires_at = expires_at;
+                findings.expiring = self.gc.expiring.clone();
+            }
             ExpiringKeys::Nowhere
         };
 

@@ -51,6 +51,26 @@ struct PeerHealth {
     is_reachable: bool,
 }
 
+/// How suitable another store is as the target of a leader transfer. Greater is better: reachability is
+/// compared first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::store) struct LeaderFitness {
+    is_reachable: bool,
+    is_healthy: bool,
+}
+
+impl LeaderFitness {
+    pub const BEST: Self = Self { is_reachable: true, is_healthy: true };
+}
+
+/// A disk fault that keeps the store degraded for a while after it was last detected.
+#[derive(Clone, Copy)]
+struct RecentFault {
+    /// Slow or stalled.
+    state: Sickness,
+    until_ms: u64,
+}
+
 /// The times of the first and the latest write that the engine rejected in one stall.
 #[derive(Clone, Copy)]
 struct WriteStall {
@@ -70,9 +90,7 @@ struct SyncWindow {
 pub(in crate::store) struct Health {
     state: Sickness,
     pub free_bytes: Option<u64>,
-    /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store
-    /// stays degraded.
-    recovering: Option<(Sickness, u64)>,
+    recovering: Option<RecentFault>,
     pub reads: ReadWatch,
     /// Reads have hung or failed since the store was last healthy.
     pub is_unreadable: bool,
@@ -112,7 +130,7 @@ impl Health {
         let is_slow = self.is_slow(self.sync_ms);
         self.slow_windows = if is_slow { self.slow_windows.saturating_add(1) } else { 0 };
         if self.slow_windows >= SLOW_WINDOWS {
-            self.recovering = Some((Sickness::Slow, now_ms + RECOVERY_MS));
+            self.recovering = Some(RecentFault { state: Sickness::Slow, until_ms: now_ms + RECOVERY_MS });
         }
     }
 
@@ -150,7 +168,7 @@ impl Health {
         };
         self.stall = if is_taken { None } else { Some(WriteStall { since_ms, last_ms: now_ms }) };
         if !is_taken && now_ms >= since_ms + STALL_MS {
-            self.recovering = Some((Sickness::Stalled, now_ms + RECOVERY_MS));
+            self.recovering = Some(RecentFault { state: Sickness::Stalled, until_ms: now_ms + RECOVERY_MS });
         }
     }
 
@@ -185,9 +203,9 @@ impl Health {
 
     /// Ranks another store as the target of a leader transfer; higher is better. `None` if it is silent or
     /// stopping.
-    pub fn fitness_to_lead(&self, store: u64) -> Option<(bool, bool)> {
+    pub fn fitness_to_lead(&self, store: u64) -> Option<LeaderFitness> {
         let other = self.others.get(&store).filter(|other| !other.is_stopping)?;
-        Some((other.is_reachable, other.state == Sickness::Well))
+        Some(LeaderFitness { is_reachable: other.is_reachable, is_healthy: other.state == Sickness::Well })
     }
 
     /// Returns a store heartbeat with the health fields filled in.
@@ -204,7 +222,8 @@ impl Health {
         }
     }
 
-    fn of(&self, store: u64) -> Option<Sickness> {
+    /// The disk health in the last heartbeat of another store; `None` if that store is silent.
+    fn reported_by(&self, store: u64) -> Option<Sickness> {
         self.others.get(&store).map(|other| other.state)
     }
 
@@ -213,12 +232,13 @@ impl Health {
     pub fn withholds_data(&self, store: u64, group: &Group) -> bool {
         let region = group.region();
         let members = group.raft().members();
-        let has_space = |store: u64| self.of(store).is_some_and(|state| state != Sickness::Exhausted);
+        let has_space =
+            |store: u64| self.reported_by(store).is_some_and(|state| state != Sickness::Exhausted);
         let can_commit = |voters: &[u64]| {
             let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_space(peer.store));
             voters.is_empty() || able.filter(|peer| voters.contains(&peer.id)).count() * 2 > voters.len()
         };
-        self.of(store) == Some(Sickness::Exhausted)
+        self.reported_by(store) == Some(Sickness::Exhausted)
             && region.id != control::REGION
             && can_commit(&members.voters)
             && can_commit(&members.voters_outgoing)
@@ -233,7 +253,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns whether another store has missed several heartbeats.
     pub(in crate::store) fn is_silent(&self, store: u64) -> bool {
-        store != self.options.id && self.health.of(store).is_none()
+        store != self.options.id && self.health.reported_by(store).is_none()
     }
 
     /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats
@@ -249,10 +269,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             health.has_changed = true;
             self.reports.send_soon();
         }
-        self.contacts.connectivity.update(self.ticks, |store| health.of(store).is_some());
+        self.contacts.connectivity.update(self.ticks, |store| health.reported_by(store).is_some());
 
         health.free_bytes = engine.free_bytes();
-        if health.recovering.is_some_and(|(_, until_ms)| now.mono_ms >= until_ms) {
+        if health.recovering.is_some_and(|fault| now.mono_ms >= fault.until_ms) {
             health.recovering = None;
         }
         health.is_unreadable &= health.recovering.is_some();
@@ -265,14 +285,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 1
             };
             let recovery_ms = RECOVERY_MS << (health.read_faults - 1).min(RECOVERY_DOUBLINGS_MAX);
-            health.recovering = Some((Sickness::Stalled, now.mono_ms + recovery_ms));
+            health.recovering =
+                Some(RecentFault { state: Sickness::Stalled, until_ms: now.mono_ms + recovery_ms });
             health.remembers_until_ms = now.mono_ms + recovery_ms + FAULT_MEMORY_MS;
         }
 
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
-            (_, Some((state, _))) => state,
+            (_, Some(fault)) => fault.state,
             _ if hangs => Sickness::Slow,
             _ => Sickness::Well,
         };
@@ -311,7 +332,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let ready = group.raft().ready();
             let voters = &group.raft().members().voters;
             let better = group.region().peers.iter().filter(|peer| {
-                self.health.of(peer.store) == Some(Sickness::Well)
+                self.health.reported_by(peer.store) == Some(Sickness::Well)
                     && !self.health.is_stopping(peer.store)
                     && (!is_well || links.is_ahead(peer.store, self.ticks))
                     && ready.contains(&peer.id)
@@ -321,11 +342,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let transferees: Vec<u64> =
                 better.filter(|peer| Some(links.links_of(peer.store)) == most).map(|peer| peer.id).collect();
             // Take the best peers in turn, which spreads the leaders.
-            moves.extend(
-                transferees
-                    .get(moves.len() % transferees.len().max(1))
-                    .map(|transferee| (*region, *transferee)),
-            );
+            if !transferees.is_empty() {
+                let transferee = transferees[moves.len() % transferees.len()];
+                moves.push((*region, transferee));
+            }
         }
 
         for (region, transferee) in moves {

@@ -13,6 +13,7 @@
 
 use nokv_db::{MemIndex, Vfs};
 
+use super::health::LeaderFitness;
 use crate::group::{Group, Now};
 use crate::store::Store;
 
@@ -74,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn can_spare(&self, group: &Group) -> bool {
         let voters = &group.raft().members().voters;
         let others = group.region().peers.iter().filter(|peer| peer.store != self.options.id);
-        let fit = others.filter(|peer| self.health.fitness_to_lead(peer.store) == Some((true, true)));
+        let fit = others.filter(|peer| self.health.fitness_to_lead(peer.store) == Some(LeaderFitness::BEST));
         voters.is_empty() || fit.filter(|peer| voters.contains(&peer.id)).count() * 2 > voters.len()
     }
 }

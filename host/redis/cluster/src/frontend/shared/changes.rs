@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
+use nokv_redis::acl::user::Hash;
 use nokv_redis::acl::{Acl, DEFAULT, User};
 use nokv_redis::commands::Call;
 use nokv_redis::config::Config;
@@ -16,9 +17,17 @@ use nokv_redis::server::state::State;
 use nokv_redis::settings::Setting;
 use nokv_redis::store::backend::{Table, Unchanged};
 
-use super::owners::ALWAYS;
+use super::owners::{ALWAYS, Ownership};
 use super::rows::{self, Rows};
 use super::{GUARD, SharedState};
+
+/// Where the new definition of a user comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Command,
+    /// A file has exactly this definition now, and owns the user.
+    File,
+}
 
 impl SharedState {
     /// Rolls back the changes staged by the last attempt.
@@ -107,7 +116,7 @@ impl SharedState {
 
     /// Creates or replaces a user.
     pub(crate) fn store_user(&mut self, call: &mut Call<'_>, user: User) {
-        self.change_user(call, &user.name.clone(), Some(user), false);
+        self.change_user(call, &user.name.clone(), Some(user), Source::Command);
     }
 
     /// Makes an explicit `off` hold at all gateways, even if this gateway's files say so already.
@@ -120,25 +129,28 @@ impl SharedState {
     }
 
     pub(crate) fn delete_user(&mut self, call: &mut Call<'_>, name: &str) {
-        self.change_user(call, name, None, false);
+        self.change_user(call, name, None, Source::Command);
     }
 
-    /// Stores or deletes a user. `is_in_file`: a file has exactly this definition now, and owns the user.
-    fn change_user(&mut self, call: &mut Call<'_>, name: &str, new: Option<User>, is_in_file: bool) {
+    /// Stores a user, or deletes it if `new` is `None`.
+    fn change_user(&mut self, call: &mut Call<'_>, name: &str, new: Option<User>, source: Source) {
         let Some(stored) = &self.staged else { return };
         let now = call.keys.txn().since();
         let key = rows::user_key(name);
         let old = call.state.acl.get(name).cloned();
         let mut owner = rows::ownership(stored, name);
-        let own = self.own.user(name);
+        let in_own_files = self.own.user(name);
         let row = new.as_ref().map(rows::encode_user);
 
+        // Collect the definitions in files that the stored row replaces, each with the latest start timestamp
+        // of a gateway at which it does.
         let mut replaced = Vec::new();
-        if is_in_file {
+        if source == Source::File {
             owner.hand_to_files(now);
-            replaced.extend(own.map(|(_, definition)| (definition, now)));
+            replaced.extend(in_own_files.map(|(_, definition)| (definition, now)));
             replaced.extend(row.as_ref().map(|row| (rows::definition_hash(&key, row), ALWAYS)));
-        } else if let Some((_, definition)) = own {
+        } else if let Some((_, definition)) = in_own_files {
+            // A command changes a user that this gateway's files define.
             if owner.visible_until == ALWAYS {
                 // Gateways that have the user from the cluster keep it until they restart.
                 owner.visible_until = if stored.contains_key(&key) { now } else { 0 };
@@ -149,20 +161,17 @@ impl SharedState {
                 replaced.push((definition, ALWAYS));
             }
         } else if old.is_none() && new.is_some() {
+            // A command creates a user, which belongs to the cluster.
             owner.visible_until = ALWAYS;
         }
 
         // A file that says `off` takes the user away only while it says so.
-        let is_created_off = is_in_file && old.is_none() && new.as_ref().is_some_and(|new| !new.is_on);
+        let is_created_off =
+            source == Source::File && old.is_none() && new.as_ref().is_some_and(|new| !new.is_on);
         let before = if is_created_off { new.as_ref() } else { old.as_deref() };
-        owner.note_change(own.map(|(user, _)| user), before, new.as_ref(), now);
+        owner.note_change(in_own_files.map(|(user, _)| user), before, new.as_ref(), now);
 
-        for (definition, until) in replaced {
-            self.store_row(call, rows::adopted_key(&definition), Some(Vec::new()));
-            if let Some(dropped) = owner.replace(definition, until) {
-                self.store_row(call, rows::adopted_key(&dropped), None);
-            }
-        }
+        self.store_replaced(call, &mut owner, replaced);
 
         // A user that only the cluster has ever had leaves no row behind.
         let is_forgotten = new.is_none() && old.is_some() && !owner.has_files();
@@ -179,6 +188,16 @@ impl SharedState {
         match new {
             Some(user) => drop(call.state.acl.insert(user)),
             None => drop(call.state.acl.remove(name)),
+        }
+    }
+
+    /// Records which definitions in files the stored one replaces, in `owner` and in a row for each.
+    fn store_replaced(&mut self, call: &mut Call<'_>, owner: &mut Ownership, replaced: Vec<(Hash, u64)>) {
+        for (definition, until) in replaced {
+            self.store_row(call, rows::adopted_key(&definition), Some(Vec::new()));
+            if let Some(dropped) = owner.replace(definition, until) {
+                self.store_row(call, rows::adopted_key(&dropped), None);
+            }
         }
     }
 
@@ -225,7 +244,7 @@ impl SharedState {
         let loaded = [now, if has_default { now } else { rows::loaded_at(stored, DEFAULT) }];
         for user in users {
             gone.remove(&user.name);
-            self.change_user(call, &user.name.clone(), Some(user), true);
+            self.change_user(call, &user.name.clone(), Some(user), Source::File);
         }
         for name in gone {
             self.delete_user(call, &name);
@@ -243,7 +262,7 @@ impl SharedState {
             let is_stored =
                 stored.get(&rows::user_key(&user.name)).is_some_and(|row| *row == rows::encode_user(user));
             if is_stored && self.own.follows(stored, &user.name) {
-                self.change_user(call, &user.name, Some(User::clone(user)), true);
+                self.change_user(call, &user.name, Some(User::clone(user)), Source::File);
             }
         }
     }
