@@ -5,7 +5,8 @@
 //! | `lanes` | which step comes next, and when to ask again |
 //! | `timers` | when the periodic checks are due |
 //! | `upkeep` | what those checks do |
-//! | `stall` | whether writers must wait |
+//! | `stall` | whether writers are delayed or stopped, and by how much |
+//! | `populate` | which pages to fault in ahead of the writers |
 //! | `backlog` | how fast the work must run |
 
 use nokv_formats::Seq;

@@ -6,6 +6,9 @@
 //! | flushes or compactions | all writers, in the order of arrival | the store's pace is free |
 //! | expiry, by [`EXPIRY_LAG_MS`] | writers that add expiring keys, and those that have left the inline route | two keys have been deleted for each new one |
 //! | eviction, which reads the disk | writers that add data, in the order of arrival | the data fits, or a batch was evicted for this writer |
+//!
+//! The waits return `None` if they cannot finish: a semaphore was closed, or the job that waits for the store
+//! panicked. The caller must then not write.
 
 use std::cell::Cell;
 
@@ -30,10 +33,11 @@ const EMPTY_CLEANUPS_MAX: usize = 16;
 pub(super) struct Backpressure {
     /// The writers that wait for the store. Only the first one watches it.
     stall_queue: Semaphore,
+    /// Whether the first of those writers is waiting for the store's pace.
     is_stalled: Cell<bool>,
-    /// The same for eviction.
+    /// The writers that wait for eviction. Only the first one evicts.
     eviction_queue: Semaphore,
-    /// While expiry is behind: the deletions that writers have not used up.
+    /// While expiry is behind: the deletions that writers have not used up. Otherwise `None`.
     expiry_credit: Cell<Option<i64>>,
     cleaned: Notify,
 }
@@ -102,7 +106,8 @@ impl Task {
         self.until_writable().await
     }
 
-    /// Parks a writer while cold keys are evicted. Returns false if there is no room, and no key can go.
+    /// Parks a writer while cold keys are evicted. Returns `Some(false)` if there is no room, and no key
+    /// can be evicted.
     pub(super) async fn until_evicted(&self) -> Option<bool> {
         let pressure = &self.scheduler.backpressure;
         let _first = pressure.eviction_queue.acquire().await.ok()?;
