@@ -1,10 +1,11 @@
 //! The continuous backup of a Redis server, and the commands around it.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nokv_testkit::process::TestProcess;
 use nokv_testkit::resp::Client;
 use serde_json::Value as Json;
 
@@ -31,20 +32,11 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// It is killed when it is dropped.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
-fn serve(dir: &Path, flags: &str) -> (Server, Client) {
+fn serve(dir: &Path, flags: &str) -> (TestProcess, Client) {
     let mut command = command(dir, &format!("redis --addr 127.0.0.1:0 {flags}"));
-    let mut server = Server(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let greeting = BufReader::new(server.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
-    (server, Client::new(format!("127.0.0.1:{}", greeting.rsplit(' ').next().unwrap())))
+    let mut server = TestProcess::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let greeting = server.read_line();
+    (server, Client::new(format!("127.0.0.1:{}", greeting.trim_end().rsplit(' ').next().unwrap())))
 }
 
 /// Returns a stored moment that has all earlier writes.
@@ -66,7 +58,7 @@ fn a_restore_undoes_a_flushall_and_a_shutdown_stores_the_last_write() {
     let before = stored_moment(dir);
     client.pipeline("FLUSHALL\nSET last 2");
     client.send("SHUTDOWN");
-    assert!(server.0.wait().unwrap().success());
+    assert!(server.wait().success());
     std::fs::remove_dir_all(dir.join("db")).unwrap();
     assert!(
         run(dir, "redis --addr 127.0.0.1:0 --workdir db --nokv-backup bk")
@@ -139,11 +131,9 @@ fn a_checkpoint_at_a_tls_port_fails_without_tls_and_makes_a_copy_with_it() {
     let printed = run(dir, "cluster certs c 127.0.0.1 --app app").unwrap();
     let flags = printed.lines().find_map(|line| line.strip_prefix("redis-cli:")).unwrap().trim();
     let files = "--tls-cert-file c/node.pem --tls-key-file c/node.key --tls-ca-cert-file c/redis-ca.pem";
-    let _server = Server(
+    let _server = TestProcess::spawn(
         command(dir, &format!("redis --workdir db --addr 127.0.0.1:0 --tls-port {port} {files}"))
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap(),
+            .stdout(Stdio::null()),
     );
     until(|| std::net::TcpStream::connect(("127.0.0.1", port)).ok());
     let checkpoint = format!("checkpoint copy --redis-addr 127.0.0.1:{port}");

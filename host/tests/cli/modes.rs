@@ -5,7 +5,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+
+use nokv_testkit::process::TestProcess;
 
 /// `nokv` in `dir`, with a umask that lets everyone read.
 fn nokv(dir: &Path, args: &str) -> Command {
@@ -20,21 +22,10 @@ fn run(dir: &Path, args: &str) {
     assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Kills the server when it is dropped.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Serves `dir/db`, writes a key, and makes a dump and the checkpoint `dir/copy`.
 fn serve_and_copy(dir: &Path) {
-    let mut server = Server(nokv(dir, "redis --workdir db --addr 127.0.0.1:0").spawn().unwrap());
-    let mut greeting = String::new();
-    BufReader::new(server.0.stdout.as_mut().unwrap()).read_line(&mut greeting).unwrap();
+    let mut server = TestProcess::spawn(&mut nokv(dir, "redis --workdir db --addr 127.0.0.1:0"));
+    let greeting = server.read_line();
     let address = format!("127.0.0.1:{}", greeting.trim().rsplit(' ').next().unwrap());
     let mut client = BufReader::new(TcpStream::connect(&address).unwrap());
     for command in ["SET k v\r\n", "SAVE\r\n"] {

@@ -4,7 +4,9 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
+
+use nokv_testkit::process::TestProcess;
 
 const PACKAGED: &str = include_str!("../../packaging/redis.conf");
 
@@ -32,21 +34,18 @@ fn with_files(files: &[(&str, &[u8])]) -> tempfile::TempDir {
 
 /// A server and a connection to it. Its log is the file `log`.
 struct Server {
-    child: Child,
+    _process: TestProcess,
     connection: BufReader<TcpStream>,
-    /// Closing it would fail the server's next line.
-    _output: BufReader<std::process::ChildStdout>,
 }
 
 impl Server {
     fn start(dir: &Path, line: &str) -> Self {
         let log = fs::File::create(dir.join("log")).expect("a file");
-        let mut child = nokv(dir, line).stdout(Stdio::piped()).stderr(log).spawn().expect("nokv runs");
-        let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
+        let mut process =
+            TestProcess::spawn(nokv(dir, line).stdout(Stdio::piped()).stderr(log)).terminate_on_drop();
         let port = loop {
-            let mut said = String::new();
-            let read = output.read_line(&mut said).expect("a line");
-            assert!(read > 0, "{line}: {}", fs::read_to_string(dir.join("log")).expect("a log"));
+            let said = process.read_line();
+            assert!(!said.is_empty(), "{line}: {}", fs::read_to_string(dir.join("log")).expect("a log"));
             if let Some((_, node)) = said.split_once(" listens at ") {
                 assert!(run(dir, &format!("cluster init --cluster {}", node.trim())).0);
             }
@@ -57,7 +56,7 @@ impl Server {
             }
         };
         let connection = BufReader::new(TcpStream::connect(format!("127.0.0.1:{port}")).expect("it listens"));
-        Self { child, connection, _output: output }
+        Self { _process: process, connection }
     }
 
     /// Returns the last line of the reply, once the server has loaded its data.
@@ -74,14 +73,6 @@ impl Server {
                 return last.clone();
             }
         }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a signal");
-        self.child.wait().expect("it exits");
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv::{Db, Options};
+use nokv_testkit::process::TestProcess;
 use serde_json::Value as Json;
 
 struct Ended {
@@ -55,8 +56,7 @@ fn assert_fits(screen: &str) {
 
 /// A workload that is done and keeps its database open until its input ends.
 struct Running {
-    child: Child,
-    stdin: Option<ChildStdin>,
+    process: TestProcess,
     addr: String,
     report: Json,
 }
@@ -80,20 +80,16 @@ impl Running {
             "--metrics-addr",
             "0",
         ];
-        let mut child = command(&[&args[..], more].concat())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary runs");
-        let stdin = child.stdin.take();
+        let mut workload = command(&[&args[..], more].concat());
+        workload.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = TestProcess::spawn(&mut workload);
         let mut note = String::new();
-        BufReader::new(child.stderr.take().expect("a pipe")).read_line(&mut note).expect("a note");
+        BufReader::new(process.take_stderr()).read_line(&mut note).expect("a note");
         let addr = note.split("http://").nth(1).and_then(|rest| rest.split(": ").next()).expect("an address");
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("a pipe")).read_line(&mut line).expect("a report");
+        let line = process.read_line();
+        process.close_stdout();
         let report = serde_json::from_str(&line).expect("one line of JSON");
-        Self { child, stdin, addr: addr.trim().to_owned(), report }
+        Self { process, addr: addr.trim().to_owned(), report }
     }
 
     fn count(&self, name: &str) -> u64 {
@@ -101,16 +97,7 @@ impl Running {
     }
 
     fn end(mut self) {
-        drop(self.stdin.take());
-        assert!(self.child.wait().expect("it runs").success());
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Only after a failed assertion.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        assert!(self.process.wait().success());
     }
 }
 
@@ -156,7 +143,11 @@ fn stats_of_a_running_process_have_every_name_with_the_numbers_of_its_workload()
     let screen = ok(&["stats", "--expvar", &running.addr]);
     assert_fits(&screen);
     assert!(
-        screen.starts_with(&format!("http://{}/debug/vars (process {}, ", running.addr, running.child.id())),
+        screen.starts_with(&format!(
+            "http://{}/debug/vars (process {}, ",
+            running.addr,
+            running.process.id()
+        )),
         "{screen}"
     );
     assert!(screen.contains("\nwrite\n") && screen.contains("\nhealth\n"), "{screen}");
@@ -166,7 +157,7 @@ fn stats_of_a_running_process_have_every_name_with_the_numbers_of_its_workload()
     assert!(without.get("region").is_none() && without.get("raft").is_some());
 
     // Beside it: readers of records are refused, looks are not.
-    let pid = running.child.id().to_string();
+    let pid = running.process.id().to_string();
     for args in [&["get", "k"][..], &["scan"], &["export", "--format", "tsv"], &["check"]] {
         let refused = nokv(&[&["--workdir", db.as_str()][..], args].concat());
         assert_eq!((refused.code, refused.out.as_str()), (2, ""), "{args:?}");

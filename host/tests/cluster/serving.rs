@@ -5,8 +5,9 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Command, Stdio};
 
+use nokv_testkit::process::{TestProcess, signal};
 use serde_json::Value as Json;
 
 use crate::fixture::{NOKV, Redis, Supervisor, until};
@@ -32,8 +33,7 @@ pub fn free(host: &str) -> String {
 
 /// A server process, killed on drop.
 pub struct Server {
-    child: Child,
-    out: Option<BufReader<ChildStdout>>,
+    process: TestProcess,
 }
 
 impl Server {
@@ -42,43 +42,28 @@ impl Server {
     }
 
     fn spawn(command: &mut Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).spawn().expect("nokv runs");
-        Self { out: child.stdout.take().map(BufReader::new), child }
+        Self { process: TestProcess::spawn(command.stdin(Stdio::piped())) }
     }
 
     /// The address in the next line of its output.
     pub fn address(&mut self) -> String {
-        let mut line = String::new();
-        self.out.as_mut().expect("its output").read_line(&mut line).expect("a line");
+        let line = self.process.read_line();
         let address = line.split_whitespace().find(|word| word.starts_with("127."));
         address.unwrap_or_else(|| panic!("no address: {line:?}")).trim_end_matches(':').to_owned()
     }
 
     pub fn pid(&self) -> u64 {
-        self.child.id().into()
+        self.process.id().into()
     }
 
     pub fn signal(&self, name: &str) {
-        signal(self.pid(), name);
+        self.process.signal(name);
     }
 
     /// Sends SIGTERM, and returns the exit code.
     pub fn stop(mut self) -> Option<i32> {
-        self.signal("TERM");
-        until("the server exits", || self.child.try_wait().expect("a status")).code()
+        self.process.terminate().code()
     }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn signal(pid: u64, name: &str) {
-    assert!(Command::new("kill").args(["-s", name, &pid.to_string()]).status().expect("kill runs").success());
 }
 
 fn connect(address: &str) -> Redis {
@@ -132,7 +117,7 @@ fn sighup_ends_no_server_and_reopens_its_log() {
     ] {
         let dir = tempfile::tempdir().expect("a directory");
         let mut server = Server::start(dir.path(), line);
-        server.out.as_mut().expect("its output").read_line(&mut String::new()).expect("a greeting");
+        server.process.read_line();
         let log = dir.path().join("log");
         fs::rename(&log, dir.path().join("log.1")).expect("a log file");
         server.signal("HUP");
@@ -143,9 +128,9 @@ fn sighup_ends_no_server_and_reopens_its_log() {
     }
     let dir = tempfile::tempdir().expect("a directory");
     let mut workload = Server::start(dir.path(), "workload --workdir db --ops 1 --hold");
-    workload.out.as_mut().expect("its output").read_line(&mut String::new()).expect("a report");
+    workload.process.read_line();
     workload.signal("HUP");
-    assert_eq!(workload.child.wait().expect("it exits when its input is closed").code(), Some(0));
+    assert_eq!(workload.process.wait().code(), Some(0), "it exits when its input is closed");
 }
 
 #[test]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
+use nokv_testkit::process::TestProcess;
 use serde_json::{Value as Json, json};
 
 use crate::fixture::{NOKV, Redis, until};
@@ -21,17 +21,16 @@ struct Site {
 }
 
 /// A server and its output. It is stopped when it is dropped.
-struct Running(Child, PathBuf);
+struct Running(TestProcess);
 
 impl Running {
     fn said(&self) -> String {
-        fs::read_to_string(&self.1).expect("its output")
+        self.0.log()
     }
 
     /// Waits for these words; gives the word behind them.
     fn says(&self, words: &str) -> String {
-        until("a line of output", || {
-            let said = self.said();
+        self.0.wait_for_log("a line of output", |said| {
             let (line, _) = said.split_once(words)?.1.split_once('\n')?;
             Some(line.split(' ').next()?.trim_end_matches(':').to_owned())
         })
@@ -47,16 +46,6 @@ impl Running {
 
     fn stats(&self) -> Json {
         serde_json::from_str::<Json>(&self.get("/debug/vars")).expect("JSON")["NoKV.Stats"].take()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
-        let _ = self.0.wait();
-        if std::thread::panicking() {
-            eprintln!("{}:\n{}", self.1.display(), self.said());
-        }
     }
 }
 
@@ -99,9 +88,7 @@ impl Site {
 
     fn start(&self, name: &str, line: &str) -> Running {
         let path = self.dir.path().join(format!("{name}.out"));
-        let out = fs::File::create(&path).expect("a file");
-        let child = self.command(line).stderr(out.try_clone().expect("a handle")).stdout(out).spawn();
-        Running(child.expect("it runs"), path)
+        Running(TestProcess::spawn_with_log(&mut self.command(line), path).terminate_on_drop())
     }
 
     /// Seeds a store and starts it, with the commands that the scripts of NoKV 0.7 use.

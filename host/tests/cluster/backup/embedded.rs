@@ -2,31 +2,24 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use nokv::cluster::backup::{BackupError, export, promote_on};
 use nokv::cluster::{Node, NodeOptions};
 use nokv::{CfId, CoreApi, Db, Options, Vfs};
 use nokv_client::Span;
+use nokv_testkit::process::TestProcess;
 use nokv_vfs_mem::MemFs;
 
 use super::{DEADLINE_MS, World, crashes, interrupt};
 use crate::fixture::{NOKV, client_options, nokv, ok, until};
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// What a Redis server on a directory or a cluster answers to commands, which `;` separates.
 fn redis(flag: &str, place: &str, commands: &str) -> String {
     let at = nokv_testkit::reserve_address().to_string();
     let args = ["redis", flag, place, "--addr", &at];
     let _server =
-        Killed(Command::new(NOKV).args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        TestProcess::spawn(Command::new(NOKV).args(args).stdout(Stdio::null()).stderr(Stdio::null()));
     let (mut stream, mut text) =
         (until("the server listens", || TcpStream::connect(&at).ok()), String::new());
     write!(stream, "{}\r\nQUIT\r\n", commands.replace(';', "\r\n")).unwrap();

@@ -1,11 +1,11 @@
 //! Points in time: reads with `--at`, the stored change feed, and resumed backups.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use nokv::cluster::backup::{BackupError, Backups};
 use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_client::{delete, put, unix_ms};
+use nokv_testkit::process::TestProcess;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 use serde_json::Value as Json;
 
@@ -13,7 +13,7 @@ use super::{World, crashes, key, mutations};
 use crate::fixture::{NOKV, nokv, ok};
 
 /// `nokv cluster backup --follow`. It is killed when it is dropped.
-pub(super) struct Following(Child);
+pub(super) struct Following(TestProcess);
 
 impl Following {
     /// Returns once the first changes are stored.
@@ -33,31 +33,22 @@ impl Following {
             &world.address(),
         ]);
         nokv.args(flags);
-        let (mut following, mut line) = (Self(nokv.stdout(Stdio::piped()).spawn().unwrap()), String::new());
-        BufReader::new(following.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let mut process = TestProcess::spawn(nokv.stdout(Stdio::piped()));
+        let line = process.read_line();
         assert!(line.starts_with("backup "), "{line}");
         // A closed terminal must not end it.
-        assert!(
-            Command::new("kill").args(["-HUP", &following.0.id().to_string()]).status().unwrap().success()
-        );
-        following
+        process.signal("HUP");
+        Self(process)
     }
 
     pub(super) fn stop(self) {
-        assert!(Command::new("kill").arg(self.0.id().to_string()).status().unwrap().success());
+        self.0.signal("TERM");
         assert_eq!(self.wait(), Some(0));
     }
 
     /// Returns the exit code.
     pub(super) fn wait(mut self) -> Option<i32> {
-        self.0.wait().unwrap().code()
-    }
-}
-
-impl Drop for Following {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.0.wait().code()
     }
 }
 

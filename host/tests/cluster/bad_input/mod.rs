@@ -3,7 +3,7 @@
 //! `NOKV_EDGES_ROUNDS` multiplies the generated input, and `NOKV_EDGES_SEED` changes it.
 
 use std::fs;
-use std::process::{Child, Command as Program};
+use std::process::Command as Program;
 use std::time::Duration;
 
 use nokv::cluster::{Client, ClusterOptions};
@@ -11,6 +11,7 @@ use nokv_client::put;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Request;
 use nokv_proto::v1::request::Command;
+use nokv_testkit::process::TestProcess;
 use tempfile::TempDir;
 
 use crate::fixture::{NOKV, init, until};
@@ -34,34 +35,31 @@ const WITNESS: &str = "\x01the witness";
 
 /// A server. It is killed when it is dropped.
 struct Process {
-    child: Child,
-    dir: TempDir,
+    child: TestProcess,
+    _dir: TempDir,
 }
 
 impl Process {
     /// Starts `nokv` with a limit of 1,024 open files.
     fn start(args: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let out = fs::File::create(dir.path().join("out")).expect("a file");
-        let child = Program::new("sh")
+        let mut command = Program::new("sh");
+        command
             .args(["-c", "ulimit -n 1024 && exec \"$@\"", "sh", NOKV])
             .args(args.split_whitespace())
             .args(["--addr", "127.0.0.1:0", "--metrics-addr", "127.0.0.1:0"])
-            .current_dir(&dir)
-            .stderr(out.try_clone().expect("a handle"))
-            .stdout(out)
-            .spawn();
-        Self { child: child.expect("it runs"), dir }
+            .current_dir(&dir);
+        let child = TestProcess::spawn_with_log(&mut command, dir.path().join("out"));
+        Self { child, _dir: dir }
     }
 
     fn said(&self) -> String {
-        fs::read_to_string(self.dir.path().join("out")).expect("its output")
+        self.child.log()
     }
 
     /// The address whose port it prints behind these words.
     fn address(&self, words: &str) -> String {
-        until("an address", || {
-            let said = self.said();
+        self.child.wait_for_log("an address", |said| {
             let (port, _) = said.split_once(words)?.1.split_once(|c: char| !c.is_ascii_digit())?;
             Some(format!("127.0.0.1:{port}"))
         })
@@ -78,16 +76,6 @@ impl Process {
         let peak = 1024 * peak.and_then(|kib| kib.parse::<usize>().ok()).expect("a number");
         println!("peak: {} MiB", peak / MIB);
         assert!(peak < PEAK_BYTES_MAX && !self.said().contains("panicked"));
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("{}", self.said());
-        }
     }
 }
 

@@ -185,8 +185,7 @@ fn goaway_names_the_last_stream_at_eviction_and_at_shutdown() {
         .collect();
     let last_stream_and_no_error = [0, 0, 0, 5, 0, 0, 0, 0];
     assert_eq!(read_until(&mut sockets[0], GOAWAY), last_stream_and_no_error);
-    let killed = std::process::Command::new("kill").arg(process.child.id().to_string()).status();
-    assert!(killed.expect("kill runs").success());
+    process.child.signal("TERM");
     assert_eq!(read_until(&mut sockets[16], GOAWAY), last_stream_and_no_error);
-    assert!(process.child.wait().expect("it ends").success());
+    assert!(process.child.wait().success());
 }

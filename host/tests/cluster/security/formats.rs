@@ -1,9 +1,11 @@
 //! Certificates and keys as people make them, for the Redis server and for the cluster. Each is accepted, or
 //! refused with the reason and a command.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
+
+use nokv_testkit::process::TestProcess;
 
 use super::*;
 use crate::fixture::{NOKV, wait_until};
@@ -49,7 +51,7 @@ impl CertDir {
 /// A Redis server that requires client certificates. It is killed when it is dropped.
 struct Redis<'a> {
     certs: &'a CertDir,
-    child: Child,
+    _process: TestProcess,
     port: u16,
 }
 
@@ -59,20 +61,17 @@ impl<'a> Redis<'a> {
         let port = nokv_testkit::reserve_address().port();
         let files =
             format!("--tls-cert-file {name}.pem --tls-key-file {name}.key --tls-ca-cert-file {ca}.pem");
-        let log = File::create(certs.path("log")).expect("a file");
-        let child = Command::new(NOKV)
+        let mut command = Command::new(NOKV);
+        command
             .args(format!("redis --workdir db --addr 127.0.0.1:0 --tls-port {port} {files}").split(' '))
-            .current_dir(&certs.0)
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log)
-            .spawn();
-        let mut redis = Self { certs, child: child.expect("nokv runs"), port };
+            .current_dir(&certs.0);
+        let mut process = TestProcess::spawn_with_log(&mut command, certs.path("log"));
         let mut has_ended = false;
         wait_until("it listens or exits", || {
-            has_ended = redis.child.try_wait().expect("a status").is_some();
-            has_ended || certs.read("log").contains("redis-cli")
+            has_ended = process.try_wait().is_some();
+            has_ended || process.log().contains("redis-cli")
         });
-        if has_ended { Err(certs.read("log")) } else { Ok(redis) }
+        if has_ended { Err(process.log()) } else { Ok(Self { certs, _process: process, port }) }
     }
 
     /// Returns whether OpenSSL's client gets an answer. It verifies the server, and permits itself weak
@@ -94,13 +93,6 @@ impl<'a> Redis<'a> {
         // The write fails if the client has already been refused.
         let _ = client.stdin.take().expect("its input").write_all(b"PING\r\nQUIT\r\n");
         client.wait_with_output().expect("it ends").stdout.starts_with(b"+PONG")
-    }
-}
-
-impl Drop for Redis<'_> {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

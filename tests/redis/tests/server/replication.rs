@@ -5,7 +5,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -17,42 +17,36 @@ use nokv_redis::rdb::start::{Progress, fill};
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::Rng;
+use nokv_testkit::process::TestProcess;
 use nokv_testkit::resp::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A real Redis server.
 struct Redis {
-    process: Child,
+    _process: TestProcess,
     at: SocketAddr,
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 impl Redis {
     /// `None` if this machine has none.
     fn start(dir: &Path, more: &[&str]) -> Option<Self> {
         let at = nokv_testkit::reserve_address();
-        let started = Command::new("redis-server")
+        let mut command = Command::new("redis-server");
+        command
             .args(["--port", &at.port().to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
             .arg(dir)
             .args(["--repl-diskless-sync-delay", "0"])
             .args(more)
-            .stdout(Stdio::null())
-            .spawn();
-        let process = match started {
+            .stdout(Stdio::null());
+        let process = match TestProcess::try_spawn(&mut command) {
             Ok(process) => process,
             Err(error) => {
                 eprintln!("NOT run: redis-server does not start ({error})");
                 return None;
             }
         };
-        let server = Self { process, at };
+        let server = Self { _process: process, at };
         let end = Instant::now() + TIMEOUT;
         while TcpStream::connect(at).is_err() {
             assert!(Instant::now() < end, "redis-server does not listen");

@@ -15,6 +15,8 @@ mod cold_fs;
 mod mapped_fs;
 mod ports;
 #[doc(hidden)]
+pub mod process;
+#[doc(hidden)]
 pub mod resp;
 mod rng;
 mod sample;

@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
+use nokv_testkit::process::TestProcess;
 use tempfile::TempDir;
 
 use crate::fixture::{NOKV, until};
@@ -43,7 +44,7 @@ type Rule = Box<dyn FnMut(&str) -> Fault + Send>;
 type Traffic = Arc<Mutex<(Rule, Vec<String>)>>;
 
 pub struct Server {
-    process: Child,
+    process: TestProcess,
     ports: [u16; 8],
     proxy: String,
     traffic: Traffic,
@@ -123,7 +124,8 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("s3.json"), IDENTITIES).unwrap();
         let (proxy, ports) = (listen(), PORTS.map(|_| nokv_testkit::reserve_address().port()));
-        let process = Command::new(weed)
+        let mut command = Command::new(weed);
+        command
             .env_clear()
             .env("TMPDIR", dir.path())
             .current_dir(dir.path())
@@ -141,9 +143,8 @@ impl Server {
             )
             .args(PORTS.iter().zip(ports).map(|(flag, port)| format!("-{flag}={port}")))
             .stderr(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
+            .stdout(Stdio::null());
+        let process = TestProcess::spawn(&mut command);
         let traffic: Traffic = Arc::new(Mutex::new((Box::new(|_| Fault::None), Vec::new())));
         let address = format!("http://{}", proxy.local_addr().unwrap());
         let server = Self { process, ports, proxy: address, traffic: traffic.clone(), dir };
@@ -213,8 +214,8 @@ pub fn confined(endpoint: &str) -> Command {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
+        self.process.wait();
         // No flag moves these sockets into the directory.
         for (flag, port) in PORTS.iter().zip(self.ports) {
             if let Some(part) = flag.strip_suffix(".port.grpc") {
