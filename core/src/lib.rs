@@ -43,6 +43,13 @@
 //! | a compaction | is chosen and run by [`compact`] |
 //! | a read | is merged from all of these by [`read`] |
 //! | for all | [`error`], [`limits`], [`sync`], [`prefetch`], and the stored bytes in [`formats`] |
+//!
+//! Two pairs of names are easy to confuse:
+//! - [`mod@write`] has the data structures of a write: the batch, and the ring that makes batches visible in
+//!   commit order. The steps that commit a batch (prepare, log, apply, sync) are methods of the engine, in
+//!   the private module `engine::writes`.
+//! - [`store`] is a separate, single-threaded database for microcontrollers. It is not a layer of [`engine`],
+//!   and is unrelated to the stores of a cluster.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]
 
@@ -60,6 +67,17 @@ pub use store::Store;
 pub use vfs::{Vfs, VfsFile};
 
 // The engine needs compare-and-swap.
+//
+// Modules that the table above omits, because they are private or hidden:
+//   buffer      byte buffers that reads fill
+//   compat      former names of renamed public items
+//   frames      streaming reader of the records of logs and manifests
+//   histogram   histograms for statistics
+//   pace        rate limiting of background work
+//   planted     bugs that mutation tests enable
+//   rewrite     rewrites data that a failed sync may have left only in the page cache
+//   splitmix    the SplitMix64 generator
+//   write_back  sends a large file to the disk while it is written
 cfg_if::cfg_if! {
     if #[cfg(target_has_atomic = "ptr")] {
         pub mod arena;
