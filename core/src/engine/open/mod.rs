@@ -344,6 +344,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
 
     /// Prepares the files for writes: steps e and f. Returns the last seq that a backup has stored, if any.
     fn begin_writes(&mut self) -> Result<Option<Seq>> {
+        debug_assert!(self.batch_log.is_some(), "a writable replay must come first");
         let fs = self.directory.fs();
         let dir = self.directory.root();
         let backed_up = super::backup_notes::recover(fs, dir, self.last_seq())?;
@@ -359,6 +360,10 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
 
     /// Deletes obsolete files. Returns the number of orphans among them.
     fn sweep(&mut self, has_backup: bool) -> Result<u64> {
+        debug_assert!(
+            self.report.cut.is_none() && self.report.manifest_torn_at.is_none(),
+            "after a truncation, a repair may need the unlisted files"
+        );
         let kept = has_backup.then_some((&self.retired, self.replay.last));
         let mut swept = self.sweep_tables()?;
         swept += self.manifest.sweep()? as u64;
@@ -389,6 +394,13 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
     fn into_engine(mut self, environment: Environment, cadence: &Cadence, started_ns: u64) -> Engine<V, I> {
         let last = self.last_seq();
         let active = Arc::new(self.take_active_memtable());
+        debug_assert!(last >= self.state.last_seq.max(self.state.flushed_seq), "stored seqs would be reused");
+        debug_assert_eq!(
+            self.batch_log.is_none(),
+            self.options.read_only,
+            "the WAL must be open unless read-only"
+        );
+
         let Self {
             options,
             mut report,

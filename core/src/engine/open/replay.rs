@@ -149,6 +149,10 @@ impl<'o, I: MemIndex> Replay<'o, I> {
 impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
     /// Replays the WAL into memtables, or creates it: steps b to d.
     pub(in crate::engine) fn replay_log(&mut self, first_segment_bytes: u64) -> Result<()> {
+        debug_assert!(
+            self.replay.filling.is_none() && self.replay.done.is_empty(),
+            "the WAL is replayed twice"
+        );
         let Self { options, state, clean, vlog, tables, directory, .. } = self;
         let fs = directory.fs();
         let dir = directory.root();
@@ -285,6 +289,7 @@ fn make_log<V: Vfs>(
     config: BatchLogConfig,
     manifest: &mut Manifest<V>,
 ) -> Result<BatchLog<V>> {
+    debug_assert_eq!(manifest.state().wal_floor, 0, "a WAL that the manifest lists would be deleted");
     manifest.begin_writes()?;
     fs.create_dir_all(wal_dir).at("create directory", wal_dir)?;
     let table_dir = join(dir, TABLE_DIR);
@@ -321,6 +326,7 @@ fn first_unresolvable<V: Vfs>(
     vlog: &ValueLog<V>,
     tables: &Tables<V>,
 ) -> Result<Option<Position>> {
+    debug_assert!(from.end_before.is_none(), "the durable mark needs a pass over the whole log");
     let mut broken = Vec::<Position>::new();
     let mut verified = BTreeSet::new();
     let mut visit = |record: BatchLogRecord<'_>| {

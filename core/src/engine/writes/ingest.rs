@@ -153,6 +153,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = next.inspect_err(|e| self.directory.discard_if_full(metas, e))?;
 
         let mut commit = self.commit.lock();
+        debug_assert!(commit.paused, "tables take seqs while writes are not paused");
+        debug_assert_eq!(commit.next_ticket, ticket, "a ticket was issued during the pause");
+
         // Replace the empty active memtable with one whose seqs follow the new tables.
         let fresh = Arc::new(crate::memtable::Memtable::new(
             &self.options.index,

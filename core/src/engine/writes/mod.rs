@@ -106,6 +106,14 @@ pub(super) fn check_seqs(next: Seq) -> Result<()> {
     }
 }
 
+/// Whether the ticket of each member continues the seqs of the previous one.
+fn have_consecutive_seqs<I>(members: &[Member<'_, I>]) -> bool {
+    members.windows(2).all(|pair| match (&pair[0].outcome, &pair[1].outcome) {
+        (Some(Ok(earlier)), Some(Ok(later))) => later.first.0 == earlier.last.0 + 1,
+        _ => false,
+    })
+}
+
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Moves large values to the value log. The guard is kept until the batch is published, or given up.
     ///
@@ -205,6 +213,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let is_exempt = |batch: &WriteBatch| is_shared && batch.uses_reserve || frees_space(batch);
 
         let first = commit.next_seq;
+        debug_assert!(commit.active.first_seq() <= first, "the active memtable starts after the next seq");
         let mut next = first;
         let mut number = commit.next_ticket;
         let mut logged = false;
@@ -234,6 +243,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             logged |= !member.disable_wal;
             unlogged = if member.disable_wal { Some(last) } else { unlogged };
         }
+        debug_assert!(
+            group.iter().all(|m| m.outcome.is_some()),
+            "a member has neither a ticket nor an error"
+        );
 
         let mut appended = None;
         if logged {
@@ -283,6 +296,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let members = &rest[from..from + if planted::is(Bug::FollowersNotLogged) { 1 } else { run }];
             rest = &rest[from + run..];
             let Some(Ok(first)) = members.first().and_then(|m| m.outcome.as_ref()) else { break };
+            debug_assert!(have_consecutive_seqs(members), "the seqs of a log record have a gap");
 
             if planted::is(Bug::BatchInPieces)
                 && let [member] = members
@@ -461,6 +475,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.publisher.done(ticket.number, ticket.last);
         }
 
+        debug_assert!(ticket.memtable.first_seq() <= ticket.first, "the ticket precedes its memtable");
         let mut seq = ticket.first;
         let mut ranges = Vec::new();
         let mut tally = self.counters.tally();
@@ -479,7 +494,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !ranges.is_empty() {
             ticket.memtable.delete_ranges(ranges);
         }
-        debug_assert_eq!(seq.0, ticket.last.0 + 1);
+        debug_assert_eq!(seq.0, ticket.last.0 + 1, "the ticket belongs to another batch");
 
         if batch.bookkeeping != 0 {
             ticket.memtable.note_bookkeeping(batch.bookkeeping.into());

@@ -269,6 +269,7 @@ impl<I: MemIndex> CommitQueue<I> {
             if state.has_leader {
                 None
             } else {
+                debug_assert!(state.waiting.is_empty(), "requests are queued without a leader (invariant 1)");
                 state.has_leader = true;
                 Some(self.take_followers(&mut state, &prepared, params.scale))
             }
@@ -375,6 +376,7 @@ impl<I: MemIndex> CommitQueue<I> {
         request: &Arc<Request<I>>,
         options: &WriteOptions,
     ) -> Result<Ticket<I>> {
+        debug_assert!(!request.is_alone, "a batch that needs its own record must not lead a group");
         if let Some(ticket) = self.take_turn(request, options.deadline)? {
             return Ok(ticket);
         }
@@ -392,6 +394,7 @@ impl<I: MemIndex> CommitQueue<I> {
             }
             // Without a leader, nobody would take the request from the queue.
             if !state.has_leader {
+                debug_assert!(state.waiting.is_empty(), "requests are queued without a leader (invariant 1)");
                 state.has_leader = true;
                 return Ok(None);
             }
@@ -469,6 +472,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let started = self.clock.monotonic_ns();
         self.counters.coalesces();
         let mut state = self.state.lock();
+        debug_assert!(!state.is_awaiting, "two leaders wait for followers");
         state.is_awaiting = true;
         while state.waiting.is_empty() && !target.closing.load(Ordering::Acquire) {
             if self.arrived.wait_until(&mut state, from + wait).timed_out() {
