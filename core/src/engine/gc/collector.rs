@@ -61,6 +61,7 @@ impl GcState {
         }
         Arc::make_mut(&mut self.picked).retain(|(bucket, _)| !job.buckets.contains(bucket));
         if job.is_automatic {
+            debug_assert!(self.automatic > 0, "an automatic job has ended twice");
             self.automatic = self.automatic.saturating_sub(1);
             self.started = self.started.saturating_sub(usize::from(job.is_started));
         } else {
@@ -87,6 +88,7 @@ impl Collector {
     }
 
     pub(super) fn add_limit(&self, segments: Arc<Vec<SegmentId>>) {
+        debug_assert!(segments.is_sorted(), "the binary search needs sorted candidates");
         self.state.lock().limits.push(segments);
     }
 
@@ -140,6 +142,10 @@ impl Collector {
 
     /// Queues the jobs that have victims and returns their number. Ends the others.
     pub(super) fn enqueue(&self, jobs: Vec<Job>, live_bytes: u64) -> usize {
+        debug_assert!(
+            jobs.iter().all(|job| job.is_automatic && !job.is_started),
+            "expected new automatic jobs"
+        );
         let (jobs, empty): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
         let count = jobs.len();
         let mut gc = self.state.lock();
@@ -176,6 +182,7 @@ impl Collector {
             job.is_started = true;
             gc.started += 1;
         }
+        debug_assert!(gc.started <= gc.automatic, "more jobs are started than exist");
         Some(job)
     }
 
@@ -217,6 +224,7 @@ impl Collector {
     /// Drops the victims of the automatic `job`, except the one of the sweep that has the fewest `live`
     /// bytes. The next pass can pick the others again.
     pub(super) fn narrow_sweep(&self, job: &mut Job, live: &BTreeMap<SegmentId, u64>) {
+        debug_assert!(job.is_automatic, "only an automatic sweep may be narrowed");
         let live_bytes = |id: &SegmentId| live.get(id).copied().unwrap_or(0);
         let mut gc = self.state.lock();
         let queued = gc.queue.iter().flat_map(|other| &other.victims);

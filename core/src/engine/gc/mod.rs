@@ -219,6 +219,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn gc_step_inner(&self, gc: &mut Collection, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
         let Collection { job, later } = gc;
+        debug_assert!(!job.is_automatic, "an automatic job must run from the queue");
         self.health.check_writable()?;
         let Some(action) = self.gc_next_action(job)? else { return Ok(GcStep::Wait) };
         self.schedule.merging(|| self.gc_run_action(job, action, is_cancelled))?;

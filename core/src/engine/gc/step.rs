@@ -121,6 +121,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         token: Ticket,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
+        debug_assert!(job.verified, "values move out of unverified victims");
         let candidates: Vec<_> = job.victims.iter().map(|v| v.id).chain(self.segments_to_drain()).collect();
         let mut relocator = Relocator::new(self, &[input], &candidates, true, is_cancelled);
         // The output stays in the input's level. Higher up, its entries would hide newer ones.
@@ -144,6 +145,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn gc_remove(&self, job: &mut Job, victims: &[Victim]) -> Result<()> {
+        debug_assert!(job.verified || victims.is_empty(), "unverified segments are removed");
+
         let mut install = self.install.lock();
         let state = install.manifest.state();
         let edits: Vec<Edit> = victims
@@ -177,6 +180,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Runs a step of an automatic job, and requeues the job unless it has ended.
     pub(crate) fn run_collect(&self, step: CollectStep) -> Result<()> {
         let (mut job, action) = *step.0;
+        debug_assert!(job.is_automatic && job.is_started, "the job must come from the queue");
         let result = self.gc_run_action(&mut job, action, &|| false);
         match &result {
             Ok(()) if job.victims.is_empty() => {
@@ -206,6 +210,9 @@ fn referencing_tables<V: Vfs>(
     victims: &[SegmentId],
     is_referenced: &mut [bool],
 ) -> Vec<Input> {
+    debug_assert!(victims.is_sorted(), "the binary search needs sorted victims");
+    debug_assert_eq!(victims.len(), is_referenced.len(), "each victim needs one mark");
+
     let mut found = Vec::new();
     for source in tables.sources() {
         let live = &source.table.meta().props.live;

@@ -17,6 +17,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the victims of the next sweep, and tells compactions which other segments to drain.
     pub(super) fn pick_sweep(&self) -> Result<Vec<SegmentUse>> {
         let (mut segments, kept_bytes) = self.sweepable_segments()?;
+        debug_assert!(segments.iter().all(|s| s.live <= s.bytes), "an overcounted segment is a candidate");
         let log_bytes = kept_bytes + segments.iter().map(|s| s.bytes).sum::<u64>();
         self.space.note_live_values(kept_bytes + segments.iter().map(|s| s.live).sum::<u64>());
         self.space.note_needed_for_gc(0);

@@ -181,9 +181,11 @@ impl Plan {
         let step = table_step.max(value_step).min(stored / STEP_SHARE);
         let reserved_step = if usage.is_replica { 0 } else { step };
         let reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
+        debug_assert!(segment <= file_max, "a segment exceeds the limit of a file (rule 1)");
 
         // Rule 4.
         let spare = spare_bytes(usage, reserve);
+        debug_assert!(spare <= free.saturating_sub(reserve), "writers are refused before they wait (rule 4)");
         let usable = spare.saturating_sub(usage.host_reserve);
 
         // Rule 2.
@@ -194,10 +196,15 @@ impl Plan {
         let working_min = volume / WORKING_SHARE_MIN;
         let working = half.min(leftover.saturating_sub(defended)).max(working_min);
         let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
+        debug_assert!(
+            margin <= leftover.saturating_sub(working),
+            "the margin overlaps the working space (rule 2)"
+        );
         let garbage_min = stored / GARBAGE_SHARE_MIN;
         // Garbage that has taken the margin must still be able to leave.
         let copies = free.saturating_sub(margin).max(working / 5);
         let sweep_max = copies.min(unclaimed_bytes(usage) / 2);
+        debug_assert!(sweep_max <= free / 2, "a sweep takes more than half of the free space");
         let table = usage.tables.min(sizes.table).min(file_max);
         let beside_victim = usage.memtables + usage.tables.min(sizes.table);
         let victim_max = free.saturating_sub(beside_victim) / 16 * 15;
@@ -217,7 +224,7 @@ impl Plan {
         let reserve_file_max =
             (working / RESERVE_FILE_WORKING_SHARE).max(way_out.min(affordable)).max(RESERVE_FILE_BYTES_MIN);
 
-        Self {
+        let plan = Self {
             room: Room::of(usable, stored),
             free_bytes: free,
             stored_bytes: stored,
@@ -242,7 +249,12 @@ impl Plan {
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
             reserve_file_bytes: reserve_file + flush,
             reserve_file_bytes_max: reserve_file_max,
-        }
+        };
+        debug_assert!(
+            victim_max == 0 || plan.free_bytes_for_victim(victim_max) <= free,
+            "the largest allowed victim does not fit"
+        );
+        plan
     }
 
     /// The free space with which a segment of `live_bytes` can be collected.
