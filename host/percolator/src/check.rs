@@ -54,6 +54,7 @@ pub fn check<R: Rows>(
     if push >= lock.commit_min {
         // The reader will ignore this transaction's locks, so the commit must land above its snapshot.
         let pushed = Lock { commit_min: push.saturating_add(1), ..lock };
+        debug_assert!(pushed.commit_min >= lock.commit_min, "a push undoes an earlier reader's push");
         rows.change(Change::Lock(primary, &pushed));
     }
     Ok(Status::Alive { left_ms })

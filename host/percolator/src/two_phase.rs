@@ -112,6 +112,8 @@ pub fn commit<R: Rows>(
     }
 
     for (key, lock) in &locked {
+        debug_assert_eq!(lock.start, start, "the lock belongs to another transaction");
+        debug_assert!(*key != primary || commit >= lock.commit_min, "the commit ignores a reader's push");
         let version = version_of(lock.kind, key, commit, &lock.value, lock.meta, lock.expires_at);
         if let Some(version) = version {
             rows.change(version);

@@ -74,6 +74,7 @@ pub fn write_before<R: Rows>(
     let Some(commit) = above.checked_add(1) else {
         return Err(Refusal::Invalid("the commit timestamp would overflow"));
     };
+    debug_assert!(commit > start.max(max_read_ts), "the commit changes a snapshot (invariant 4)");
     if is_expired(deadline_ms, commit) {
         return Ok(None);
     }

@@ -45,6 +45,7 @@ impl Applied {
 
     /// Records that the engine has accepted the entries up to `last`.
     pub fn advance(&mut self, last: LogPosition) {
+        debug_assert!(last.index > self.position.index, "the applied index must advance");
         if let Some(state) = self.staged.take() {
             self.state = state;
         }

@@ -54,6 +54,11 @@ impl Group {
         let mut last = self.applied.position();
         let mut neighbour = None;
         for entry in &entries {
+            debug_assert_eq!(entry.index, last.index + 1, "the applied entries have a gap");
+            debug_assert!(
+                self.applied.staged().is_none(),
+                "an entry follows a change of metadata (invariant 1)"
+            );
             last = LogPosition { term: entry.term, index: entry.index };
             if entry.kind != RaftEntryKind::Normal as i32 {
                 self.change_members(entry)?;
@@ -69,6 +74,10 @@ impl Group {
             return Ok(None);
         }
 
+        debug_assert!(
+            neighbour.is_none() || self.applied.staged().is_some(),
+            "a split or merge must change both regions"
+        );
         if let Some(state) = self.applied.staged() {
             rows::put_state(batch, state)?;
         }

@@ -93,6 +93,7 @@ impl Log {
         let from = self.position(first.index).expect("appended entries leave no gap");
         self.bytes -= self.entries.drain(from..).map(|e| entry_approximate_size(&e)).sum::<usize>();
         for entry in entries {
+            debug_assert_eq!(entry.index, self.last() + 1, "the log has a gap (invariant 1)");
             self.bytes += entry_approximate_size(&entry);
             self.terms.push(LogPosition { term: entry.term, index: entry.index });
             self.entries.push_back(entry);
