@@ -228,6 +228,10 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
     }
 
     fn store(&mut self) -> Result<()> {
+        debug_assert!(
+            self.stored_bytes <= self.segment.bytes(),
+            "a stored segment is replaced by a shorter one"
+        );
         let backups = &self.backups;
         let client = self.client;
         let segment = &mut self.segment;
@@ -252,6 +256,11 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
     }
 
     fn begin_segment(&mut self) {
+        debug_assert_eq!(
+            self.stored_bytes,
+            self.segment.bytes(),
+            "changes are dropped before they are stored"
+        );
         let Segment { name, cluster, to, .. } = &self.segment;
         self.segment =
             Segment::empty(name.number + 1, *cluster, to.clone(), self.client.cluster().clock_offset());

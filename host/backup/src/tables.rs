@@ -56,6 +56,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
 
     /// Adds the next key in key order. A `value` of `None` writes a tombstone.
     pub(super) fn add(&mut self, key: &[u8], value: Option<&Value>) -> Result<()> {
+        debug_assert!(self.bytes < TABLE_BYTES, "a full table was not finished");
         let (what, version, meta) = match value {
             Some(&Value { ref value, expires_at, version, meta, .. }) => {
                 (cluster::Version::Value { value, expires_at }, version, meta as u8)
@@ -82,6 +83,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
 
         self.end_table()?;
         if self.is_resumable {
+            debug_assert!(self.table.is_none(), "the record must cover all rows written so far");
             // ORDER: the table's directory entry is durable before the record refers to it.
             sync_dir(&self.backups.fs, &self.backups.dir)?;
             self.backups.write_partial(&self.backup)?;

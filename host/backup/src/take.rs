@@ -136,6 +136,11 @@ impl<V: Vfs> Backups<V> {
             }
         };
 
+        debug_assert!(
+            backup.number == number && backup.timestamp == at,
+            "a resumed backup must describe the new snapshot"
+        );
+
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&this.fs, &this.dir)?;
         this.write_manifest(&backup)?;
@@ -151,6 +156,7 @@ impl<V: Vfs> Backups<V> {
         backup: &Backup,
         progress: Progress<'_>,
     ) -> Result<Option<Backup>> {
+        debug_assert!(backup.tables.is_empty(), "the tables of the interrupted run would replace these");
         let fits = |partial: &Backup| {
             (partial.cluster, partial.since) == (backup.cluster, backup.since)
                 && partial.timestamp <= backup.timestamp
@@ -172,6 +178,10 @@ impl<V: Vfs> Backups<V> {
         mut before: Content<'_, V>,
         progress: Progress<'_>,
     ) -> Result<Backup> {
+        debug_assert!(
+            backup.since.is_none_or(|since| since < backup.timestamp),
+            "a backup must be newer than its base"
+        );
         let at = backup.timestamp;
         let since = backup.since.unwrap_or_default();
         let mut tables = Writer::new(self, backup).resumable();
