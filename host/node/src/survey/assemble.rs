@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use nokv_client::{Bytes, ClusterError, Sickness, StoreInfo, StoreState};
+use nokv_client::{Bytes, ClusterError, Sickness as DiskHealth, StoreInfo, StoreState};
 use nokv_proto::v1::{Peer, RaftMembers, Region, RegionOverview, ReplicaStatus};
 use nokv_raftstore::group::control;
 
@@ -128,7 +128,7 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
     };
 
     let own = node.member(id).map(|own| (own.sick(), own.free_bytes));
-    let (sick, free) = own.or(row.map(|row| (row.sick(), row.free_bytes))).unwrap_or((Sickness::Well, 0));
+    let (sick, free) = own.or(row.map(|row| (row.sick(), row.free_bytes))).unwrap_or((DiskHealth::Well, 0));
     StoreView {
         info: node.status.store.clone().unwrap_or_default(),
         is_stopping: node.member(id).is_some_and(|own| own.stopping),

@@ -21,7 +21,7 @@
 //!    up with or on such a node. Where that is impossible (the control region, and cluster version 1), the
 //!    scheduler's last report decides.
 
-use nokv_client::{ClusterError, Sickness, StoreInfo, StoreState};
+use nokv_client::{ClusterError, Sickness as DiskHealth, StoreInfo, StoreState};
 use nokv_proto::v1::{Diagnostics, Region};
 
 mod assemble;
@@ -81,7 +81,7 @@ pub struct StoreView {
     /// Milliseconds since any other store last heard from it, if known.
     pub silent_ms: Option<u64>,
     /// The health of its disk; `Well` while it is down.
-    pub sick: Sickness,
+    pub sick: DiskHealth,
     /// Its reads hang or fail.
     pub is_unreadable: bool,
     /// Its free disk space, if it is up and has measured it.

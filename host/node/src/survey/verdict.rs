@@ -1,7 +1,7 @@
 //! Answers the operator's questions from a [`Survey`]: how many nodes may fail, which may be stopped, and
 //! whether one is ready.
 
-use nokv_client::{Bytes, Sickness, StoreState};
+use nokv_client::{Bytes, Sickness as DiskHealth, StoreState};
 use nokv_proto::features::held_back_by;
 use nokv_raftstore::group::control;
 
@@ -43,7 +43,7 @@ impl StoreView {
     /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes
     /// writes.
     const fn is_dependable(&self) -> bool {
-        !self.is_stopping && !matches!(self.sick, Sickness::Stalled | Sickness::Exhausted)
+        !self.is_stopping && !matches!(self.sick, DiskHealth::Stalled | DiskHealth::Exhausted)
     }
 
     /// A PD node holds only the control region.
@@ -188,7 +188,7 @@ impl Survey {
     /// Counts the regions that refuse new data, by the rule of their leaders: at least half of the voters
     /// have full disks.
     pub fn full_regions(&self) -> usize {
-        let has_full_disk = |id| self.store(id).is_some_and(|store| store.sick >= Sickness::Full);
+        let has_full_disk = |id| self.store(id).is_some_and(|store| store.sick >= DiskHealth::Full);
         let is_full = |view: &&RegionView| {
             let voters = || view.replicas.iter().filter(|replica| replica.is_voter());
             let full = voters().filter(|replica| has_full_disk(replica.store)).count();

@@ -8,7 +8,7 @@
 use nokv_percolator::unix_ms;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, Order};
+use nokv_proto::v1::{Beat as StoreHeartbeat, Order};
 
 use super::{REPORT_MS, RegionStatus, Scheduler, StoreStatus};
 use crate::garbage::SHORT_OF_SPACE_RESERVES;
@@ -129,7 +129,7 @@ impl Scheduler {
 
     /// Routes each reported old lock to the region of its primary key, and each transaction status back to
     /// the lock's region.
-    pub(super) fn route_old_locks(&mut self, heartbeat: &Beat) {
+    pub(super) fn route_old_locks(&mut self, heartbeat: &StoreHeartbeat) {
         for lock in heartbeat.reports.iter().flat_map(|report| &report.locks) {
             let operator =
                 self.region_of(&lock.primary).map(|status| status.new_operator(What::Judge(lock.clone())));

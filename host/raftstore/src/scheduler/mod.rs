@@ -16,8 +16,8 @@ use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{
-    Beat, Epoch, IdRange, LostPeer, NewMembers, Order, OverviewAnswer, Peer, Region, RegionOverview,
-    RegionReport, Sickness, StoreInfo, StoreOverview, StoreState,
+    Beat as StoreHeartbeat, Epoch, IdRange, LostPeer, NewMembers, Order, OverviewAnswer, Peer, Region,
+    RegionOverview, RegionReport, Sickness as DiskHealth, StoreInfo, StoreOverview, StoreState,
 };
 
 use self::plan::{Action, REGION_BYTES, StoreView};
@@ -59,7 +59,7 @@ struct StoreStatus {
     full_ms: u64,
     replicas: u64,
     free_bytes: u64,
-    health: Sickness,
+    health: DiskHealth,
     reserve_bytes: u64,
     frozen: Vec<Epoch>,
     /// The store is busy, or does not measure its utilization.
@@ -162,11 +162,11 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Records a store heartbeat and queues the operators that directly follow from it.
-    pub fn on_store_heartbeat(&mut self, from: &StoreInfo, heartbeat: &Beat, now_ms: u64) {
+    pub fn on_store_heartbeat(&mut self, from: &StoreInfo, heartbeat: &StoreHeartbeat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
         self.split_size.inherit(heartbeat.raised_split_bytes);
 
-        let Beat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
+        let StoreHeartbeat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
         let health = heartbeat.sick();
         let frozen = heartbeat.frozen.clone();
         let status = StoreStatus {
@@ -374,7 +374,7 @@ impl Scheduler {
                 replicas: status.map_or(0, |status| status.replicas),
                 led: view.map_or(0, |view| view.led),
                 bytes: view.map_or(0, |view| view.bytes),
-                sick: status.map_or(Sickness::Well, |status| status.health).into(),
+                sick: status.map_or(DiskHealth::Well, |status| status.health).into(),
                 free_bytes: status.map_or(0, |status| status.free_bytes),
                 silent_ms: now_ms
                     .saturating_sub(status.map_or(self.since_ms.unwrap_or(now_ms), |status| status.at_ms)),
@@ -409,10 +409,10 @@ impl Scheduler {
         for info in stores {
             let status = self.stores.get(&info.id);
             let silent_ms = now_ms.saturating_sub(status.map_or(since, |status| status.at_ms));
-            let is_full = status.is_some_and(|status| status.health >= Sickness::Full);
+            let is_full = status.is_some_and(|status| status.health >= DiskHealth::Full);
             let is_healthy =
-                silent_ms < REPORT_MS && status.is_some_and(|status| status.health == Sickness::Well);
-            let health = status.map_or(Sickness::Well, |status| status.health);
+                silent_ms < REPORT_MS && status.is_some_and(|status| status.health == DiskHealth::Well);
+            let health = status.map_or(DiskHealth::Well, |status| status.health);
             let available_bytes = status
                 .filter(|status| status.free_bytes > 0)
                 .map_or(u64::MAX, |status| status.free_bytes.saturating_sub(status.reserve_bytes));

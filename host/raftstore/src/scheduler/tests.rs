@@ -58,7 +58,7 @@ impl Model {
         for store in self.stores.iter().filter(|store| Some(store.id) != self.dead) {
             self.scheduler.on_store_heartbeat(
                 store,
-                &Beat { has_capacity: true, ..Beat::default() },
+                &StoreHeartbeat { has_capacity: true, ..StoreHeartbeat::default() },
                 self.now_ms,
             );
         }

@@ -5,7 +5,9 @@
 //! themselves.
 
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, GroupMessage, LeaderCheck, Order, Peer, RaftBatch, Region, Settings, StoreInfo};
+use nokv_proto::v1::{
+    Beat as StoreHeartbeat, GroupMessage, LeaderCheck, Order, Peer, RaftBatch, Region, Settings, StoreInfo,
+};
 
 use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::settings::Setting;
@@ -80,7 +82,7 @@ fn are_settings(settings: Settings) -> bool {
         .all(|setting| setting.get(settings).is_none_or(|value| setting.check(value).is_ok()))
 }
 
-fn is_heartbeat(heartbeat: &Beat) -> bool {
+fn is_heartbeat(heartbeat: &StoreHeartbeat) -> bool {
     heartbeat.led.iter().chain(heartbeat.lost.iter().flat_map(|lost| &lost.region)).all(is_region)
         && heartbeat.stores.iter().all(|store| store.address.len() <= NAME_BYTES_MAX)
         && heartbeat.reports.iter().all(|report| report.bytes <= AMOUNT_MAX)

@@ -1,7 +1,7 @@
 //! The outputs of a store.
 
 use nokv_db::{BuiltinIndex, MemIndex, Vfs};
-use nokv_proto::v1::{Beat, GroupMessage, Order};
+use nokv_proto::v1::{Beat as StoreHeartbeat, GroupMessage, Order};
 
 use super::Reclaim;
 use crate::group::{Reply, Ticket};
@@ -21,7 +21,7 @@ pub struct Outbox<V: Vfs, I: MemIndex = BuiltinIndex> {
     /// Replies to client commands.
     pub replies: Vec<(Ticket, Reply)>,
     /// A store heartbeat, to be sent to all other stores.
-    pub beat: Option<Beat>,
+    pub beat: Option<StoreHeartbeat>,
     /// Scheduling operators, each with the id of its target store.
     pub orders: Vec<(u64, Order)>,
 }

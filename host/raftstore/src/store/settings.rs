@@ -7,7 +7,7 @@
 //!    that restarts, joins or was cut off has them one heartbeat later.
 
 use nokv_db::{MemIndex, Result, Vfs};
-use nokv_proto::v1::{Beat, Settings};
+use nokv_proto::v1::{Beat as StoreHeartbeat, Settings};
 
 use super::replicas::split_policy::AutomaticSplits;
 use super::{Store, StoreOptions};
@@ -76,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Adopts the settings in another store's heartbeat, if it has any.
-    pub(super) fn receive_settings(&mut self, heartbeat: &Beat) {
+    pub(super) fn receive_settings(&mut self, heartbeat: &StoreHeartbeat) {
         if let Some(set) = heartbeat.settings
             && !self.leads_control()
         {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nokv_client::Sickness;
+use nokv_client::Sickness as DiskHealth;
 use nokv_net::conditions::{Condition, Severity};
 use nokv_net::expiry;
 use nokv_net::internal::shared_ca_condition;
@@ -126,7 +126,7 @@ impl Survey {
 
         if let Some(free) = store.free_bytes
             && store.is_low_on_space()
-            && store.sick < Sickness::Full
+            && store.sick < DiskHealth::Full
         {
             let free = size(free);
             let reserve = size(store.reserve_bytes);

@@ -49,9 +49,9 @@ fn a_store_that_is_stopping_or_takes_no_writes_does_not_count() {
     let tolerance = |survey: &Survey| (survey.tolerated_failures(), survey.may_stop());
     let mut survey = four();
     for (sick, expected) in [
-        (Sickness::Slow, (1, vec![1, 2, 3, 4])),
-        (Sickness::Stalled, (0, vec![2, 4])),
-        (Sickness::Exhausted, (0, vec![2, 4])),
+        (DiskHealth::Slow, (1, vec![1, 2, 3, 4])),
+        (DiskHealth::Stalled, (0, vec![2, 4])),
+        (DiskHealth::Exhausted, (0, vec![2, 4])),
     ] {
         survey.stores[1].sick = sick;
         assert_eq!(tolerance(&survey), expected, "{sick:?}");
@@ -66,9 +66,9 @@ fn a_store_that_is_stopping_or_takes_no_writes_does_not_count() {
 #[test]
 fn full_disks_are_unavailable_once_clients_are_refused() {
     let mut survey = four();
-    survey.stores[0].sick = Sickness::Full;
+    survey.stores[0].sick = DiskHealth::Full;
     assert_eq!(survey.why_unavailable(), None);
-    survey.stores[1].sick = Sickness::Exhausted;
+    survey.stores[1].sick = DiskHealth::Exhausted;
     assert_eq!(survey.why_unavailable().as_deref(), Some("full disks refuse new data in 2 regions"));
 }
 

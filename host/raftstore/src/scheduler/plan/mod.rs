@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
-use nokv_proto::v1::{Peer, RaftMembers, Region, Sickness, StoreState};
+use nokv_proto::v1::{Peer, RaftMembers, Region, Sickness as DiskHealth, StoreState};
 
 use self::voters::Roles;
 use super::load::Heat;
@@ -49,7 +49,7 @@ pub struct StoreView {
     /// One of its links has recently failed, so it gets leaders only if they must move.
     pub lacks_links: bool,
     /// The disk health that the store reports.
-    pub health: Sickness,
+    pub health: DiskHealth,
     /// Free disk bytes above the store's reserve.
     pub available_bytes: u64,
     /// Total size of the store's replicas, plus [`REGION_BYTES`] for each.
@@ -78,7 +78,7 @@ impl StoreView {
     fn takes(&self, view: &RegionView<'_>) -> bool {
         self.may_hold(view.region)
             && !self.is_absent
-            && self.health != Sickness::Stalled
+            && self.health != DiskHealth::Stalled
             && self.available_bytes >= space_needed(view.bytes)
     }
 
@@ -178,7 +178,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     }
 
     let state = |store: u64| stores.get(&store).map_or(StoreState::Gone, |store| store.state);
-    let health = |store: u64| stores.get(&store).map_or(Sickness::Well, |store| store.health);
+    let health = |store: u64| stores.get(&store).map_or(DiskHealth::Well, |store| store.health);
     let peers = |ids: &[u64]| -> Vec<Peer> {
         region.peers.iter().filter(|peer| ids.contains(&peer.id)).copied().collect()
     };
@@ -193,7 +193,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     };
     let is_useless = |peer: &&Peer| {
         state(peer.store) != StoreState::Good
-            || health(peer.store) == Sickness::Stalled
+            || health(peer.store) == DiskHealth::Stalled
             || is_abandoned(peer.store)
     };
     if let Some(learner) = learners.iter().find(is_useless) {
@@ -219,7 +219,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         return Some(Action::Split(view.split_key.clone()));
     }
 
-    let is_starved = |peer: &&Peer| health(peer.store) == Sickness::Exhausted && !ready.contains(&peer.id);
+    let is_starved = |peer: &&Peer| health(peer.store) == DiskHealth::Exhausted && !ready.contains(&peer.id);
     if let Some(starved) = voters.iter().find(is_starved)
         && to.is_none()
         && voters.iter().filter(is_sound).count() * 2 > voters.len()

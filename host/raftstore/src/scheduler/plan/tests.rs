@@ -18,7 +18,7 @@ pub fn stores(bytes: &[u64]) -> Stores {
         no_data: false,
         is_healthy: true,
         lacks_links: false,
-        health: Sickness::Well,
+        health: DiskHealth::Well,
         available_bytes: u64::MAX,
     };
     (1..).zip(bytes.iter().map(view)).collect()

@@ -8,7 +8,7 @@
 //! 3. A voter on a failed store is never removed without a replacement, because the store may return. Only an
 //!    administrator's removal of the store does that.
 
-use nokv_proto::v1::{Peer, Sickness, StoreState};
+use nokv_proto::v1::{Peer, Sickness as DiskHealth, StoreState};
 
 use super::{Action, RegionView, Stores, odd, space_needed, transferee, worst};
 use crate::group::control;
@@ -183,7 +183,7 @@ impl<'a> Roles<'a> {
         self.voters.len() == 2
             && present().count() > 2
             && present().any(|store| {
-                store.health >= Sickness::Full || store.available_bytes < space_needed(self.view.bytes)
+                store.health >= DiskHealth::Full || store.available_bytes < space_needed(self.view.bytes)
             })
     }
 }

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_proto::v1::{Beat, Sickness};
+use nokv_proto::v1::{Beat as StoreHeartbeat, Sickness as DiskHealth};
 
 use crate::group::{Group, Now, control};
 use crate::planted::{self, Bug};
@@ -43,7 +43,7 @@ const FAULT_MEMORY_MS: u64 = 3_600_000;
 
 struct PeerHealth {
     tick: u64,
-    state: Sickness,
+    state: DiskHealth,
     sync_ms: u64,
     is_stopping: bool,
     watches_readers: bool,
@@ -67,7 +67,7 @@ impl LeaderFitness {
 #[derive(Clone, Copy)]
 struct RecentFault {
     /// Slow or stalled.
-    state: Sickness,
+    state: DiskHealth,
     until_ms: u64,
 }
 
@@ -88,7 +88,7 @@ struct SyncWindow {
 
 #[derive(Default)]
 pub(in crate::store) struct Health {
-    state: Sickness,
+    state: DiskHealth,
     pub free_bytes: Option<u64>,
     recovering: Option<RecentFault>,
     pub reads: ReadWatch,
@@ -130,7 +130,7 @@ impl Health {
         let is_slow = self.is_slow(self.sync_ms);
         self.slow_windows = if is_slow { self.slow_windows.saturating_add(1) } else { 0 };
         if self.slow_windows >= SLOW_WINDOWS {
-            self.recovering = Some(RecentFault { state: Sickness::Slow, until_ms: now_ms + RECOVERY_MS });
+            self.recovering = Some(RecentFault { state: DiskHealth::Slow, until_ms: now_ms + RECOVERY_MS });
         }
     }
 
@@ -168,11 +168,12 @@ impl Health {
         };
         self.stall = if is_taken { None } else { Some(WriteStall { since_ms, last_ms: now_ms }) };
         if !is_taken && now_ms >= since_ms + STALL_MS {
-            self.recovering = Some(RecentFault { state: Sickness::Stalled, until_ms: now_ms + RECOVERY_MS });
+            self.recovering =
+                Some(RecentFault { state: DiskHealth::Stalled, until_ms: now_ms + RECOVERY_MS });
         }
     }
 
-    pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &Beat, tick: u64) {
+    pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &StoreHeartbeat, tick: u64) {
         let state = heartbeat.sick();
         let sync_ms = heartbeat.sync_ms;
         let is_stopping = heartbeat.stopping;
@@ -205,12 +206,12 @@ impl Health {
     /// stopping.
     pub fn fitness_to_lead(&self, store: u64) -> Option<LeaderFitness> {
         let other = self.others.get(&store).filter(|other| !other.is_stopping)?;
-        Some(LeaderFitness { is_reachable: other.is_reachable, is_healthy: other.state == Sickness::Well })
+        Some(LeaderFitness { is_reachable: other.is_reachable, is_healthy: other.state == DiskHealth::Well })
     }
 
     /// Returns a store heartbeat with the health fields filled in.
-    pub fn heartbeat(&self, options: &StoreOptions) -> Beat {
-        Beat {
+    pub fn heartbeat(&self, options: &StoreOptions) -> StoreHeartbeat {
+        StoreHeartbeat {
             sick: self.state.into(),
             // A store without data regions reports no sync latency: it writes so little that every other
             // store would look slow in comparison.
@@ -218,12 +219,12 @@ impl Health {
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
             reserve_bytes: options.reserve_bytes,
             watches_readers: true,
-            ..Beat::default()
+            ..StoreHeartbeat::default()
         }
     }
 
     /// The disk health in the last heartbeat of another store; `None` if that store is silent.
-    fn reported_by(&self, store: u64) -> Option<Sickness> {
+    fn reported_by(&self, store: u64) -> Option<DiskHealth> {
         self.others.get(&store).map(|other| other.state)
     }
 
@@ -233,12 +234,12 @@ impl Health {
         let region = group.region();
         let members = group.raft().members();
         let has_space =
-            |store: u64| self.reported_by(store).is_some_and(|state| state != Sickness::Exhausted);
+            |store: u64| self.reported_by(store).is_some_and(|state| state != DiskHealth::Exhausted);
         let can_commit = |voters: &[u64]| {
             let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_space(peer.store));
             voters.is_empty() || able.filter(|peer| voters.contains(&peer.id)).count() * 2 > voters.len()
         };
-        self.reported_by(store) == Some(Sickness::Exhausted)
+        self.reported_by(store) == Some(DiskHealth::Exhausted)
             && region.id != control::REGION
             && can_commit(&members.voters)
             && can_commit(&members.voters_outgoing)
@@ -247,7 +248,7 @@ impl Health {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the health of this store's disk. A degraded store should not lead regions.
-    pub const fn disk_health(&self) -> Sickness {
+    pub const fn disk_health(&self) -> DiskHealth {
         self.health.state
     }
 
@@ -286,16 +287,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             };
             let recovery_ms = RECOVERY_MS << (health.read_faults - 1).min(RECOVERY_DOUBLINGS_MAX);
             health.recovering =
-                Some(RecentFault { state: Sickness::Stalled, until_ms: now.mono_ms + recovery_ms });
+                Some(RecentFault { state: DiskHealth::Stalled, until_ms: now.mono_ms + recovery_ms });
             health.remembers_until_ms = now.mono_ms + recovery_ms + FAULT_MEMORY_MS;
         }
 
         let state = match (health.free_bytes, health.recovering) {
-            (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
-            (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
+            (Some(free), _) if free < self.options.reserve_bytes / 2 => DiskHealth::Exhausted,
+            (Some(free), _) if free < self.options.reserve_bytes => DiskHealth::Full,
             (_, Some(fault)) => fault.state,
-            _ if hangs => Sickness::Slow,
-            _ => Sickness::Well,
+            _ if hangs => DiskHealth::Slow,
+            _ => DiskHealth::Well,
         };
         if state != health.state {
             health.state = state;
@@ -303,18 +304,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         let others = health.others.iter().map(|(id, other)| (*id, other.state));
-        let all: Vec<(u64, Sickness)> = others.chain([(self.options.id, state)]).collect();
-        let at_least = |least: Sickness| -> Vec<u64> {
+        let all: Vec<(u64, DiskHealth)> = others.chain([(self.options.id, state)]).collect();
+        let at_least = |least: DiskHealth| -> Vec<u64> {
             all.iter().filter(|(_, state)| *state >= least).map(|(id, _)| *id).collect()
         };
-        health.full = at_least(Sickness::Full);
-        health.exhausted = at_least(Sickness::Exhausted);
+        health.full = at_least(DiskHealth::Full);
+        health.exhausted = at_least(DiskHealth::Exhausted);
     }
 
     /// If this store is degraded or lacks links, transfers each leader to a caught-up voter on a better
     /// store.
     pub(in crate::store) fn evict_leaders(&mut self) {
-        let is_well = self.health.state == Sickness::Well;
+        let is_well = self.health.state == DiskHealth::Well;
         let links = &self.contacts.connectivity;
         if is_well && !links.lacks_links(self.ticks) {
             return;
@@ -322,7 +323,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
         // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by
         // it.
-        let is_brief = self.health.state == Sickness::Slow && self.health.recovering.is_none();
+        let is_brief = self.health.state == DiskHealth::Slow && self.health.recovering.is_none();
         let may_move = |group: &Group| {
             group.leader_term().is_some() && !(is_brief && group.raft().is_sending_snapshot())
         };
@@ -332,7 +333,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let ready = group.raft().ready();
             let voters = &group.raft().members().voters;
             let better = group.region().peers.iter().filter(|peer| {
-                self.health.reported_by(peer.store) == Some(Sickness::Well)
+                self.health.reported_by(peer.store) == Some(DiskHealth::Well)
                     && !self.health.is_stopping(peer.store)
                     && (!is_well || links.is_ahead(peer.store, self.ticks))
                     && ready.contains(&peer.id)

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use nokv_proto::v1::Beat;
+use nokv_proto::v1::Beat as StoreHeartbeat;
 
 use crate::planted::{self, Bug};
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
@@ -38,7 +38,7 @@ pub(in crate::store) struct Connectivity {
 }
 
 impl Connectivity {
-    pub fn on_heartbeat(&mut self, own: u64, from: u64, heartbeat: &Beat) {
+    pub fn on_heartbeat(&mut self, own: u64, from: u64, heartbeat: &StoreHeartbeat) {
         let neighbour = self.heard.entry(from).or_default();
         neighbour.hears_us = heartbeat.links.is_none() || heartbeat.heard.contains(&own);
         neighbour.links = heartbeat.links.unwrap_or(0);
@@ -78,7 +78,7 @@ impl Connectivity {
     }
 
     /// Fills in this store's links.
-    pub fn describe(&self, heartbeat: &mut Beat, tick: u64) {
+    pub fn describe(&self, heartbeat: &mut StoreHeartbeat, tick: u64) {
         heartbeat.heard = self.heard.keys().copied().collect();
         heartbeat.links = Some(self.links());
         heartbeat.lacks_links = tick < self.avoided_until;

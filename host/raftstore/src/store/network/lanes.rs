@@ -141,7 +141,7 @@ pub(in crate::store) const fn is_bare(batch: &RaftBatch) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use nokv_proto::v1::{Beat, RaftEntry, RaftMessage};
+    use nokv_proto::v1::{Beat as StoreHeartbeat, RaftEntry, RaftMessage};
 
     use super::*;
 
@@ -154,7 +154,8 @@ mod tests {
             ..RaftMessage::default()
         });
         let messages = vec![GroupMessage { region, message, ..GroupMessage::default() }];
-        let mut batches = vec![RaftBatch { messages, beat: Some(Beat::default()), ..RaftBatch::default() }];
+        let mut batches =
+            vec![RaftBatch { messages, beat: Some(StoreHeartbeat::default()), ..RaftBatch::default() }];
         lanes.assign(&mut batches, now_ms, |_| RaftBatch::default());
         let express = batches.iter().find(|batch| batch.express);
         express.map_or([false; 2], |batch| [batch.beat.is_some(), !batch.messages.is_empty()])

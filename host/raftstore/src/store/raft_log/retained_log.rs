@@ -16,7 +16,7 @@
 
 use nokv_db::{CfId, MemIndex, Position, Vfs};
 use nokv_proto::features::Feature;
-use nokv_proto::v1::Sickness;
+use nokv_proto::v1::Sickness as DiskHealth;
 
 use super::log_index::LogIndex;
 use crate::garbage::SHORT_OF_SPACE_RESERVES;
@@ -131,7 +131,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Releases all retained segments if the disk is full. The regular cleanup cannot: it waits for the batch
     /// in flight, which may be waiting for space.
     pub(in crate::store) fn release_log_if_full(&mut self, out: &mut Outbox<V, I>) {
-        if self.disk_health() >= Sickness::Full
+        if self.disk_health() >= DiskHealth::Full
             && let Some(needed) = self.log.retained_before.take()
         {
             self.log.index.forget_before(needed.segment);

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::conditions::{Condition, Severity};
-use nokv_proto::v1::Sickness;
+use nokv_proto::v1::Sickness as DiskHealth;
 
 use super::heartbeat::SILENT_TICKS;
 use crate::store::Store;
 use crate::store::disk::health::LONG_SYNC_MS;
 
 /// Describes a degraded disk. `node` is the subject of the sentence.
-pub fn disk_condition(node: &str, state: Sickness, is_unreadable: bool) -> Option<Condition> {
+pub fn disk_condition(node: &str, state: DiskHealth, is_unreadable: bool) -> Option<Condition> {
     const REPAIR: &str = "check the disk, or replace the node";
     const FREE: &str = "delete data, add a node or enlarge the disk";
     let (what, action) = match state {
-        Sickness::Well => return None,
-        Sickness::Slow => ("syncs much more slowly than the others", REPAIR),
-        Sickness::Stalled if is_unreadable => ("has disk reads that hang or fail", REPAIR),
-        Sickness::Stalled => ("has taken no writes for seconds", REPAIR),
-        Sickness::Full => ("has only the reserve of its disk left", FREE),
-        Sickness::Exhausted => ("has a full disk and takes no more data", FREE),
+        DiskHealth::Well => return None,
+        DiskHealth::Slow => ("syncs much more slowly than the others", REPAIR),
+        DiskHealth::Stalled if is_unreadable => ("has disk reads that hang or fail", REPAIR),
+        DiskHealth::Stalled => ("has taken no writes for seconds", REPAIR),
+        DiskHealth::Full => ("has only the reserve of its disk left", FREE),
+        DiskHealth::Exhausted => ("has a full disk and takes no more data", FREE),
     };
     Some(Condition::new("disk", Severity::Degraded, format!("{node} {what}"), action))
 }

@@ -3,7 +3,7 @@
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
+use nokv_proto::v1::{Beat as StoreHeartbeat, LostPeer, Order, Peer, RegionReport, StoreInfo};
 
 use super::reports::Size;
 use crate::group::{Group, Now, control};
@@ -48,7 +48,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Adds the report of a region that this store leads to the heartbeat.
-    fn report(&mut self, region: u64, policy: &SplitPolicy, heartbeat: &mut Beat) -> Result<()> {
+    fn report(&mut self, region: u64, policy: &SplitPolicy, heartbeat: &mut StoreHeartbeat) -> Result<()> {
         let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region, policy)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
 
@@ -104,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             ..StoreInfo::default()
         });
 
-        let mut heartbeat = Beat {
+        let mut heartbeat = StoreHeartbeat {
             replicas: self.groups.len() as u64,
             stores: others.collect(),
             brief: !is_full && self.reports.may_be_brief() && !self.run_queue.idle().is_empty(),
@@ -150,12 +150,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Tailors the heartbeat for `store`. Only the control region's leader needs all region reports; other
     /// stores get at most the control region's.
-    pub(in crate::store) fn heartbeat_for(&self, store: u64, heartbeat: &Beat) -> Beat {
+    pub(in crate::store) fn heartbeat_for(&self, store: u64, heartbeat: &StoreHeartbeat) -> StoreHeartbeat {
         let control = usize::from(heartbeat.led.first().is_some_and(|first| first.id == control::REGION));
         let sends_all = control == 0
             && self.reports.control_store().is_none_or(|leader| leader == store || self.is_silent(leader));
         let count = if sends_all { heartbeat.led.len() } else { control };
-        Beat {
+        StoreHeartbeat {
             led: heartbeat.led[..count].to_vec(),
             reports: heartbeat.reports[..count].to_vec(),
             idle: self.run_queue.idle_with(self.options.id, store),
@@ -173,7 +173,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         &mut self,
         now: Now,
         from: &StoreInfo,
-        heartbeat: &Beat,
+        heartbeat: &StoreHeartbeat,
     ) -> Result<()> {
         let is_own = from.id == self.options.id;
         if !is_own {

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use nokv_client::{Sickness, StoreState};
+use nokv_client::{Sickness as DiskHealth, StoreState};
 use nokv_metrics::internal::gauge;
 use nokv_node::internal::survey::{StoreView, Survey};
 
@@ -58,7 +58,7 @@ const STORE_METRICS: [StoreMetric; 12] = [
         |store| store.clock_skew_ms as f64 / 1000.0,
     ),
     ("nokv_cluster_store_sick", "1 if the node is degraded: its disk is slow, stalled or full.", |store| {
-        flag(store.sick != Sickness::Well)
+        flag(store.sick != DiskHealth::Well)
     }),
     ("nokv_cluster_store_free_bytes", "Free disk space of the node; NaN if unknown.", |store| {
         store.free_bytes.map_or(f64::NAN, |bytes| bytes as f64)

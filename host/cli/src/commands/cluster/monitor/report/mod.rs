@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use nokv_client::{Sickness, StoreState};
+use nokv_client::{Sickness as DiskHealth, StoreState};
 use nokv_node::internal::survey::text::{size, stores};
 use nokv_node::internal::survey::{RegionView, StoreView, Survey};
 use nokv_proto::features::NEWEST_VERSION;
@@ -31,11 +31,11 @@ pub(crate) const fn state(store: &StoreView) -> &'static str {
 /// Returns why a store is degraded and should not lead regions, as a keyword.
 const fn disk_problem(store: &StoreView) -> Option<&'static str> {
     Some(match store.sick {
-        Sickness::Well => return None,
-        Sickness::Slow => "slow",
-        Sickness::Stalled => "stalled",
-        Sickness::Full => "full",
-        Sickness::Exhausted => "exhausted",
+        DiskHealth::Well => return None,
+        DiskHealth::Slow => "slow",
+        DiskHealth::Stalled => "stalled",
+        DiskHealth::Full => "full",
+        DiskHealth::Exhausted => "exhausted",
     })
 }
 

@@ -119,8 +119,8 @@ node 2 at 10.0.0.2:20160 does not answer, and was last heard of 0 s ago: refused
 #[test]
 fn status_and_metrics_show_full_disks_as_unavailable() {
     let mut report = Report(four());
-    report.0.stores[0].sick = Sickness::Full;
-    report.0.stores[1].sick = Sickness::Exhausted;
+    report.0.stores[0].sick = DiskHealth::Full;
+    report.0.stores[1].sick = DiskHealth::Exhausted;
     assert_eq!(report.status_json()["available"], false);
     let mut text = String::new();
     metrics::render(&report.0, &mut text);
