@@ -94,6 +94,9 @@ pub const SYSTEM_STARTED: &[u8] = b"started";
 /// System entry: large strings of space 0 are split by default.
 #[doc(hidden)]
 pub const SYSTEM_CHUNKS: &[u8] = b"chunks";
+/// System entry: a replica's own clients have written since its last full sync. The value is empty.
+#[doc(hidden)]
+pub const SYSTEM_LOCAL_WRITES: &[u8] = b"local";
 /// System entry: the position in the master's replication stream.
 pub const SYSTEM_MASTER: &[u8] = b"master";
 /// System entries: libraries of functions by name.

@@ -171,7 +171,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.remove_retired().inspect(|()| self.note_space_freed())
     }
 
-    /// Reports a job whose victims were all removed or excluded.
+    /// Reports the end of a job. A manual collection also ends queued jobs that still have victims.
     pub(super) fn gc_ended(&self, job: &Job) {
         self.counters.collected(job.report.segments);
         self.signals.value_log(&ValueLogStep::Ended { buckets: job.buckets.clone(), report: job.report });

@@ -10,11 +10,8 @@ use super::backend::{Backend, CommitError, Table};
 use super::txn::Txn;
 use crate::fail::Answer;
 
-/// The system row that says that a replica's own clients have written since its last full sync.
-pub const LOCAL_WRITES: &[u8] = b"local";
-
 pub fn has_local_writes(backend: &dyn Backend) -> Result<bool> {
-    Ok(backend.get(Table::System, LOCAL_WRITES)?.is_some())
+    Ok(backend.get(Table::System, SYSTEM_LOCAL_WRITES)?.is_some())
 }
 
 /// Stores an encoded position in a commit of its own.
@@ -33,7 +30,7 @@ pub fn forget(backend: &Arc<dyn Backend>) -> Result<()> {
     }
     let mut txn = Txn::new(backend.clone());
     txn.delete(Table::System, SYSTEM_MASTER);
-    txn.delete(Table::System, LOCAL_WRITES);
+    txn.delete(Table::System, SYSTEM_LOCAL_WRITES);
     commit(txn)
 }
 

@@ -81,7 +81,7 @@ impl Keyspace {
             && !self.is_shared
             && !self.txn.changes().is_empty()
         {
-            self.txn.set(Table::System, crate::store::position::LOCAL_WRITES, Vec::new());
+            self.txn.set(Table::System, redis::SYSTEM_LOCAL_WRITES, Vec::new());
         }
 
         let checked = self.numbers.check().and_then(|()| self.colocate_changed()).map_err(CommitError::Store);
