@@ -11,9 +11,9 @@ use nokv_formats::envelope::{
 };
 use nokv_formats::walfs::{Found, Position, Scanner};
 
-use super::open::rebuild_headers;
+use super::standalone::open::rebuild_headers;
+use super::standalone::truncate::{apply_in_memory, pending};
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
-use super::truncate::{apply_in_memory, pending};
 use crate::error::{IoContext, IoOp, Result};
 use crate::vfs::{Anchor, Vfs};
 

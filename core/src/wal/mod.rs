@@ -65,54 +65,44 @@
 //! and deletion queue come after these and are not nested, except that a reader's position lock is taken
 //! under the lock of the reader list.
 
-mod append;
-mod backup;
 pub mod batch_log;
-mod decoder;
 pub mod dump;
-mod index;
-pub mod journal;
-pub mod log;
-mod lookup;
-mod open;
-mod options;
 pub(crate) mod origin;
-mod owner;
-mod point_reader;
 mod populate;
-mod read;
-pub mod reader;
-mod readers;
-pub mod record_log;
-mod retention;
 pub(crate) mod segment;
-mod segment_cut;
-mod segment_file;
-mod segment_reader;
+pub(crate) mod standalone;
 pub(crate) mod survey;
 pub(crate) mod tail;
-mod truncate;
 pub mod verify;
 mod window;
+
+#[doc(inline)]
+pub use self::standalone::journal;
+#[doc(inline)]
+pub use self::standalone::log;
+#[doc(inline)]
+pub use self::standalone::reader;
+#[doc(inline)]
+pub use self::standalone::record_log;
 
 pub use batch_log::{
     Appended, BatchLog, BatchLogConfig, BatchLogRecord, Cut, GroupSpan, LogSnapshot, RecordCounts,
     RecoverFrom, RecoveryReport, Section, Tally, replay_read_only,
 };
-pub use decoder::{NoopDecoder, RecordDecoder};
 pub use dump::{Dump, DumpRecord, DumpSection, EndState, OwnRecord, dump, own_record};
-pub use index::ShardedIndex;
-pub use journal::{Journal, SyncMode};
-pub use log::{Log, OpenReport};
 pub use nokv_formats::walfs::IndexEntry;
 pub use nokv_formats::walfs::Position;
-pub(crate) use open::{is_own_file_name, remove_temporaries};
-pub use options::{ChangeHook, LogOptions, MarkerValidator, OnDamage, RotationHook};
-pub use point_reader::PointReader;
-pub use reader::{LogReader, Next, Record};
-pub use record_log::RecordLog;
-pub use retention::{Cleaned, Retention};
-pub use segment_file::SegmentFile;
-pub use segment_reader::SegmentReader;
+pub use standalone::decoder::{NoopDecoder, RecordDecoder};
+pub use standalone::index::ShardedIndex;
+pub use standalone::journal::{Journal, SyncMode};
+pub use standalone::log::{Log, OpenReport};
+pub(crate) use standalone::open::{is_own_file_name, remove_temporaries};
+pub use standalone::options::{ChangeHook, LogOptions, MarkerValidator, OnDamage, RotationHook};
+pub use standalone::point_reader::PointReader;
+pub use standalone::reader::{LogReader, Next, Record};
+pub use standalone::record_log::RecordLog;
+pub use standalone::retention::{Cleaned, Retention};
+pub use standalone::segment_file::SegmentFile;
+pub use standalone::segment_reader::SegmentReader;
 pub use survey::SegmentInfo;
 pub use verify::{IndexState, SegmentCheck, Verified, verify};

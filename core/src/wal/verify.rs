@@ -6,8 +6,8 @@ use nokv_formats::Malformed;
 use nokv_formats::walfs::{SegmentHeader, decode_index, index_file_name};
 
 use super::dump::{EndState, dump};
+use super::standalone::truncate::{apply_in_memory, pending};
 use super::survey::{SegmentInfo, Surveyed, list_segments, read_segment, survey_segment};
-use super::truncate::{apply_in_memory, pending};
 use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 

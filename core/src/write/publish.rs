@@ -60,7 +60,6 @@ impl Publisher {
     /// Marks the batch of `ticket`, ending at `last`, as inserted. Returns true if `published` advanced.
     #[inline]
     pub fn done(&self, ticket: u64, last: Seq) -> bool {
-        debug_assert!(last.0 != 0, "seq 0 marks an empty slot (invariant 2)");
         // Release: the memtable inserts before it are seen by whoever advances past it.
         self.done[(ticket % RING) as usize].store(last.0, Ordering::SeqCst);
         self.advance()

@@ -1,7 +1,7 @@
 //! The locks of prepared flushes. Each stands for a lock on every row of some Redis spaces in a key range.
 //!
 //! Commands meet such a lock as an ordinary one on the key that they access. So clients of every release push
-//! it, wait for it and resolve it. `group/flush.rs` has the protocol.
+//! it, wait for it and resolve it. `group/redis/flush.rs` has the protocol.
 
 use nokv_db::core::formats::redis::SPACES;
 use nokv_percolator::{Lock, MutationKind};

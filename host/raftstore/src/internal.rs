@@ -2,7 +2,7 @@
 
 pub use crate::counters::check_counters;
 pub use crate::flush_locks::last_flush;
-pub use crate::group::cold_reads::{ColdRead, ColdReadId};
+pub use crate::group::reads::cold_reads::{ColdRead, ColdReadId};
 pub use crate::memory;
 pub use crate::read::point::try_run;
 pub use crate::read::value_of;

@@ -21,7 +21,7 @@ use crate::commands::adapter::ServerHost;
 use crate::commands::{Call, Command, Entry, Table};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
-use crate::server::audit;
+use crate::server::diagnostics::audit;
 use crate::server::prepare::Prepared;
 use crate::store::keyspace::Keyspace;
 

@@ -7,12 +7,12 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::load_hints::is_failed_load;
-pub use crate::server::bind_error::is_unix_socket_error;
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,
     TRIES, Task, Ticket, commit_failure, declared_keys, execute_all,
 };
+pub use crate::server::net::bind_error::is_unix_socket_error;
 pub use crate::server::remote::routing::Routing;
 pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,

@@ -9,13 +9,13 @@ use nokv_vfs_mem::MemFs;
 use super::config::Config;
 use super::notify;
 use super::resp::reply::Protocol;
-use super::server::client::{Client, ClientRef};
 use super::server::exec::{Clock, Server, now_ms};
 use super::server::state::State;
 use super::store::check::faults_of;
 use super::store::counts::Counts;
 use super::store::embedded::Embedded;
 use super::store::keyspace::Keyspace;
+use crate::server::clients::client::{Client, ClientRef};
 use nokv_db::Options;
 
 /// The database on `fs`.

@@ -28,8 +28,8 @@ pub(crate) use seek::SeqIndex;
 pub use snapshot::LogSnapshot;
 pub use tally::{GroupSpan, RecordCounts, Tally};
 
-use super::open::fresh;
 use super::segment::make_dir;
+use super::standalone::open::fresh;
 use super::survey::SegmentInfo;
 use super::tail::{Config, State, Tail};
 use crate::error::{Error, Result};

@@ -40,9 +40,9 @@ use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
-use crate::wal::open::{fresh, remove_after};
 use crate::wal::origin::{Origin, copy_unknown, copy_unless_own};
 use crate::wal::segment::{Segment, copy_before_write};
+use crate::wal::standalone::open::{fresh, remove_after};
 use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, is_old_record, list_segments};
 use crate::wal::tail::{Config, Rotated, Tail, remove_spares};
 

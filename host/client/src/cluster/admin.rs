@@ -10,8 +10,8 @@ use nokv_proto::v1::{
 };
 
 use super::Cluster;
-use super::locate::CONTROL;
-use super::send::{TxnRefusal, protocol};
+use super::routing::locate::CONTROL;
+use super::routing::send::{TxnRefusal, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;

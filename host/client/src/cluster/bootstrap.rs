@@ -29,7 +29,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Form, FormAnswer, Init, StoreInfo};
 
 use super::Cluster;
-use super::send::{protocol, run_all};
+use super::routing::send::{protocol, run_all};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, NextStep, Result};
 use crate::net::Net;

@@ -4,32 +4,14 @@
 //! [`crate::space`].
 //!
 //! ```text
-//! read, scan, txn    point reads, range scans and transactions
-//! feed, position     the change feed
-//! write, two_phase   one-phase commit within a region, two-phase commit otherwise
-//! range_check        validates the key ranges that a transaction has read
-//! leases             advisory leases that keep such a transaction from starving
-//! lock_resolver      resolves other transactions' locks
-//! finished           cached statuses of finished transactions
-//! shared_version     the version of the state that gateways cache
-//! primary            primary-key operations for callers that run two-phase commit themselves
-//! gateway            coprocessor requests and the message bus
-//! admin, bootstrap   administrative operations; cluster initialisation
+//! reads/             point reads, range scans, follower reads and snapshot pins
+//! txn                optimistic transactions
+//! commit/            one-phase commit within a region, two-phase commit otherwise; lock resolution
+//! routing/           finds a key's region and leader, sends one attempt and classifies its result
 //! tso                batches timestamp requests
-//! snapshot_pins      holds back garbage collection for open snapshots
-//! background         bounded background tasks
-//! identify           learns the cluster id from the seed addresses
-//! locate, group      region lookup; grouping keys into requests
-//! send               sends one attempt and classifies its result
-//! caller             ends writes whose caller has left, and bounds the delay of their attempts
-//! crossings          reports boundaries that contended units cross
-//! poll               finds the regions that counts and feeds need not read again
-//! stamped            lets a leader take the timestamps of a request
-//! copies             counts the followers that have the writes
-//! outages            evidence of lost majorities, for errors
-//! reach              whether other gateways reach more leaders
-//! replica_read       follower reads
-//! region_cache       cached regions, leaders and store addresses
+//! feed/              the change feed
+//! gateway/           for Redis gateways: coprocessor requests, the message bus, flushes and counts
+//! admin, bootstrap   administrative operations; cluster initialisation
 //! ```
 //! 1. A timestamp is requested after the operation that needs it has begun, and is never reused for another
 //!    operation.
@@ -47,52 +29,27 @@ use crate::net::Net;
 use crate::options::ClusterOptions;
 
 mod admin;
-mod background;
 mod bootstrap;
-pub(crate) mod caller;
-mod copies;
-mod crossings;
+mod commit;
 mod feed;
-mod finished;
-mod flush;
-mod gateway;
-mod group;
-mod identify;
-mod leases;
-mod locate;
-mod lock_resolver;
-mod outages;
-mod poll;
-mod position;
-mod primary;
-mod range_check;
-pub(crate) mod reach;
-mod read;
-mod region_cache;
-mod replica_read;
-mod scan;
-mod send;
-mod shared_version;
-mod snapshot_pins;
-pub(crate) mod spaces;
-mod stamped;
+pub(crate) mod gateway;
+mod reads;
+pub(crate) mod routing;
 mod tso;
-mod two_phase;
 mod txn;
-mod write;
 
+pub use commit::primary::Decision;
 pub use feed::Feed;
-pub use position::Position;
-pub use primary::Decision;
-pub use scan::{Page, Span};
-pub use snapshot_pins::SnapshotPin;
+pub use feed::position::Position;
+pub use reads::scan::{Page, Span};
+pub use reads::snapshot_pins::SnapshotPin;
 pub use tso::ClockOffset;
 pub use txn::Txn;
 
-use background::Background;
-use finished::FinishedTxns;
-use region_cache::RegionCache;
-use snapshot_pins::SnapshotPins;
+use commit::background::Background;
+use commit::finished::FinishedTxns;
+use reads::snapshot_pins::SnapshotPins;
+use routing::region_cache::RegionCache;
 use tso::TsoClient;
 
 struct Inner<N> {
@@ -104,18 +61,18 @@ struct Inner<N> {
     id: AtomicU64,
     region_cache: Mutex<RegionCache>,
     tso: TsoClient,
-    stamps: stamped::Stamps,
-    polled: poll::PolledStores,
-    counted: spaces::Counted,
-    written: Mutex<copies::Written>,
+    stamps: commit::stamped::Stamps,
+    polled: reads::poll::PolledStores,
+    counted: gateway::spaces::Counted,
+    written: Mutex<gateway::copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
-    crossings: Mutex<crossings::Crossings>,
-    outages: Mutex<outages::Outages>,
-    probes: reach::Probes,
+    crossings: Mutex<commit::crossings::Crossings>,
+    outages: Mutex<routing::outages::Outages>,
+    probes: routing::reach::Probes,
 }
 
 /// An asynchronous cluster client. Clones share the region cache and the TSO client.
@@ -128,9 +85,9 @@ pub struct Cluster<N: Net> {
     /// See [`Cluster::on_reserve`].
     uses_reserve: bool,
     /// See [`Cluster::on_behalf_of`].
-    caller: Option<Arc<caller::Caller>>,
+    caller: Option<Arc<gateway::caller::Caller>>,
     /// See [`Cluster::metered`].
-    meter: Option<caller::RowMeter>,
+    meter: Option<gateway::caller::RowMeter>,
 }
 
 impl<N: Net> Clone for Cluster<N> {
@@ -155,7 +112,7 @@ impl<N: Net> Cluster<N> {
             options,
             region_cache: Mutex::new(RegionCache::default()),
             tso: TsoClient::default(),
-            stamps: stamped::Stamps::default(),
+            stamps: commit::stamped::Stamps::default(),
             polled: Default::default(),
             counted: Default::default(),
             written: Mutex::default(),
@@ -165,7 +122,7 @@ impl<N: Net> Cluster<N> {
             background: Background::default(),
             crossings: Mutex::default(),
             outages: Mutex::default(),
-            probes: reach::Probes::default(),
+            probes: routing::reach::Probes::default(),
         };
         Self {
             inner: Arc::new(inner),

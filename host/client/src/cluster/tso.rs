@@ -18,8 +18,8 @@ use nokv_proto::v1::{Time, TimeRange};
 use parking_lot::Mutex;
 
 use super::Cluster;
-use super::locate::CONTROL;
-use super::send::{AttemptError, protocol};
+use super::routing::locate::CONTROL;
+use super::routing::send::{AttemptError, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::{Job, Net, within};

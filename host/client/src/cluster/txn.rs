@@ -17,10 +17,10 @@ use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Mutation, MutationKind, Pair, Value};
 
-use super::lock_resolver::Reader;
-use super::range_check::RangeCheck;
-use super::read::is_visible;
-use super::write::Conditions;
+use super::commit::lock_resolver::Reader;
+use super::commit::range_check::RangeCheck;
+use super::commit::write::Conditions;
+use super::reads::point::is_visible;
 use super::{Cluster, Page, SnapshotPin, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;

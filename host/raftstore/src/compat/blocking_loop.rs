@@ -4,7 +4,7 @@
 use nokv_db::{MemIndex, Result, Vfs};
 
 use crate::group::Now;
-use crate::group::confirm::ReadIndexBy;
+use crate::group::reads::confirm::ReadIndexBy;
 use crate::store::stages::workers::Inline;
 use crate::store::{Outbox, Store};
 

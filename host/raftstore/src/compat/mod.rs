@@ -12,7 +12,7 @@ use nokv_proto::v1::{
 
 use crate::group::control::Control;
 use crate::group::coprocessor::CoprocessorRows;
-use crate::group::load::Load;
+use crate::group::placement::load::Load;
 use crate::group::raft::{LogPosition, Raft};
 use crate::group::{Group, Now, StoreContext, Ticket};
 use crate::store::{Outbox, Store};

@@ -6,9 +6,9 @@ use std::task::Poll;
 use nokv_db::{Db, MemIndex, Result, Vfs};
 use nokv_proto::v1::SpaceTombstone;
 
-use super::dead_ranges::{DeadKeys, Probe};
 use super::gc::{GcPage, GcPass};
-use super::purge::{PurgePage, PurgeScan};
+use super::reads::dead_ranges::{DeadKeys, Probe};
+use super::redis::purge::{PurgePage, PurgeScan};
 use crate::counters::{Recounted, recount};
 
 /// Where a scan leaves its result. The leader and the scan have one handle each.

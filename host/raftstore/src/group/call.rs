@@ -48,7 +48,7 @@ impl Group {
         let Some(command) = &request.command else { return Ok(()) };
         self.timestamps.on_request(highest_timestamp(&request));
         if !self.reads.cold.is_retry() && !self.stats.admit(command, ctx.data) {
-            self.mailbox.refuse(ticket, Why::Busy(super::stats::THROTTLE_MS));
+            self.mailbox.refuse(ticket, Why::Busy(super::placement::stats::THROTTLE_MS));
             return Ok(());
         }
 

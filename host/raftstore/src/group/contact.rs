@@ -11,8 +11,8 @@
 use nokv_proto::v1::RaftMessage;
 
 use super::Group;
-use super::confirm::Rounds;
 use super::raft::HeartbeatFilter;
+use super::reads::confirm::Rounds;
 
 /// An early election is tried for this many ticks. After that, only Raft's election timeout applies.
 const EARLY_TICKS: usize = 8;

@@ -4,7 +4,7 @@
 
 use super::Ticket;
 use super::control::Control;
-use super::message_bus::MessageBus;
+use super::redis::message_bus::MessageBus;
 
 #[derive(Default)]
 pub(super) struct ControlDuties {

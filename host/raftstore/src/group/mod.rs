@@ -16,13 +16,13 @@
 //! |---|---|---|
 //! | mailbox | queued inputs, replies and non-Raft messages | `mailbox.rs` |
 //! | role | the vote, contact with the leader, leader transfer | `role.rs` |
-//! | timestamps | bounds on the timestamps read and issued | `timestamps.rs` |
-//! | leader state | what commands are evaluated against, besides applied data | `leader_state.rs` |
-//! | proposals | the pending entry, and answers that wait for entries | `proposals.rs` |
-//! | reads | requests that wait for ReadIndex or for the disk | `reads.rs` |
-//! | applied state | the region's metadata and the applied index | `applied.rs` |
+//! | timestamps | bounds on the timestamps read and issued | `txn/timestamps.rs` |
+//! | leader state | what commands are evaluated against, besides applied data | `writes/leader_state.rs` |
+//! | proposals | the pending entry, and answers that wait for entries | `writes/proposals.rs` |
+//! | reads | requests that wait for ReadIndex or for the disk | `reads/` |
+//! | applied state | the region's metadata and the applied index | `writes/applied.rs` |
 //! | control duties | the TSO, scheduler and message bus | `duties.rs` |
-//! | background work | GC progress; load statistics | `gc/`, `counting.rs`, `purge.rs`, `stats.rs` |
+//! | background work | GC progress; load statistics | `gc/`, `redis/counting.rs`, `redis/purge.rs`, `placement/stats.rs` |
 //!
 //! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot
 //!    be refused.
@@ -43,67 +43,40 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, NotLeader, PeerState, RaftMessage, RaftVote, RegionChanged};
 
 use self::gc::GcState;
-use self::load::Load;
+use self::placement::load::Load;
 use self::raft::{BadMessage, LogPosition, Raft, Role};
 use crate::data::Data;
 use crate::limits;
 use crate::refusal::refused;
 use crate::store::raft_log::sync_counters::OLDER_COPY;
 
-mod applied;
-mod apply;
 pub(crate) mod background;
 mod call;
-mod clear;
-pub(crate) mod cold_reads;
-pub(crate) mod confirm;
 mod contact;
 pub mod control;
 mod control_leader;
 pub mod coprocessor;
-mod counting;
-mod dead_ranges;
 mod duties;
-mod evaluate;
-mod flush;
-mod follower_read;
 mod gc;
 mod idle;
 mod inbox;
-mod leader_state;
-mod leases;
-mod linking;
-pub(crate) mod load;
 mod mailbox;
-mod merge;
-mod message_bus;
-mod operators;
-mod overlay;
-mod proposals;
-mod propose;
-mod purge;
+pub(crate) mod placement;
 pub mod raft;
-mod read_index;
-mod reads;
-mod resolve_locks;
+pub(crate) mod reads;
+mod redis;
 mod role;
-mod row_read;
-mod shared_version;
-mod stats;
-mod tally;
-mod timestamps;
-mod transfer;
 mod txn;
-mod untimed_reads;
 mod validate;
+mod writes;
 #[cfg(feature = "planted")]
 #[path = "../planted/group.rs"]
 mod wrong;
 
-pub use self::apply::{Applying, Neighbour};
-pub(crate) use self::cold_reads::ReadPool;
-pub(crate) use self::cold_reads::{ColdRead, ColdReadId};
 pub(crate) use self::gc::GC_PAGE_DELETES;
+pub(crate) use self::reads::cold_reads::ReadPool;
+pub(crate) use self::reads::cold_reads::{ColdRead, ColdReadId};
+pub use self::writes::apply::{Applying, Neighbour};
 pub use crate::compat::group::*;
 
 /// A request id chosen by the driver. The reply carries the same id.
@@ -192,16 +165,16 @@ const INTERNAL_TICKET: Ticket = Ticket::MAX;
 /// A replica of a region.
 pub struct Group {
     raft: Raft,
-    applied: applied::Applied,
+    applied: writes::applied::Applied,
     mailbox: mailbox::Mailbox,
     role: role::RoleState,
-    timestamps: timestamps::Timestamps,
-    leader: leader_state::LeaderState,
-    proposals: proposals::Proposals,
+    timestamps: txn::timestamps::Timestamps,
+    leader: writes::leader_state::LeaderState,
+    proposals: writes::proposals::Proposals,
     reads: reads::Reads,
     duties: duties::ControlDuties,
     gc: GcState,
-    pub(crate) stats: stats::Statistics,
+    pub(crate) stats: placement::stats::Statistics,
 }
 
 impl Group {
@@ -209,10 +182,10 @@ impl Group {
     pub fn new(state: PeerState, raft: Raft, vote: RaftVote, applied: LogPosition) -> Self {
         Self {
             raft,
-            applied: applied::Applied::new(state, applied),
+            applied: writes::applied::Applied::new(state, applied),
             mailbox: Default::default(),
             role: role::RoleState::new(vote),
-            timestamps: timestamps::Timestamps::new(),
+            timestamps: txn::timestamps::Timestamps::new(),
             leader: Default::default(),
             proposals: Default::default(),
             reads: Default::default(),
@@ -286,7 +259,7 @@ impl Group {
     /// Adopts the state of a snapshot that has been installed.
     pub fn installed(&mut self, state: PeerState, applied: LogPosition) {
         self.leader.overlay.cache.clear();
-        self.applied = applied::Applied::new(state, applied);
+        self.applied = writes::applied::Applied::new(state, applied);
     }
 
     /// The peer id of this replica.

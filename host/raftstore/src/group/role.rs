@@ -6,7 +6,7 @@
 use nokv_proto::v1::RaftVote;
 
 use super::contact::Contact;
-use super::transfer::Transfer;
+use super::placement::transfer::Transfer;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Leadership {

@@ -10,7 +10,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Request, Value};
 
-use super::evaluate::{Evaluation, push_op};
+use super::writes::evaluate::{Evaluation, push_op};
 use super::{AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket};
 use crate::planted::{Bug, is};
 

@@ -1,4 +1,4 @@
-//! Chooses the regions to merge and drives each merge. `group/merge.rs` describes the steps.
+//! Chooses the regions to merge and drives each merge. `group/placement/merge.rs` describes the steps.
 //!
 //! Every decision follows from store heartbeats, so a later leader of the control region can finish or abort
 //! a merge.

@@ -2,7 +2,7 @@
 //!
 //! A position is the name at which a scan resumes, and its cursor is a hash of that name and the scope. This
 //! module caches the positions of cursors. On a miss, as after a restart, the position is recovered by
-//! searching for the name with that hash (`commands/resume.rs`), so a scan stores nothing on disk.
+//! searching for the name with that hash (`commands/keys/cursors.rs`), so a scan stores nothing on disk.
 //!
 //! 1. A cursor means the same position in every process and release. It has one of two forms, of 14 or 16
 //!    digits.

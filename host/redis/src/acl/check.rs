@@ -5,7 +5,7 @@ use super::user::User;
 use crate::commands::key_access::{self, Access};
 use crate::commands::{Command, Entry, Flags};
 use crate::glob;
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 
 /// The object to which access was denied.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -19,7 +19,7 @@ pub use selector::Selector;
 pub use user::User;
 
 use crate::config::Config;
-use crate::server::diagnosis::LogLimit;
+use crate::server::diagnostics::latency::LogLimit;
 
 /// The user of clients that have not sent `AUTH`.
 pub const DEFAULT: &str = "default";

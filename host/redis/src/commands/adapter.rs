@@ -8,10 +8,10 @@ use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
 use nokv_redis_data::cursors::Cursors;
 
 use super::{Answer, Call, Command, Entry, Fail, Reply};
-use crate::server::blocked::class_of;
-use crate::server::client::{Blocked, ClientRef};
+use crate::server::clients::blocked::class_of;
+use crate::server::clients::client::{Blocked, ClientRef};
+use crate::server::clients::wait_queues::Class;
 use crate::server::state::State;
-use crate::server::waiting::Class;
 use crate::store::effects::Listeners;
 
 /// The subcommands of all data commands, in the order of their parents.

@@ -3,7 +3,7 @@
 use nokv_core::read::point::Value;
 
 use super::{Answer, Command};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::now_ms;
 use crate::server::state::State;
 use crate::store::keyspace::{Found, Keyspace};

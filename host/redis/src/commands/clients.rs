@@ -7,9 +7,9 @@ use super::connection::{BAD_NAME, is_plain};
 use super::tracking;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::resp::reply::Protocol;
-use crate::server::client::{Blocked, Client, Close, ReplyMode};
+use crate::server::clients::client::{Blocked, Client, Close, ReplyMode};
+use crate::server::clients::tracking::Mode;
 use crate::server::state::{Pause, State};
-use crate::server::tracking::Mode;
 
 const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const ADMIN: Flags = USUAL.and(Flags::ADMIN);

@@ -7,10 +7,11 @@ use crate::acl::{DEFAULT, User};
 use crate::conf_file;
 use crate::config::{Config, DebugAccess};
 use crate::glob::Matcher;
+use crate::server::memory::{eviction, oom};
+use crate::server::net::descriptors;
+use crate::server::net::tls_client::TlsClient;
 use crate::server::remote::Change;
 use crate::server::state::{CommandCounters, State};
-use crate::server::tls_client::TlsClient;
-use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
 
@@ -162,11 +163,11 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if is_shared && let Some(user) = &default {
         call.change(Change::CheckUser(user))?;
     }
-    room::configure(call.keys, &config, call.state.is_gateway())?;
+    eviction::configure(call.keys, &config, call.state.is_gateway())?;
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
         call.state.config = old;
-        room::configure(call.keys, &call.state.config, call.state.is_gateway())?;
+        eviction::configure(call.keys, &call.state.config, call.state.is_gateway())?;
         return Err(Fail::text(format!(
             "ERR CONFIG SET failed (possibly related to argument '{name}') - {what}"
         )));

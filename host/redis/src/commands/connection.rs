@@ -5,8 +5,8 @@ use super::clients;
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::acl::{self, Refusal};
 use crate::resp::reply::Protocol;
-use crate::server::audit;
-use crate::server::client::{Close, ReplyMode};
+use crate::server::clients::client::{Close, ReplyMode};
+use crate::server::diagnostics::audit;
 
 pub use nokv_redis_data::commands::connection::database;
 

@@ -2,7 +2,7 @@
 
 use super::args::parse_integer;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
-use crate::server::diagnosis::Spikes;
+use crate::server::diagnostics::latency::Spikes;
 
 const ADMIN: Flags = Flags::ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const LATENCY: Command =

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Answer, Call, Command, Flags, HELP, Reply};
 use crate::glob::Matcher;
-use crate::server::client::Client;
-use crate::server::held::Names;
-use crate::server::pubsub::{self, PubSub};
+use crate::server::clients::client::Client;
+use crate::server::clients::pubsub;
+use crate::server::clients::pubsub::PubSub;
+use crate::server::clients::subscriptions::Names;
 use crate::server::remote::Topic;
 
 const LISTEN: Flags =

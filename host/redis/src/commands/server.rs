@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
         name: "bgrewriteaof",
         arity: 1,
         flags: ADMIN.and(Flags::KEYLESS),
-        handler: |call| Ok(crate::server::erasure::bgrewriteaof(call)),
+        handler: |call| Ok(crate::server::background::erasure::bgrewriteaof(call)),
         summary: "Starts erasing deleted data from the files; does nothing on a gateway.",
         ..SERVER
     },

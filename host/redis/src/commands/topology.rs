@@ -20,7 +20,7 @@ use crate::commands::args::parse_integer;
 use crate::config::Config;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 use crate::server::remote::Peer;
 
 const SLOTS: u16 = 16_384;

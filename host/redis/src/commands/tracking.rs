@@ -2,9 +2,9 @@
 
 use super::args::{integer, is};
 use super::{Answer, Call, Fail, Reply};
-use crate::server::held::Names;
+use crate::server::clients::subscriptions::Names;
+use crate::server::clients::tracking::{Mode, Tracks};
 use crate::server::remote::Event;
-use crate::server::tracking::{Mode, Tracks};
 
 /// The options of `CLIENT TRACKING ON`.
 #[derive(Default)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
-use crate::server::client::Queue;
+use crate::server::clients::client::Queue;
+use crate::server::clients::subscriptions::Watched;
 use crate::server::dispatch::take_multi;
-use crate::server::held::Watched;
 use crate::store::backend::{Table, Unchanged};
 
 const CONTROL: Flags =

@@ -14,7 +14,7 @@ use crate::acl::User;
 use crate::commands::{Call, Entry};
 use crate::config::Config;
 use crate::fail::{Answer, Fail};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::connection::Shared;
 use crate::server::dispatch::Pending;
 use crate::server::exec::Server;

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::Receiver;
 use super::dump::Piece;
 use super::replicas::Stage;
 use crate::fail::Fail;
-use crate::server::client::{Client, Close};
+use crate::server::clients::client::{Client, Close};
 use crate::server::state::State;
 
 /// What a replica's client has beyond that of others.

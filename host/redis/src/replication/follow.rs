@@ -24,7 +24,7 @@ use super::{LinkState, room};
 use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
-use crate::server::tls_client::TlsClient;
+use crate::server::net::tls_client::TlsClient;
 
 /// Maximum stream bytes buffered during `CLIENT PAUSE`.
 const PAUSED_BYTES_MAX: usize = 64 << 20;

@@ -30,7 +30,7 @@ use crate::rdb::start::{check_file, fill_at, fill_from_aof, give_up, open};
 use crate::scripts::libraries::Libraries;
 use crate::server::connection::Shared;
 use crate::server::exec::{Server, now_ms};
-use crate::server::room;
+use crate::server::memory::eviction;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 
@@ -239,7 +239,7 @@ impl Server {
         let mut old = std::mem::replace(&mut self.keys, keys);
         self.keys.counts().expired_fields = old.counts().expired_fields;
         self.keys.uses().ignore_reads(self.state.config.evicts_by_modification());
-        room::follow(&mut self.keys, &self.state.config.eviction)?;
+        eviction::follow(&mut self.keys, &self.state.config.eviction)?;
         let backend = self.keys.txn().backend().clone();
         self.state.scripts.libraries.restore(&*backend)?;
         // As after SWAPDB of every database: client-side caches are invalid, and blocked clients retry their

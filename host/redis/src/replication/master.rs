@@ -20,7 +20,7 @@ use crate::fail::{Answer, Fail};
 use crate::rdb::Target;
 use crate::rdb::dump::{Source, not_written};
 use crate::resp::reply::Reply;
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
 use crate::server::state::State;

@@ -63,7 +63,7 @@ use crate::acl::user::hex;
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::client::{Client, ClientRef};
+use crate::server::clients::client::{Client, ClientRef};
 use crate::server::state::State;
 
 /// The state of a replica's link to its master.

@@ -15,7 +15,7 @@ use super::report::Lag;
 use super::role::UNSTORED_BYTES_MAX;
 use crate::rdb::Target;
 use crate::resp::reply::Reply;
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 use crate::server::state::State;
 use crate::store::effects::Said;
 

@@ -15,7 +15,7 @@ use super::apply::place;
 use super::{Link, LinkState};
 use crate::fail::Answer;
 use crate::server::exec::Server;
-use crate::server::oom;
+use crate::server::memory::oom;
 use crate::server::state::State;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;

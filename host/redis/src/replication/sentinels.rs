@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::{Replication, is_replicaof};
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::state::State;
 
 const ADVICE: &str = "send SENTINEL REMOVE to every Sentinel";

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use super::follow::{ACK_EVERY, Followed, READ_BYTES, REFUSED};
 use super::replicas::push_command;
-use crate::server::tls_client::TlsClient;
+use crate::server::net::tls_client::TlsClient;
 
 /// Maximum stream bytes buffered while a full sync loads. The master buffers the rest.
 const AHEAD_BYTES: usize = 128 << 20;

@@ -13,7 +13,7 @@ use self::run::Run;
 use crate::commands::Call;
 use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply};
-use crate::server::client::{Client, ClientRef};
+use crate::server::clients::client::{Client, ClientRef};
 use crate::server::state::State;
 
 /// The script cache, the function libraries and the state of the running script.

@@ -3,7 +3,7 @@
 use nokv_vfs_mem::MemFs;
 
 use crate::resp::reply::Protocol;
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::testing::{Bench, events, keyspace, replies};
 
 /// Compares and deletes: only who took a lock may give it back.

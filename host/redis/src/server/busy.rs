@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use nokv_redis_data::unit::Multi;
 
-use super::client::ClientRef;
+use super::clients::client::ClientRef;
 use super::dispatch::{Conclusion, Execution, Mode, Outcome, take_multi};
 use super::exec::Server;
 use super::state::State;

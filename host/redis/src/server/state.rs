@@ -6,26 +6,28 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::background::expiry::CleanupLog;
+use super::background::jobs::Jobs;
+use super::background::syncer::SyncHandle;
 use super::busy::Busy;
-use super::client::{ClientRef, Close, Common};
-pub use super::counters::{CommandCounters, Counters, Rate};
+use super::clients::client::{ClientRef, Close, Common};
+use super::clients::monitor;
+use super::clients::pubsub::PubSub;
+use super::clients::tracking::Tracking;
+use super::clients::watching::{Rewatched, WatchPins};
 use super::cursors::Cursors;
-use super::diagnosis::{Latency, Slow, SlowLog, cut, without_values};
+use super::diagnostics::audit;
+pub use super::diagnostics::counters::{CommandCounters, Counters, Rate};
+use super::diagnostics::latency::{Latency, Slow, SlowLog, cut, without_values};
+use super::diagnostics::metrics::CommandsRefresh;
+pub use super::diagnostics::metrics::Shared;
 use super::directory::Directory;
 use super::dispatch::Scheduler;
 use super::exec::now_ms;
-use super::expiring::CleanupLog;
-use super::jobs::Jobs;
-use super::listeners::Listeners;
-use super::metrics::CommandsRefresh;
-pub use super::metrics::Shared;
-use super::pubsub::PubSub;
+use super::net::descriptors;
+use super::net::listeners::Listeners;
 use super::remote::{Remote, RemoteStatus, Topology};
 use super::request::{Ledger, Pool, Watch};
-use super::syncer::SyncHandle;
-use super::tracking::Tracking;
-use super::watching::{Rewatched, WatchPins};
-use super::{audit, descriptors, monitor};
 use crate::acl::{Acl, User};
 use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
@@ -67,7 +69,7 @@ pub struct State {
     #[doc(hidden)]
     pub remote_status: RemoteStatus,
     pub(crate) topology: Topology,
-    pub(crate) health: super::health::Health,
+    pub(crate) health: super::diagnostics::health::Health,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
     #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,
@@ -122,7 +124,7 @@ pub struct State {
     /// SAVE and BGSAVE.
     pub saver: Saver,
     pub(crate) resync: Resync,
-    pub(crate) eraser: super::erasure::Eraser,
+    pub(crate) eraser: super::background::erasure::Eraser,
     /// Replicas, and the master.
     pub replication: Replication,
     /// Set while an RDB is loading; keys are inaccessible meanwhile.
@@ -446,7 +448,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::client::Client;
+    use crate::server::clients::client::Client;
     use std::cell::RefCell;
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
-use super::client::{ClientRef, Close};
+use super::clients::client::{ClientRef, Close};
 use crate::config::{OutputLimit, SyncPolicy};
 use crate::resp::reply::Protocol;
 use crate::store::embedded::Embedded;

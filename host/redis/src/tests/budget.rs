@@ -1,7 +1,7 @@
 //! Small requests that would take much memory or time are refused with the limit that applies, and change
 //! nothing.
 
-use crate::server::client::Close;
+use crate::server::clients::client::Close;
 use crate::testing::{Bench, replies};
 
 const LIMIT: usize = 8 << 20;

@@ -22,7 +22,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "the released `Bound::run` takes only a backend",
     ),
     (
-        "host/redis/src/server/driven.rs",
+        "host/redis/src/server/simulated.rs",
         "compat::connector",
         "the released `Driven::start` takes only a backend",
     ),

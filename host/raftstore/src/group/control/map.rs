@@ -22,7 +22,7 @@ use nokv_proto::v1::{Region, SetStore, StoreInfo, StoreState};
 use super::{CONTROL_BYTE, number, put, settings};
 pub use crate::compat::map::*;
 use crate::data::Data;
-use crate::group::evaluate::push_op;
+use crate::group::writes::evaluate::push_op;
 use crate::settings::Setting;
 
 const STORES: &[u8] = &[CONTROL_BYTE, b's'];

@@ -27,7 +27,7 @@ pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
 use self::snapshot_pins::ReportPace;
 use self::store_ids::StoreIds;
 use self::tso::Oracle;
-use super::evaluate::push_op;
+use super::writes::evaluate::push_op;
 use super::{Now, StoreContext, Ticket};
 use crate::data::Data;
 use crate::refusal::refused;

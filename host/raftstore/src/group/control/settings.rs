@@ -12,7 +12,7 @@ use nokv_proto::v1::{Configure, Settings};
 use super::snapshot_pins::{self, ReportPace};
 use super::{CONTROL_BYTE, optional_number, put};
 use crate::data::Data;
-use crate::group::evaluate::push_op;
+use crate::group::writes::evaluate::push_op;
 use crate::scheduler::AdminStatus;
 use crate::settings::Setting;
 

@@ -19,7 +19,7 @@ use nokv_proto::v1::Held;
 use super::{CONTROL_BYTE, COUNTER_BITS, number, put};
 use crate::data::Data;
 use crate::group::StoreContext;
-use crate::group::evaluate::push_op;
+use crate::group::writes::evaluate::push_op;
 use crate::limits::SNAPSHOT_PIN_MS_MAX;
 
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];

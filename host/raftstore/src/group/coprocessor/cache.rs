@@ -20,8 +20,8 @@ use nokv_proto::v1::{Region, Value};
 use super::range_index::{ColdRanges, Progress, RangeIndex};
 use super::recent::RecentWrites;
 use crate::data::Data;
-use crate::group::dead_ranges::DeadRanges;
-use crate::group::overlay::Overlay;
+use crate::group::reads::dead_ranges::DeadRanges;
+use crate::group::writes::overlay::Overlay;
 use crate::memory::RaftMemory;
 use crate::region::upper;
 

@@ -30,10 +30,10 @@ use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 
 use self::rows::Effects;
 use super::call::RequestOptions;
-use super::evaluate::{Evaluation, Writing};
-use super::overlay::Overlay;
 use super::txn::mutations;
 use super::validate::DiskSpace;
+use super::writes::evaluate::{Evaluation, Writing};
+use super::writes::overlay::Overlay;
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 
@@ -289,7 +289,7 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         if let Some(range) = self.leased_range(&writes, run_at, 0, ctx.now.mono_ms) {
-            return Ok(super::leases::refusal(range, false));
+            return Ok(super::txn::leases::refusal(range, false));
         }
 
         self.prepare_counters(replaced, unread.iter(), ctx)?;

@@ -17,7 +17,7 @@ use super::applied::Applied;
 use super::cache::Reservation;
 use super::rows::{BUILD_BYTES, ROW_BYTES};
 use super::sorted_rows::{Row, SortedRows};
-use crate::group::overlay::Overlay;
+use crate::group::writes::overlay::Overlay;
 
 /// The memory of an index beside its rows and bounds.
 const OVERHEAD_BYTES: usize = 512;

@@ -37,7 +37,7 @@ use nokv_proto::v1::{CollectedRegion, GcProgress, OldLock, PeerState, RegionRepo
 use self::pass::Bounds;
 pub(super) use self::pass::{GcPage, GcPass};
 use super::background::{BackgroundScan, Slot};
-use super::evaluate::{Evaluation, push_op};
+use super::writes::evaluate::{Evaluation, push_op};
 use super::{Group, StoreContext};
 use crate::flush_locks::FlushLocks;
 use crate::garbage::{ExpiringKeys, Findings, Sampler};

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::LeaderCheck;
 
-use crate::group::confirm::Question;
+use crate::group::reads::confirm::Question;
 use crate::group::{Group, Now};
 use crate::store::Store;
 

@@ -1,4 +1,4 @@
-//! The store's part in region merges, which involve two of its replicas. `group/merge.rs` describes the
+//! The store's part in region merges, which involve two of its replicas. `group/placement/merge.rs` describes the
 //! protocol.
 //!
 //! The right-hand (source) replica is removed in one of three ways:

@@ -7,8 +7,8 @@ use nokv_proto::features::Feature;
 use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
 use super::workers::{Stage, Workers, run_stage};
-use crate::group::confirm::{Question, ReadIndexBy};
 use crate::group::raft::{LogProgress, Work};
+use crate::group::reads::confirm::{Question, ReadIndexBy};
 use crate::group::{Group, Now, control};
 use crate::store::network::directory::Directory;
 use crate::store::network::raft_batch::range_for;

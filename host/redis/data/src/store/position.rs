@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER, split_expiry_key};
+use nokv_core::formats::redis::{SPACES, SYSTEM_LOCAL_WRITES, SYSTEM_MASTER, split_expiry_key};
 use nokv_core::{Error, Result};
 
 use super::backend::{Backend, CommitError, Table};

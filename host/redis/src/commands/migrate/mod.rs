@@ -12,7 +12,7 @@ use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, dump};
 use crate::replication::replicas::push_command;
 use crate::server::exec::Server;
-use crate::server::tls_client::TlsClient;
+use crate::server::net::tls_client::TlsClient;
 use crate::store::backend::{Table, Unchanged};
 use crate::store::effects::Class;
 

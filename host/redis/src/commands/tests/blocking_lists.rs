@@ -1,7 +1,7 @@
 use crate::testing::{Bench, replies};
 
 /// A client that waits.
-fn waiting(bench: &mut Bench, command: &str) -> crate::server::client::ClientRef {
+fn waiting(bench: &mut Bench, command: &str) -> crate::server::clients::client::ClientRef {
     let client = bench.connect();
     assert_eq!(bench.run_as(&client, command), "");
     assert!(client.borrow().blocked.is_some());

@@ -1,5 +1,5 @@
 use crate::resp::reply::Protocol;
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::testing::{Bench, replies};
 
 fn waiting(bench: &mut Bench, command: &str) -> ClientRef {

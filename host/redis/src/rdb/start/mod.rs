@@ -33,7 +33,6 @@ use crate::fail::{Answer, Fail};
 use crate::replication::follow::SYNC_FILE;
 use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
-use crate::store::position;
 
 const BUFFER_BYTES: usize = 256 << 10;
 /// A dump starts with fewer fields about itself.

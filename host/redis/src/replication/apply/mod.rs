@@ -23,7 +23,7 @@ use crate::acl::User;
 use crate::commands::args::is;
 use crate::fail::Fail;
 use crate::resp::request::{Limits, Parser};
-use crate::server::client::{Client, ClientRef};
+use crate::server::clients::client::{Client, ClientRef};
 use crate::server::exec::{Clock, Server, now_ms};
 use crate::server::pipeline::{Apart, Pipeline};
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use nokv_net::internal::audit::word;
 use nokv_redis_executor::replication::effects::is_propagated_read;
 
-use super::audit;
-use super::client::{Client, ClientRef};
+use super::clients::client::{Client, ClientRef};
+use super::diagnostics::audit;
 use super::dispatch::take_multi;
 use super::exec::{Server, now_ms};
 use super::state::State;

@@ -1,6 +1,6 @@
 //! Who may run what, and when.
 
-use crate::server::client::Close;
+use crate::server::clients::client::Close;
 use crate::testing::{Bench, replies};
 
 /// A page of any site may make a browser send lines to this machine.

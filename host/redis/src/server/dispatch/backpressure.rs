@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::Task;
 use super::scheduler::Turn;
 use crate::server::exec::Server;
-use crate::server::room::Evicted;
+use crate::server::memory::eviction::Evicted;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 use crate::store::keyspace::Keyspace;

@@ -15,7 +15,7 @@ use nokv_core::read::fetch::Fetch;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{Flight, Parts, Scheduler, Work};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::request::Pool;
 

@@ -10,10 +10,10 @@ use crate::commands::{Entry, Flags};
 use crate::config::SyncPolicy;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::client::ClientRef;
+use crate::server::background::syncer::SyncHandle;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::state::State;
-use crate::server::syncer::SyncHandle;
 use crate::store::backend::{Table, Unchanged};
 
 /// Commands that reveal more than their flags and key arguments say.

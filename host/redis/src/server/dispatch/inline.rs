@@ -14,7 +14,7 @@ use crate::executor::{Executor, Journal, Request, Site, would_block};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::busy::Busy;
-use crate::server::client::{ClientRef, ReplyMode};
+use crate::server::clients::client::{ClientRef, ReplyMode};
 use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::backend::CommitError;

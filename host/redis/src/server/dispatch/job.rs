@@ -15,7 +15,7 @@ use crate::executor::{
 };
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::request::Meter;
 use crate::store::keyspace::Keyspace;

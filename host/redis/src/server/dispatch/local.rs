@@ -27,10 +27,10 @@ use super::{
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::memory::eviction::{NO_ROOM, NO_ROOM_FOR_ALL};
 use crate::server::request::Phase;
-use crate::server::room::{NO_ROOM, NO_ROOM_FOR_ALL};
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 

@@ -25,7 +25,7 @@
 use nokv_redis_data::unit::Multi;
 
 use super::access::{is_http_request, is_of_multi};
-use super::client::{ClientRef, Close, Queue, ReplyMode};
+use super::clients::client::{ClientRef, Close, Queue, ReplyMode};
 use super::exec::Server;
 use super::prepare::Prepared;
 use crate::commands::{Command, Entry, Flags, Table};

@@ -7,7 +7,7 @@ use super::Deferral;
 use crate::commands::{Entry, Flags, Keys};
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::remote::Topic;
 use crate::server::state::State;

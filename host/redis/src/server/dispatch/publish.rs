@@ -11,11 +11,11 @@ use crate::config::SyncPolicy;
 use crate::executor::{Journal, Origin, Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply, push_integer};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
+use crate::server::clients::tracking::Changed;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
 use crate::server::state::State;
-use crate::server::tracking::Changed;
 use crate::store::effects::{Class, Effects, Listeners, Notice};
 use crate::store::keyspace::Keyspace;
 

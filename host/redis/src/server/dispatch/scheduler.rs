@@ -17,13 +17,13 @@ use super::cold::Loader;
 use super::long_scripts::LongScripts;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
-use crate::server::client::{ClientRef, Close};
+use crate::server::clients::client::{ClientRef, Close};
+use crate::server::clients::wait_queues::Expected;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 use crate::server::remote::{Event, Topology};
 use crate::server::request::Phase;
 use crate::server::state::State;
-use crate::server::waiting::Expected;
 
 /// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the
 /// cluster, so there are more than cores. When all are taken, units wait in the order of arrival.

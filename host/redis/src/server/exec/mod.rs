@@ -1,7 +1,7 @@
 //! The server as one value, and its blocking entry points. Connections use the module `dispatch`, which does
 //! not block.
 
-use super::client::{Client, ClientRef, Close};
+use super::clients::client::{Client, ClientRef, Close};
 pub use super::clock::{Clock, now_ms};
 use super::dispatch::{Admitted, take_multi};
 use super::state::State;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use nokv_core::Error;
 use nokv_redis_data::commands::reads::Reads;
 
-use super::client::{ClientRef, ReplyMode};
+use super::clients::client::{ClientRef, ReplyMode};
 use super::dispatch::{Mode, is_large};
 use super::exec::Server;
 use super::parsed::Requests;

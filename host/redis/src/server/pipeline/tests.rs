@@ -6,11 +6,11 @@ use nokv_db::Options;
 use nokv_vfs_mem::MemFs;
 use proptest::prelude::*;
 
-use super::super::client::ClientRef;
 use super::super::connection::{Connection, Progress, Shared};
-use super::super::syncer::Syncer;
 use super::{Apart, Pipeline};
 use crate::config::SyncPolicy;
+use crate::server::background::syncer::Syncer;
+use crate::server::clients::client::ClientRef;
 use crate::store::backend::Table;
 use crate::testing::{Bench, database, database_with, keyspace_with, replies};
 
@@ -186,7 +186,8 @@ fn blocked_and_watching_clients_are_notified_between_pipelined_commands() {
         let server = &mut *pipes.shared.server.borrow_mut();
         let id = server.state.next_client();
         let common = server.state.common.clone();
-        let mut client = super::super::client::Client::new(id, String::new(), String::new(), common);
+        let mut client =
+            crate::server::clients::client::Client::new(id, String::new(), String::new(), common);
         client.user = server.state.acl.at_start();
         let client = ClientRef::new(client.into());
         server.state.clients.insert(id, client.clone());

@@ -15,7 +15,7 @@ use super::{Prepared, Read, View};
 use crate::executor::{Request, is_use};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
-use crate::server::client::{Client, ClientRef};
+use crate::server::clients::client::{Client, ClientRef};
 use crate::server::dispatch::Execution;
 use crate::server::exec::Server;
 use crate::store::effects::Class;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Input, Job, View};
 use crate::commands::Table;
 use crate::resp::request::{Limits, Parser};
-use crate::server::io::{Charge, Credit};
+use crate::server::net::io::{Charge, Credit};
 use crate::server::parsed::Requests;
 
 /// A larger request runs on a worker anyway.

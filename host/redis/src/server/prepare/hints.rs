@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Batch, Input, Prepared, View};
 use crate::acl::User;
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::parsed::{Parsed, Requests};
 

@@ -1,4 +1,4 @@
-//! Work that an [I/O thread](super::io) does ahead of the connection thread: it runs read-only commands, and
+//! Work that an [I/O thread](super::net::io) does ahead of the connection thread: it runs read-only commands, and
 //! for a write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
@@ -22,7 +22,7 @@ use nokv_redis_data::unit::Caller;
 pub(super) use self::framer::Framer;
 pub(super) use self::hints::Hints;
 pub(super) use self::preparer::{Job, Preparer, Progress};
-use super::io::{Charge, Credit};
+use super::net::io::{Charge, Credit};
 use crate::acl::User;
 use crate::store::keyspace::Footprint;
 

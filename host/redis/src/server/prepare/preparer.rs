@@ -18,7 +18,7 @@ use crate::commands::{Entry, Flags, Table};
 use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, parse_user};
 use crate::resp::reply::Reply;
 use crate::server::dispatch::{Parts, tentative};
-use crate::server::io::Credit;
+use crate::server::net::io::Credit;
 use crate::server::prefetch::prefetch;
 use crate::store::backend::{self, Backend};
 use crate::store::keyspace::Keyspace;

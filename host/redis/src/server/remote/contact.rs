@@ -12,7 +12,7 @@ use nokv_net::conditions::{Condition, Severity};
 
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
-use crate::server::client::{ClientRef, Close};
+use crate::server::clients::client::{ClientRef, Close};
 use crate::server::dispatch::take_multi;
 use crate::server::state::State;
 

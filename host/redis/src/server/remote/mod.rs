@@ -13,12 +13,12 @@ use std::rc::Rc;
 
 use nokv_core::formats::redis::SPACES;
 
-use super::client::ClientRef;
+use super::clients::client::ClientRef;
+use super::clients::wait_queues::Key;
 use super::connection::Shared;
 use super::dispatch::{Pending, Scheduler, Work};
 use super::exec::Server;
 use super::state::State;
-use super::waiting::Key;
 use crate::acl::user::hash;
 use crate::acl::{DEFAULT, User};
 use crate::commands::{Call, Entry};

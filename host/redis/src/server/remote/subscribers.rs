@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::glob::Matcher;
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 

@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 
 use super::{Subscription, Topic};
-use crate::server::client::ClientRef;
+use crate::server::clients::client::ClientRef;
+use crate::server::clients::wait_queues::{Class, Key};
 use crate::server::exec::Server;
 use crate::server::state::State;
-use crate::server::waiting::{Class, Key};
 
 const YIELD_TICKS: u8 = 3;
 

@@ -14,7 +14,7 @@ use super::{RequestState, Transfer};
 use crate::commands::Entry;
 use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
-use crate::server::client::{Client, Close, ReplyMode};
+use crate::server::clients::client::{Client, Close, ReplyMode};
 use crate::server::state::State;
 
 pub(super) const CANCELLED: &str =

@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::Transfer;
 use super::pool::{ALLOWANCE_BYTES_MIN, Need};
 use crate::resp::reply::Reply;
-use crate::server::client::{Client, ClientRef, Close};
-use crate::server::loan::CacheLoan;
+use crate::server::clients::client::{Client, ClientRef, Close};
+use crate::server::memory::cache_loan::CacheLoan;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 

@@ -10,7 +10,7 @@ use super::Phase;
 use super::pool::Need;
 use super::reservation::{Meter, Reservation};
 use crate::budget::{Budget, OutputBound};
-use crate::server::client::{Client, ClientRef, Close, ReplyMode};
+use crate::server::clients::client::{Client, ClientRef, Close, ReplyMode};
 use crate::server::dispatch::Task;
 use crate::server::state::State;
 

@@ -17,8 +17,8 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use super::client::Client;
-use super::socket::Socket;
+use super::clients::client::Client;
+use super::net::socket::Socket;
 
 pub use self::cancel::Cancellation;
 pub(super) use self::ledger::Ledger;

@@ -7,7 +7,7 @@ use nokv_db::stats::{RedisWait, RedisWaits};
 use super::stall::Stall;
 use super::{Cause, TICK_GAP_MS, Transfer};
 use crate::planted::{self, Bug};
-use crate::server::client::Client;
+use crate::server::clients::client::Client;
 use crate::server::remote::Event;
 use crate::server::state::State;
 

@@ -20,10 +20,10 @@ use super::cache::LeaderCache;
 use super::touched::Touched;
 use crate::flush_locks::FlushLocks;
 use crate::group::NO_REGION;
-use crate::group::overlay::Overlay;
-use crate::group::stats::written_keys;
-use crate::group::tally::{Replaced, replaced};
+use crate::group::placement::stats::written_keys;
+use crate::group::redis::tally::{Replaced, replaced};
 use crate::group::validate::DiskSpace;
+use crate::group::writes::overlay::Overlay;
 use crate::refusal::lock_of;
 
 mod ranges;

@@ -20,12 +20,12 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use super::cancel::CANCELLED;
 use super::stall::Stall;
 use super::{Cause, Transfer};
-use crate::server::client::{Client, ClientRef};
+use crate::server::background::syncer::SyncHandle;
+use crate::server::clients::client::{Client, ClientRef};
 use crate::server::connection::{Connection, Progress, Shared, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
-use crate::server::io::Lane;
+use crate::server::net::io::Lane;
 use crate::server::remote::Later;
-use crate::server::syncer::SyncHandle;
 use crate::testing::Bench;
 
 mod crowds;

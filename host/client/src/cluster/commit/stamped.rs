@@ -1,0 +1,144 @@
+//! Lets a region's leader take the timestamps of a request, if its store leads the control region too.
+//!
+//! 1. Only a first attempt does so. After any failure, the caller asks the TSO and sends the command as
+//!    usual.
+//! 2. A write needs an id before it is sent. That is a spare timestamp of an earlier request, which orders
+//!    nothing.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Get, Request, Stamped, Value, stamped};
+use parking_lot::Mutex;
+
+use crate::backoff::Backoff;
+use crate::cluster::Cluster;
+use crate::cluster::routing::locate::CONTROL;
+use crate::cluster::routing::region_cache::Route;
+use crate::cluster::routing::send::AttemptError;
+use crate::error::Result;
+use crate::net::Net;
+
+const IDS_MAX: usize = 256;
+/// A region refuses ids below its GC safe point, so older ones are not used.
+const ID_AGE_MS_MAX: u64 = 1000;
+/// A leader answers a read of more keys with the timestamps alone.
+const KEYS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(in crate::cluster) struct Stamps {
+    is_supported: AtomicBool,
+    /// Spare timestamps, oldest first, each with the time at which it was requested.
+    ids: Mutex<VecDeque<(u64, u64)>>,
+}
+
+impl Stamps {
+    pub(in crate::cluster) fn note_cluster_version(&self, version: u32) {
+        self.is_supported.store(Feature::LeaderTimestamps.is_in(version), Ordering::Relaxed);
+    }
+
+    pub(in crate::cluster) fn keep_id(&self, id: u64, requested_ms: u64) {
+        let mut ids = self.ids.lock();
+        if ids.len() == IDS_MAX {
+            ids.pop_front();
+        }
+        ids.push_back((id, requested_ms));
+    }
+
+    pub(in crate::cluster) fn take_id(&self, now_ms: u64) -> Option<u64> {
+        self.ids.lock().pop_back().filter(|(_, ms)| now_ms < ms + ID_AGE_MS_MAX).map(|(id, _)| id)
+    }
+}
+
+/// The result of [`Cluster::try_stamped`].
+pub(in crate::cluster) enum Attempt {
+    /// The first timestamp, and the result if the command has run.
+    Stamped(u64, Option<stamped::Result>),
+    Failed {
+        may_have_run: bool,
+    },
+}
+
+impl<N: Net> Cluster<N> {
+    /// The route of `key`, if its leader is believed to issue the timestamps too.
+    pub(in crate::cluster) fn route_with_tso(&self, key: &[u8]) -> Option<Route> {
+        if !self.inner.stamps.is_supported.load(Ordering::Relaxed) {
+            return None;
+        }
+        let cache = self.inner.region_cache.lock();
+        let route = cache.find(key)?;
+        let control = cache.find(&CONTROL)?;
+        (route.store == control.store && !route.has_failed && !control.has_failed).then_some(route)
+    }
+
+    /// Sends `command` once, to run at `count` new timestamps.
+    pub(in crate::cluster) async fn try_stamped(
+        &self,
+        route: &Route,
+        command: Command,
+        count: u32,
+        backoff: &Backoff,
+    ) -> Attempt {
+        let last = self.last_timestamp();
+        let request = Request { command: Some(command), take_timestamps: count, ..Request::default() };
+        let (time, result) = match self.try_commit(route, request, None, backoff).await {
+            Ok(Answer::Stamped(Stamped { time: Some(time), result })) => (time, result),
+            Ok(Answer::TimeRange(time)) => (time, None),
+            Ok(_) => return Attempt::Failed { may_have_run: true },
+            Err(error) => {
+                return Attempt::Failed {
+                    may_have_run: matches!(error, AttemptError::Retry(retry) if retry.lost),
+                };
+            }
+        };
+
+        if time.count == count && self.accept_timestamps(&time, last) {
+            Attempt::Stamped(time.first, result)
+        } else {
+            Attempt::Failed { may_have_run: result.is_some() }
+        }
+    }
+
+    fn route_of_read(&self, keys: &[Bytes]) -> Option<Route> {
+        if keys.len() > KEYS_MAX {
+            return None;
+        }
+        let route = self.route_with_tso(keys.first()?)?;
+        keys.iter().all(|key| route.covers(key)).then_some(route)
+    }
+
+    /// Whether [`Cluster::timestamps_and_rows`] is likely to return these rows.
+    #[doc(hidden)]
+    pub fn reads_with_timestamps(&self, keys: &[Bytes]) -> bool {
+        self.route_of_read(keys).is_some()
+    }
+
+    /// Allocates `count` timestamps, and returns the first. Also returns the [stored](Cluster::stored)
+    /// versions of `keys` at the last one, if that takes no further round trip.
+    ///
+    /// # Errors
+    /// As [`Cluster::timestamps`].
+    #[doc(hidden)]
+    pub async fn timestamps_and_rows(&self, count: u32, keys: &[Bytes]) -> Result<(u64, Option<Vec<Value>>)> {
+        let backoff = self.backoff();
+        if let Some(route) = self.route_of_read(keys)
+            && count > 0
+        {
+            let get = Command::Get(Get { keys: keys.to_vec(), ..Get::default() });
+            match self.try_stamped(&route, get, count, &backoff).await {
+                Attempt::Stamped(first, Some(stamped::Result::Values(found)))
+                    if found.values.len() == keys.len() =>
+                {
+                    return Ok((first, Some(found.values)));
+                }
+                Attempt::Stamped(first, _) => return Ok((first, None)),
+                Attempt::Failed { .. } => {}
+            }
+        }
+        Ok((self.get_timestamps(count, 0, &backoff).await?, None))
+    }
+}

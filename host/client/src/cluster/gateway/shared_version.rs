@@ -1,0 +1,78 @@
+//! The shared-state version: one number that tells a gateway whether the state that it caches is current.
+//!
+//! The control region stores the version and returns it with every timestamp. Every request reports the
+//! highest version that the client has received, so a timestamp never reaches a region ahead of its version.
+//!
+//! 1. The client itself fails a write as stale only while no attempt of it can have committed. Otherwise the
+//!    leader decides, because it has the stored outcome.
+
+use std::sync::atomic::Ordering;
+
+use nokv_proto::v1::Announce;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+
+use crate::backoff::Backoff;
+use crate::cluster::Cluster;
+use crate::cluster::routing::locate::CONTROL;
+use crate::cluster::routing::send::{TxnRefusal, protocol};
+use crate::error::{ClusterError, Result};
+use crate::net::Net;
+
+impl<N: Net> Cluster<N> {
+    /// Returns the highest shared-state version that this client has seen. After it has obtained a timestamp,
+    /// this is at least the version at the time of issue.
+    #[doc(hidden)]
+    pub fn shared_version(&self) -> u64 {
+        self.inner.shared_version.load(Ordering::Acquire)
+    }
+
+    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster
+    /// version 5.
+    ///
+    /// # Errors
+    /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In
+    /// the second case the version may have been raised.
+    #[doc(hidden)]
+    pub async fn announce(&self, version: u64) -> Result<bool> {
+        let answer = self.send(&CONTROL, &Command::Announce(Announce { version }), &mut self.backoff()).await;
+        match answer.and_then(|answer| answer.map_err(TxnRefusal::into_error)) {
+            Ok(Answer::Done(_)) => {
+                self.inner.shared_version.fetch_max(version, Ordering::AcqRel);
+                Ok(true)
+            }
+            Ok(_) => Err(protocol("the control region", "expected a confirmation")),
+            Err(ClusterError::Invalid(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns a clone whose reads, coprocessor requests and writes depend on the shared state at `version`.
+    /// They fail with [`ClusterError::StaleState`], and have no effect, once this client or a region's leader
+    /// has seen a higher version. Its reads always use a timestamp.
+    ///
+    /// Once a read under an [announced](Cluster::announce) version has seen a region, no write under a lower
+    /// version commits there. For a version that is not announced, this holds only until the region's leader
+    /// changes. It requires that the tokens of both clients may write all keys: other tokens cannot raise a
+    /// region's version.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn under(&self, version: u64) -> Self {
+        Self { under: Some(version), ..self.clone() }
+    }
+
+    /// Fails if this client has seen a higher version than the one that its operations depend on.
+    pub(in crate::cluster) fn check_shared_version(&self) -> Result<()> {
+        match (self.under, self.shared_version()) {
+            (Some(under), highest) if under < highest => Err(ClusterError::StaleState(highest)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Allocates `count` timestamps to read or commit at, and checks the version that comes with them.
+    pub(in crate::cluster) async fn checked_timestamps(&self, count: u32, backoff: &Backoff) -> Result<u64> {
+        let first = self.get_timestamps(count, 0, backoff).await?;
+        self.check_shared_version()?;
+        Ok(first)
+    }
+}

@@ -1,0 +1,7 @@
+//! Point reads and scans, of the latest values or of a snapshot.
+
+pub(super) mod point;
+pub(super) mod poll;
+pub(super) mod replica_read;
+pub(super) mod scan;
+pub(super) mod snapshot_pins;

@@ -1,0 +1,65 @@
+//! Admits *untimed reads*: coprocessor requests that only read and carry no timestamp.
+//!
+//! A read with a timestamp raises `max_read_ts`, so that later writes of the region commit above everything
+//! that was acknowledged before the read. An untimed read cannot do that. A delayed one-phase write could
+//! then commit below a write of another region that preceded the read, and a snapshot between the two would
+//! contradict real-time order.
+//!
+//! 1. The first one-phase write after an untimed read changes [`Group::time_token`]. As under a new leader,
+//!    writes then wait for a timestamp that was requested afterwards. A two-phase commit obtains its
+//!    timestamp after its locks anyway.
+//! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits
+//!    untimed reads. The clock decides nothing else.
+
+use nokv_proto::features::Feature;
+use nokv_proto::v1::request::Command;
+
+use crate::group::{Group, StoreContext};
+
+/// Untimed reads are admitted after this many reading requests, and this long, without a one-phase write. The
+/// time also lets a challenged writer come back before it can be challenged again.
+const READS_MIN: u32 = 64;
+const QUIET_MS: u64 = 500;
+
+/// What a leader knows about the recent reads and writes of its region.
+#[derive(Debug, Default)]
+pub(in crate::group) struct UntimedReads {
+    /// The monotonic time of the last one-phase write, and the reading requests since then.
+    written_ms: u64,
+    reads: u32,
+    /// An untimed read was admitted since the last one-phase write.
+    is_used: bool,
+    /// How many periods of untimed reads a write has ended.
+    pub periods: u64,
+}
+
+impl Group {
+    /// Whether the region admits untimed reads now.
+    pub(in crate::group) const fn admits_untimed_reads(&self, ctx: &StoreContext<'_>) -> bool {
+        Feature::UntimedReads.is_in(ctx.level)
+            && self.timestamps.untimed.reads >= READS_MIN
+            && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
+    }
+
+    /// Records a command before it is dispatched. Returns false for an untimed read that must get a
+    /// timestamp.
+    pub(in crate::group) fn admit_untimed(&mut self, command: &Command, ctx: &StoreContext<'_>) -> bool {
+        match command {
+            Command::Run(run) if !run.writes && run.start == 0 => {
+                let is_admitted = self.admits_untimed_reads(ctx);
+                self.timestamps.untimed.is_used |= is_admitted;
+                return is_admitted;
+            }
+            Command::Run(run) if !run.writes => {
+                self.timestamps.untimed.reads = self.timestamps.untimed.reads.saturating_add(1)
+            }
+            Command::Run(_) | Command::Write(_) | Command::ClearSpaces(_) => {
+                let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
+                self.timestamps.untimed =
+                    UntimedReads { written_ms: ctx.now.mono_ms, reads: 0, is_used: false, periods };
+            }
+            _ => {}
+        }
+        true
+    }
+}

@@ -1,0 +1,111 @@
+//! `BGREWRITEAOF`: a background thread removes deleted and overwritten data from the database's files.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+
+use crate::commands::Call;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+use crate::server::exec::Server;
+
+/// The thread of an erasure, and the flag that stops it.
+struct ErasureRun {
+    thread: JoinHandle<Answer<()>>,
+    stop: Arc<AtomicBool>,
+}
+
+/// The state of `BGREWRITEAOF`.
+#[derive(Default)]
+pub(crate) struct Eraser {
+    running: Option<ErasureRun>,
+    /// Another run is to start. A running one does not cover what was deleted after its start.
+    is_wanted: bool,
+    pub(crate) has_failed: bool,
+    /// The runs that have succeeded since the server started.
+    pub(crate) completed: u64,
+}
+
+impl Eraser {
+    /// Whether a run has been asked for and has not ended.
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.running.is_some() || self.is_wanted
+    }
+
+    pub(crate) const fn is_scheduled(&self) -> bool {
+        self.running.is_some() && self.is_wanted
+    }
+
+    /// Cancels the run, and joins its thread.
+    pub(crate) fn stop(&mut self) {
+        self.is_wanted = false;
+        if let Some(ErasureRun { thread, stop }) = self.running.take() {
+            stop.store(true, Ordering::Relaxed);
+            drop(thread.join());
+        }
+    }
+
+    fn note_end(&mut self, result: Answer<()>) {
+        self.has_failed = result.is_err();
+        self.completed += u64::from(result.is_ok());
+        match result {
+            Ok(()) => tracing::info!("deleted data has been erased from the files"),
+            Err(fail) => tracing::error!(error = %fail.line(), "the erasure of deleted data has failed"),
+        }
+    }
+}
+
+/// On a cluster it does nothing: that is for `nokv cluster erase`.
+pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
+    crate::rdb::save::sync(call);
+    let when = if call.in_exec || call.state.eraser.running.is_some() { "scheduled" } else { "started" };
+    call.state.eraser.is_wanted |= !call.keys.is_shared();
+    call.state.jobs.done.notify_one();
+    Reply::Status(format!("Background append only file rewriting {when}").into())
+}
+
+impl Server {
+    /// Completes a finished run, and starts a wanted one.
+    pub(crate) fn poll_erasure(&mut self) {
+        let eraser = &mut self.state.eraser;
+        if let Some(ErasureRun { thread, .. }) = eraser.running.take_if(|run| run.thread.is_finished()) {
+            eraser.note_end(thread.join().unwrap_or(Err(Fail::of("ERR the thread ended early"))));
+        }
+        if eraser.running.is_none()
+            && eraser.is_wanted
+            && !self.state.excludes_writers()
+            && !self.are_writes_stopped()
+            && std::mem::take(&mut self.state.eraser.is_wanted)
+            && let Err(fail) = self.start_eraser()
+        {
+            self.state.eraser.note_end(Err(fail));
+        }
+    }
+
+    fn start_eraser(&mut self) -> Answer<()> {
+        // Popped elements and the pieces of unfinished commands must be deleted first.
+        self.begin();
+        let now = self.clock.unix_ms();
+        self.without_blocking(|server| server.keys.sweep_all_stale_rows(now))?;
+        let sweep = self.keys.take_cold_sweep();
+        let backend = self.keys.txn().backend().clone();
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = stop.clone();
+        let backlog = self.state.erase_backlog();
+        let run = move || {
+            if let Some(deleted) = backlog {
+                let deleted =
+                    deleted.blocking_recv().unwrap_or_else(|error| Err(std::io::Error::other(error)));
+                deleted.map_err(|error| {
+                    Fail::text(format!("ERR cannot delete the replication backlog: {error}"))
+                })?;
+            }
+            sweep.map_or(Ok(()), |sweep| sweep())?;
+            Ok(backend.erase(&|| stopped.load(Ordering::Relaxed))?)
+        };
+        let thread = std::thread::Builder::new().name("nokv-redis-erase".to_owned()).spawn(run);
+        let thread = thread.map_err(|error| Fail::text(format!("ERR {error}")))?;
+        self.state.eraser.running = Some(ErasureRun { thread, stop });
+        Ok(())
+    }
+}

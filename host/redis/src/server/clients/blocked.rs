@@ -1,0 +1,246 @@
+//! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are
+//! counted.
+//!
+//! A blocked command that has to leave the connection thread keeps its position in the wait queues. One task
+//! per key retries that key's clients in order, and other writers of the key wait meanwhile. On a cluster,
+//! readers wait too. Keys that share blocked clients are served one at a time, in write order.
+
+use std::rc::Rc;
+
+use nokv_redis_data::commands as data;
+
+use super::client::ClientRef;
+use super::wait_queues::{Class, Key, Progress};
+use crate::commands::args::is;
+use crate::commands::{Call, Command, Flags};
+use crate::executor::{Request, borrowed};
+use crate::fail::Answer;
+use crate::resp::reply::Reply;
+use crate::server::dispatch::{Deferral, Flight, Mode, Pending, Scheduler, Task, Ticket};
+use crate::server::exec::Server;
+
+/// Bounds the search for keys that share blocked clients: the maximum clients per key, and keys per client.
+const LINKS_MAX: usize = 16;
+
+/// The class of a blocked command.
+pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
+    match command.group {
+        "list" => Class::List,
+        "sorted-set" => Class::SortedSet,
+        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is
+        // always tried.
+        "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
+            let group = args.windows(2).find(|pair| is(pair[0], "group"));
+            group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
+        }
+        _ => Class::Each,
+    }
+}
+
+impl Server {
+    /// Answers the clients that wait for the number of keys, if it is known by now.
+    pub fn serve_counted(&mut self) {
+        let waiting = &self.state.common.waiting;
+        if self.is_busy()
+            || self.state.is_committing()
+            || !waiting.is_for_count()
+            || matches!(self.keys.counts().are_known(), Ok(false))
+        {
+            return;
+        }
+        for id in self.state.common.waiting.take_for_count() {
+            if let Some(client) = self.state.clients.get(&id).map(Rc::clone) {
+                let _ = self.retry(&client, None, Mode::default());
+            }
+        }
+    }
+
+    /// Runs the commands again that are blocked on keys which were written: key by key in the order of the
+    /// writes, and for each key in the order of arrival.
+    pub fn serve_waiting(&mut self) {
+        while !self.is_busy()
+            && let Some(key) = self.state.common.waiting.next_ready()
+        {
+            let Some(scheduler) = self.state.scheduler.clone() else {
+                self.serve_inline(&key, Mode::default());
+                continue;
+            };
+            if let Some(is_written) = scheduler.waking.borrow_mut().get_mut(&key) {
+                *is_written = true;
+                continue;
+            }
+            let mode = Mode { is_tentative: true, yields: true, ticket: None };
+            let turn = (!scheduler.wake_order.is_empty()).then(|| self.wake_turn(&scheduler, &key));
+            if !self.state.is_gateway()
+                && turn.as_ref().is_none_or(Ticket::is_granted)
+                && self.serve_inline(&key, mode)
+            {
+                continue;
+            }
+            let turn = turn.unwrap_or_else(|| self.wake_turn(&scheduler, &key));
+            scheduler.waking.borrow_mut().insert(key.clone(), true);
+            // Queue for the key before the task starts, so that no later unit overtakes the blocked clients.
+            let ticket = scheduler.served.enqueue(&[(self.keys.space(key.0), key.1.clone())]);
+            scheduler.spawn(|task| async move {
+                task.serve(&key, turn).await;
+                task.scheduler.waking.borrow_mut().remove(&key);
+                drop(ticket);
+                task.server().serve_waiting();
+            });
+        }
+    }
+
+    /// Queues `key` for serving, behind the other keys on which its first clients are blocked. Keys that
+    /// share a client are thus served in write order.
+    fn wake_turn(&self, scheduler: &Scheduler, key: &Key) -> Ticket {
+        let space = self.keys.space(key.0);
+        let mut progress = Progress::default();
+        let mut keys = vec![(space, key.1.clone())];
+        let ids = std::iter::from_fn(|| self.state.common.waiting.next(key, &mut progress));
+        for client in ids.take(LINKS_MAX).filter_map(|id| self.state.clients.get(&id)) {
+            let client = client.borrow();
+            for name in client.blocked.iter().flat_map(|blocked| &blocked.keys).take(LINKS_MAX) {
+                if keys.iter().all(|(_, known)| known != name) {
+                    keys.push((space, name.clone()));
+                }
+            }
+        }
+        scheduler.wake_order.enqueue(&keys)
+    }
+
+    /// Tries the clients of a key on this thread. Returns false if one of them cannot run here.
+    fn serve_inline(&mut self, key: &Key, mode: Mode<'_>) -> bool {
+        let mut progress = Progress::default();
+        while let Some(client) = self.next_blocked(key, &mut progress) {
+            if self.retry(&client, Some(&key.1), mode).is_err() {
+                return false;
+            }
+            if client.borrow().blocked.is_some() {
+                progress.found_nothing();
+            }
+        }
+        true
+    }
+
+    /// The next blocked client to try for a key. A client whose command is in flight is skipped; it rechecks
+    /// the key when that command returns.
+    fn next_blocked(&self, key: &Key, progress: &mut Progress) -> Option<ClientRef> {
+        let waiting = &self.state.common.waiting;
+        let mut clients =
+            std::iter::from_fn(|| waiting.next(key, progress)).filter_map(|id| self.state.clients.get(&id));
+        let is_free = |client: &&ClientRef| {
+            if client.borrow().is_in_flight() {
+                waiting.note_missed(key);
+            }
+            // The write may have overtaken the client's close.
+            !client.borrow().is_in_flight() && !client.borrow().check_cancelled()
+        };
+        clients.find(is_free).cloned()
+    }
+
+    /// Runs a blocked command again, and answers it unless it stays blocked.
+    fn retry(&mut self, client: &ClientRef, ready: Option<&[u8]>, mode: Mode<'_>) -> Result<(), Deferral> {
+        let Some(owned) = client.borrow().blocked.as_ref().map(|blocked| blocked.args.clone()) else {
+            return Ok(());
+        };
+        let args = borrowed(&owned);
+        let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
+        client.borrow_mut().hold_pushes();
+        // The user's permission may have been revoked while the client was blocked.
+        let answer = match self.state.check_access(client, entry, &args, false) {
+            Ok(()) => self
+                .run_inline(client, Request { ready, ..Request::command(entry, &args) }, mode, true)
+                .into_answer()
+                .inspect_err(|_| client.borrow_mut().answer_later())?,
+            Err(fail) => {
+                let spent = client.borrow_mut().stop_waiting().map(|blocked| blocked.spent);
+                self.state.note_run(client, entry, &args, spent.unwrap_or_default(), true);
+                Err(fail)
+            }
+        };
+        let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
+        let mut client = client.borrow_mut();
+        client.answer(&reply);
+        if client.blocked.is_none() {
+            client.wake.notify_one();
+            // Enforce `maxmemory-clients` here: one write can answer many clients before any of their
+            // connection tasks runs.
+            self.state.note_bytes(&mut client);
+            drop(client);
+            self.state.shed_clients();
+        }
+        Ok(())
+    }
+
+    /// A blocked command as a unit for another route.
+    fn defer_retry(&mut self, client: &ClientRef, key: &Key) -> Option<Pending> {
+        let owned = client.borrow().blocked.as_ref()?.args.clone();
+        let args = borrowed(&owned);
+        let entry = self.state.table.resolve(&args).ok()?;
+        let mut unit = self.defer(client, entry, (&args, None), Deferral::Turn);
+        unit.wake(key);
+        Some(unit)
+    }
+}
+
+impl Task {
+    /// Tries the clients of a key until it has not been written since they were last tried.
+    async fn serve(&self, key: &Key, first_turn: Ticket) {
+        let mut first_turn = Some(first_turn);
+        while self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take) {
+            let turn = first_turn.take().unwrap_or_else(|| self.server().wake_turn(&self.scheduler, key));
+            turn.granted().await;
+            let may_yield = !self.server().state.take_overdue(key);
+            let mut progress = Progress::default();
+            loop {
+                let Some(client) = self.server().next_blocked(key, &mut progress) else { break };
+                if may_yield && self.server().state.yields_to_peer(&client, key) {
+                    progress.found_nothing();
+                    continue;
+                }
+                let Some(unit) = self.server().defer_retry(&client, key) else { continue };
+                client.borrow_mut().routing.clear_deadline();
+                // Readers consume nothing, so they run concurrently and share round trips.
+                if !unit.writes() {
+                    self.scheduler.dispatch(&client, vec![unit]);
+                    continue;
+                }
+                let flight = Flight::start(&client, std::slice::from_ref(&unit));
+                let outcome = self.run(&client, vec![unit]).await;
+                if client.borrow().blocked.is_some() && client.borrow().unblocked.is_none() {
+                    progress.found_nothing();
+                }
+                flight.end(self, outcome);
+            }
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Returns all of `keys`, or only the one that woke the command.
+    pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
+        data::candidates(self.ready, keys)
+    }
+
+    /// Blocks the client until one of `keys` is written, then reruns the command. Replies `otherwise` after
+    /// `seconds` (0: no timeout), or at once inside a transaction.
+    pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
+        self.wait_as(self.args, keys, seconds, otherwise)
+    }
+
+    /// As [`Call::wait_for`], with other arguments when the command runs again.
+    pub fn wait_as(&mut self, args: &[&[u8]], keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
+        let (reply, wait) =
+            self.in_session(&data::Command::NEW, |call| call.wait_as(args, keys, seconds, otherwise));
+        self.reply_or_block(reply, wait)
+    }
+
+    /// Blocks the client until the key counts are known, then reruns the command.
+    ///
+    /// # Errors
+    /// Fails inside a transaction, which cannot block.
+    pub fn wait_for_count(&mut self) -> Answer<Reply> {
+        let (answer, wait) = self.in_session(&data::Command::NEW, |call| call.wait_for_count());
+        answer.map(|reply| self.reply_or_block(reply, wait))
+    }
+}

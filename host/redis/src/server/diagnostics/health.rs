@@ -1,0 +1,110 @@
+//! The server's conditions. They come from the same states as its replies to `PING`, `ROLE` and `INFO`.
+
+use nokv_net::conditions::{Condition, Reporter, Severity};
+
+use crate::commands::Command;
+use crate::fail::{Answer, Fail};
+use crate::replication::LinkState;
+use crate::server::exec::Server;
+use crate::server::state::State;
+
+#[derive(Default)]
+pub(crate) struct Health {
+    reporter: Reporter,
+    /// The deleted collections that the running cleanup has taken over.
+    pub swept_collections: usize,
+    /// The master of the last handshake, if it is a node of a Redis Cluster.
+    pub shard: Option<(String, u16)>,
+    pub(in crate::server) excess: crate::server::memory::over_limit::Excess,
+    pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
+    pub(in crate::server) standing: Option<super::role_status::SharedStanding>,
+    /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
+    save_warning: std::cell::OnceCell<Option<String>>,
+}
+
+const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: nothing is backed up";
+
+impl State {
+    fn ignores_backup(&self) -> bool {
+        self.health.backup.is_none() && self.config.noted.contains_key("nokv-backup")
+    }
+
+    /// The lines of `INFO persistence` about the continuous backup.
+    pub(crate) fn backup_info(&self) -> String {
+        match self.health.backup.as_ref().and_then(|lines| lines.lock().ok()) {
+            Some(lines) => lines.clone(),
+            None if self.ignores_backup() => {
+                format!("nokv_backup_status:err\r\nnokv_backup_error:{NO_BACKUP}\r\n")
+            }
+            None => String::new(),
+        }
+    }
+
+    fn replication_condition(&self) -> Option<Condition> {
+        // All gateways of a cluster share their role, so no other one would serve.
+        let refuses = (self.loading.is_some() || self.is_stale()) && self.is_standalone();
+        let severity = if refuses { Severity::Unready } else { Severity::Warning };
+        if self.loading.is_some() {
+            return Some(Condition::new("loading", severity, "the server is loading a dump", "wait"));
+        }
+        let Some((host, port)) = &self.config.replicated.master else {
+            let cause = "writes are refused: too few replicas";
+            let action = "start them, or lower min-replicas-to-write";
+            return self
+                .denies_writes()
+                .map(|_| Condition::new("replicas", Severity::Warning, cause, action));
+        };
+        (self.replication.link.state != LinkState::Up).then(|| {
+            let cause = format!("this replica is not in sync with its master at {host}:{port}");
+            Condition::new("master_link", severity, cause, "see INFO replication, and check the master")
+        })
+    }
+
+    fn shard_condition(&self) -> Option<Condition> {
+        let (host, port) = self.health.shard.as_ref()?;
+        (self.health.shard == self.config.replicated.master).then(|| {
+            let cause =
+                format!("{host}:{port} is a node of a Redis Cluster: only the keys of its shard arrive");
+            Condition::new("one_shard", Severity::Warning, cause, "import a dump of each shard instead")
+        })
+    }
+
+    pub(in crate::server) fn report_conditions(&self) {
+        let warning = |name, cause: &str, action| Condition::new(name, Severity::Warning, cause, action);
+        let save = self.health.save_warning.get_or_init(|| self.config.save_warning());
+        let save = if self.config.save.is_empty() { None } else { save.as_deref() };
+        let all = [
+            self.contact_condition(),
+            self.replication_condition(),
+            self.shard_condition(),
+            self.health.excess.condition(),
+            self.ignores_backup()
+                .then(|| warning("backup", NO_BACKUP, "use nokv redis, or take checkpoints")),
+            save.map(|cause| warning("save", cause, "set up a backup")),
+            self.saver
+                .failure
+                .is_some()
+                .then(|| warning("dump", "the last dump has failed", "see the log, then repeat BGSAVE")),
+            self.eraser
+                .has_failed
+                .then(|| warning("erasure", "the last erasure has failed", "see the log, then repeat it")),
+        ];
+        self.health.reporter.report(all.into_iter().flatten().chain(self.link_conditions()));
+    }
+}
+
+impl Server {
+    /// Fails `PING` while a storage failure stops all writes, as Redis does, so that proxies notice.
+    #[inline]
+    pub(in crate::server) fn check_storage(&mut self, command: &Command) -> Answer<()> {
+        if command.name == "ping"
+            && self.state.is_standalone()
+            && let Some(cause) = self.keys.txn().backend().failure()
+        {
+            return Err(Fail::text(format!(
+                "MISCONF the storage has failed; check the disk and restart the server: {cause}"
+            )));
+        }
+        Ok(())
+    }
+}

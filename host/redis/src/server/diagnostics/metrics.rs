@@ -1,0 +1,193 @@
+//! Copies of the counters for other threads. The connection thread refreshes them on its ticks.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use nokv_core::formats::redis::SPACES;
+use nokv_db::stats::{
+    CommandTimes, LatencyHistogram, RedisCommands, RedisKeyspace, RedisMetrics, RedisReplication,
+    RedisSnapshot, RedisWaits,
+};
+use parking_lot::Mutex;
+
+use super::counters::{CommandCounters, Counters};
+use super::latency::SlowLog;
+use crate::commands::{Entry, Table};
+use crate::config::Config;
+use crate::server::exec::Server;
+use crate::server::remote::Event;
+
+/// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
+const TOP_COMMANDS: usize = 8;
+const SLOW_SHOWN_MAX: usize = 16;
+const COMMANDS_EVERY: Duration = Duration::from_millis(500);
+
+/// Paces the copying of command statistics, which costs more than that of the totals.
+#[derive(Default)]
+pub(in crate::server) struct CommandsRefresh {
+    last: Option<Instant>,
+}
+
+impl CommandsRefresh {
+    /// Returns whether a refresh is due, and if so starts the next interval. The first call returns true.
+    pub(in crate::server) fn start_if_due(&mut self) -> bool {
+        let is_due = self.last.is_none_or(|last| last.elapsed() >= COMMANDS_EVERY);
+        if is_due {
+            self.last = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+/// Counters as other threads read them.
+#[derive(Debug, Default)]
+pub struct Shared {
+    totals: Mutex<RedisSnapshot>,
+    commands: Mutex<RedisCommands>,
+    histograms: Mutex<Vec<LatencyHistogram>>,
+    keyspace: Mutex<Option<RedisKeyspace>>,
+    /// `keyspace` was read since the last tick.
+    is_scraped: AtomicBool,
+    pub(in crate::server) waits: Mutex<RedisWaits>,
+    pub(in crate::server) replication: Mutex<Option<RedisReplication>>,
+}
+
+impl RedisMetrics for Shared {
+    fn counts(&self) -> RedisSnapshot {
+        self.totals.lock().clone()
+    }
+
+    fn commands(&self) -> RedisCommands {
+        self.commands.lock().clone()
+    }
+
+    fn histograms(&self) -> Vec<LatencyHistogram> {
+        self.histograms.lock().clone()
+    }
+
+    fn keyspace(&self) -> Option<RedisKeyspace> {
+        self.is_scraped.store(true, Ordering::Relaxed);
+        *self.keyspace.lock()
+    }
+
+    fn replication(&self) -> Option<RedisReplication> {
+        *self.replication.lock()
+    }
+
+    fn waits(&self) -> RedisWaits {
+        self.waits.lock().clone()
+    }
+}
+
+impl Shared {
+    /// Publishes command statistics and slow commands to other threads.
+    pub(in crate::server) fn publish_commands(
+        &self,
+        table: &Table,
+        counters: &Counters,
+        slow: &SlowLog,
+        config: &Config,
+    ) {
+        let called = table.entries().iter().zip(&counters.by_command);
+        let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
+        called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
+        let times = |(entry, counters): &(&Entry, &CommandCounters)| {
+            let ns = |percent| (counters.times.percentile(percent) * 1000.0) as u64;
+            let p50_ns = ns(50.0);
+            let p99_ns = ns(99.0);
+            CommandTimes { command: entry.full.clone(), calls: counters.calls, p50_ns, p99_ns }
+        };
+        let histogram = |(entry, counters): &(&Entry, &CommandCounters)| LatencyHistogram {
+            name: entry.full.clone(),
+            cumulative: counters.times.cumulative().collect(),
+            sum_ns: counters.nanos,
+        };
+        *self.histograms.lock() = called.iter().map(histogram).collect();
+        let slow_from = u64::try_from(config.slow_micros).ok();
+        *self.commands.lock() = RedisCommands {
+            calls: called.iter().map(|(_, counters)| counters.calls).sum(),
+            busy_ns: called.iter().map(|(_, counters)| counters.nanos).sum(),
+            top: called.iter().take(TOP_COMMANDS).map(times).collect(),
+            slow_from_micros: if config.slow_kept > 0 { slow_from } else { None },
+            slow: slow.commands.iter().take(SLOW_SHOWN_MAX).map(|slow| slow.shown.clone()).collect(),
+        };
+    }
+
+    pub(in crate::server) fn publish_totals(&self, table: &Table, counters: &Counters, clients: usize) {
+        let mut shared = self.totals.lock();
+        shared.connections_active = i64::try_from(clients).unwrap_or(i64::MAX);
+        shared.connections_accepted = counters.connections;
+        shared.errors_total = counters.errors;
+        if shared.commands_total != counters.commands {
+            shared.commands_total = counters.commands;
+            for entry in table.entries() {
+                let calls = counters.by_command.get(entry.index).map_or(0, |counters| counters.calls);
+                if calls > 0 {
+                    match shared.commands_per_operation.get_mut(&entry.full) {
+                        Some(count) => *count = calls,
+                        None => {
+                            shared.commands_per_operation.insert(entry.full.clone(), calls);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Publishes counters that are kept anyway. `size` is the data size that counts against `maxmemory`.
+    pub(in crate::server) fn publish_keyspace(&mut self, size: Option<u64>) {
+        if self.state.shared.is_scraped.swap(false, Ordering::Relaxed) {
+            self.state.notify_remote(Event::Scraped);
+        }
+        let keys = self.known_key_count();
+        let counters = &self.state.counters;
+        *self.state.shared.keyspace.lock() = Some(RedisKeyspace {
+            keys,
+            hits: counters.hits,
+            misses: counters.misses,
+            expired: counters.expired,
+            evicted: counters.evicted,
+            maxmemory_bytes: self.state.config.eviction.bytes_max,
+            maxmemory_used_bytes: size,
+        });
+    }
+
+    fn known_key_count(&mut self) -> Option<u64> {
+        if let Some(remote) = self.state.remote_statistics() {
+            let keys: u64 = remote.keys.iter().map(|count| count.keys).sum();
+            return remote.keys_age_ms.is_some().then_some(keys);
+        }
+        let mut keys = 0;
+        for db in 0..SPACES as u8 {
+            let totals = self.keys.totals(db).ok().flatten()?;
+            keys += u64::try_from(totals.keys).unwrap_or(0);
+        }
+        Some(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    fn keyspace_metrics_cover_all_databases() {
+        let mut bench = Bench::new();
+        assert_eq!(bench.run("CONFIG SET maxmemory 1gb"), "+OK");
+        bench.wait_for_size();
+        for command in ["SET a 1", "GET a", "SELECT 3", "SET b 1", "GET a", "GET c"] {
+            bench.run(command);
+        }
+        let size = bench.server.limited_size();
+        bench.server.publish_keyspace(size);
+        let shown = bench.server.state.shared.keyspace().expect("figures");
+        assert_eq!(shown.keys, Some(2));
+        assert_eq!(shown.hits, 1);
+        assert_eq!(shown.misses, 2);
+        assert_eq!(shown.maxmemory_bytes, 1 << 30);
+        assert!(shown.maxmemory_used_bytes.is_some_and(|bytes| bytes > 0));
+    }
+}

@@ -1,0 +1,101 @@
+//! A cluster gateway for simulators, without sockets, threads or timers. The caller supplies streams, runs
+//! tasks and drives ticks.
+//!
+//! Connections and commands run the same code as under [`super::listen`].
+//!
+//! 1. Cluster requests depend only on these calls and the backend, unless a command uses random numbers.
+//! 2. Do not send commands that need their own thread or timer: saving, replication, `MIGRATE`, timed
+//!    blocking.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::background::syncer::SyncHandle;
+use super::clients::client::{Client, ClientRef};
+use super::connection::{Shared, serve_requests};
+use super::exec::{Clock, Server};
+use super::listen::ServeError;
+use super::remote::{self, Later};
+use super::state::{Counters, State};
+use crate::config::Config;
+use crate::store::backend::Backend;
+use crate::store::keyspace::Keyspace;
+
+pub use super::dispatch::Work;
+
+/// A gateway driven by a simulator.
+pub struct Driven(Rc<Shared>);
+
+impl Driven {
+    /// Starts with the default settings. Waits to discover the other gateways until `timeout` completes.
+    ///
+    /// # Errors
+    /// The backend is not a cluster, or cannot be read.
+    pub async fn start(
+        backend: Arc<dyn Backend>,
+        spawn: impl Fn(Later<()>) + 'static,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Self, ServeError> {
+        Self::start_with_workers(backend, spawn, |work| work(), timeout).await
+    }
+
+    /// As [`Driven::start`], but hands blocking work to `start_worker` to run concurrently, instead of
+    /// running it synchronously.
+    ///
+    /// # Errors
+    /// As [`Driven::start`].
+    pub async fn start_with_workers(
+        backend: Arc<dyn Backend>,
+        spawn: impl Fn(Later<()>) + 'static,
+        start_worker: impl Fn(Work) + 'static,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Self, ServeError> {
+        let keys = Keyspace::open(backend.clone(), 0)?;
+        let state = State::new(Config::default()).map_err(ServeError::Store)?;
+        let shared =
+            Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
+        remote::attach(&shared, crate::compat::connector(&backend), start_worker, None, timeout).await?;
+        if shared.server.borrow().state.is_standalone() {
+            return Err(ServeError::Store("the store is no cluster".to_owned()));
+        }
+        Ok(Self(shared))
+    }
+
+    /// Serves a client in a task.
+    pub fn accept(&self, stream: impl AsyncRead + AsyncWrite + 'static) {
+        let state = &mut self.0.server.borrow_mut().state;
+        let id = state.next_client();
+        let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
+        client.user = state.acl.at_start();
+        let shared = self.0.clone();
+        let client = ClientRef::new(client.into());
+        state.clients.insert(id, client.clone());
+        self.0.spawn(async move {
+            serve_requests(&shared, &client, stream).await;
+            shared.server.borrow_mut().forget(&client);
+        });
+    }
+
+    /// Runs the periodic cluster tasks. Call it ten times a second.
+    pub fn tick(&self) {
+        let mut server = self.0.server.borrow_mut();
+        server.refresh_clock();
+        server.state.resize_pool();
+        server.state.watch_requests();
+        server.tick_remote();
+        server.expire_some();
+        server.state.resume_tasks();
+    }
+
+    /// Makes the last writes of an orderly stop.
+    pub fn finish(&self) {
+        self.0.server.borrow_mut().finish();
+    }
+
+    /// The counters since the last call.
+    pub fn take_counters(&self) -> Counters {
+        std::mem::take(&mut self.0.server.borrow_mut().state.counters)
+    }
+}
