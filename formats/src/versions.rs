@@ -55,7 +55,7 @@ pub(crate) const REDIS_COUNTERS: u8 = 1;
 /// Descriptor, keys and values of a typed table: see `host/db/src/typed`.
 pub const TYPED_TABLE: u8 = 1;
 /// Change in an entry of a Raft log, and all rows of a cluster's store: see
-/// `host/proto/proto/nokv/v1/state.proto`.
+/// `host/cluster/proto/proto/nokv/v1/state.proto`.
 pub const CLUSTER_CHANGE: u8 = 1;
 /// Change of a region itself in an entry of a Raft log.
 pub const CLUSTER_STEP: u8 = 2;

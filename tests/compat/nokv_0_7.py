@@ -16,7 +16,7 @@ import threading
 import grpc
 from grpc_tools import protoc
 
-PROTO = pathlib.Path(__file__).parents[2] / "host/proto/proto"
+PROTO = pathlib.Path(__file__).parents[2] / "host/cluster/proto/proto"
 TRIES = 5
 METHODS = ("Get", "BatchGet", "Scan", "Prewrite", "Commit", "BatchRollback", "ResolveLock", "CheckTxnStatus")
 checks = 0

@@ -20,22 +20,22 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("core/flash", "nokv-flash", 5),
     ("host/db", "nokv-db", 5),
     ("host/db/lite", "nokv-lite", 5),
-    ("host/lua", "nokv-lua", 5),
+    ("host/redis/lua", "nokv-lua", 5),
     ("host/net", "nokv-net", 5),
-    ("host/proto", "nokv-proto", 5),
-    ("host/percolator", "nokv-percolator", 5),
-    ("host/raftstore", "nokv-raftstore", 6),
+    ("host/cluster/proto", "nokv-proto", 5),
+    ("host/cluster/percolator", "nokv-percolator", 5),
+    ("host/cluster/raftstore", "nokv-raftstore", 6),
     ("host/redis/data", "nokv-redis-data", 7),
-    ("host/client", "nokv-client", 7),
+    ("host/cluster/client", "nokv-client", 7),
     ("host/redis/executor", "nokv-redis-executor", 8),
     ("host/redis", "nokv-redis", 9),
-    ("host/sim", "nokv-sim", 8),
+    ("host/cluster/sim", "nokv-sim", 8),
     ("host/redis/cluster", "nokv-redis-cluster", 10),
     ("host/metrics", "nokv-metrics", 6),
-    ("host/node", "nokv-node", 12),
-    ("host/archive", "nokv-archive", 7),
-    ("host/location", "nokv-location", 8),
-    ("host/backup", "nokv-backup", 13),
+    ("host/cluster/node", "nokv-node", 12),
+    ("host/backup/embedded", "nokv-archive", 7),
+    ("host/backup/location", "nokv-location", 8),
+    ("host/backup/cluster", "nokv-backup", 13),
     ("host/server", "nokv-server", 13),
     ("host/cli", "nokv-cli", 14),
     ("host", "nokv", 15),
@@ -52,7 +52,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
 
 /// Packages of the workspace that stand in for those of others below the Raft crate: see `[patch.crates-io]`.
 const SHIMS: &[&str] =
-    &["host/raftstore/shims/fxhash", "host/raftstore/shims/protobuf", "host/raftstore/shims/raft-proto"];
+    &["host/cluster/raftstore/shims/fxhash", "host/cluster/raftstore/shims/protobuf", "host/cluster/raftstore/shims/raft-proto"];
 
 /// Folders at the root that are no package.
 const OTHER_FOLDERS: &[&str] = &["docs", "tests", ".cargo", ".ci"];
@@ -75,7 +75,7 @@ const NO_STD: &[&str] = &["formats", "core", "core/flash", "index-skiplist", "in
 /// Dependencies that are part of the design: where each is used, and what for.
 const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("hashbrown", "core", "tables that nothing iterates"),
-    ("hashbrown", "host/lua", "tables of scripts, found by the hash of a value"),
+    ("hashbrown", "host/redis/lua", "tables of scripts, found by the hash of a value"),
     ("crc", "formats", "CRC-32C where no hardware does it, and the oracle of its tests"),
     ("crc", "host/redis", "the slots of Redis Cluster"),
     ("crc", "host/redis/data", "the checksum of RDB files and DUMP payloads"),
@@ -440,7 +440,7 @@ fn every_declared_dependency_is_used() {
 
 #[test]
 fn the_raft_crate_is_known_in_one_folder_only() {
-    let seam = root().join("host/raftstore/src/group/raft");
+    let seam = root().join("host/cluster/raftstore/src/group/raft");
     for file in rust_files(&root().join("host")) {
         let is_allowed =
             file.starts_with(&seam) || SHIMS.iter().any(|shim| file.starts_with(root().join(shim)));

@@ -4,7 +4,7 @@ use self::fixture::{four, region, stop};
 use super::*;
 use crate::commands::cluster::monitor::metrics;
 
-#[path = "../../../../../../node/src/survey/conditions/fixture.rs"]
+#[path = "../../../../../../cluster/node/src/survey/conditions/fixture.rs"]
 mod fixture;
 
 fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
