@@ -110,7 +110,7 @@ pub struct PickOptions {
     pub ingest_tables: usize,
     /// May tables of level 0 move into an ingest set?
     pub use_ingest: bool,
-    /// Inputs from level 0 or an ingest set are added until they have this many bytes.
+    /// Inputs from the upper level or ingest set are added until they have this many bytes.
     pub input_bytes: u64,
     /// A compaction runs for its garbage alone if that is at least this percentage of its input.
     pub dead_percent: u64,

@@ -352,7 +352,31 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if self.splits && is_too_wide(self.version, n, range_of(meta), self.opts) {
             return self.rewrite(from, meta, reason);
         }
-        self.merge_into(from, Vec::from([meta]), n + 1, reason)
+        let taken = if reason == Reason::LevelFull { self.with_enclosed(n, meta) } else { Vec::from([meta]) };
+        self.merge_into(from, taken, n + 1, reason)
+    }
+
+    /// `seed`, and other tables of level `n` that lie within the tables below it, up to the size of those. Sorted
+    /// input leaves many small tables above one large one, and each would otherwise rewrite it.
+    fn with_enclosed(&self, n: u8, seed: &'a TableMeta) -> Vec<&'a TableMeta> {
+        let mut taken = Vec::from([seed]);
+        let next = &self.version.levels()[usize::from(n) + 1];
+        let below = Vec::from_iter(next.overlapping(n + 1, &range_of(seed)).map(TableInfo::meta));
+        let Some((smallest, largest)) = key_span(&below) else { return taken };
+
+        let bytes_max = sum(below.iter().map(|meta| meta.file_bytes)).min(self.opts.input_bytes);
+        let mut bytes = seed.file_bytes;
+        let level = &self.version.levels()[usize::from(n)];
+        for meta in level.overlapping(n, &(smallest..=largest)).map(TableInfo::meta) {
+            let is_enclosed =
+                smallest <= meta.props.smallest.as_ref() && meta.props.largest.as_ref() <= largest;
+            let fits = bytes.saturating_add(meta.file_bytes) <= bytes_max;
+            if is_enclosed && fits && meta.id != seed.id && !self.busy.holds(meta.id) {
+                bytes += meta.file_bytes;
+                taken.push(meta);
+            }
+        }
+        taken
     }
 
     /// Builds a compaction of `taken` from `from` into level `to`, adding the overlapping tables there.
