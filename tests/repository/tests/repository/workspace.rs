@@ -51,8 +51,11 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
 ];
 
 /// Packages of the workspace that stand in for those of others below the Raft crate: see `[patch.crates-io]`.
-const SHIMS: &[&str] =
-    &["host/cluster/raftstore/shims/fxhash", "host/cluster/raftstore/shims/protobuf", "host/cluster/raftstore/shims/raft-proto"];
+const SHIMS: &[&str] = &[
+    "host/cluster/raftstore/shims/fxhash",
+    "host/cluster/raftstore/shims/protobuf",
+    "host/cluster/raftstore/shims/raft-proto",
+];
 
 /// Folders at the root that are no package.
 const OTHER_FOLDERS: &[&str] = &["docs", "tests", ".cargo", ".ci"];
