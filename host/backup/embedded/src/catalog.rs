@@ -20,6 +20,8 @@ pub struct Catalog {
     pub base_bytes: Vec<u64>,
     /// Who wrote each base; empty if that is unknown.
     pub base_hosts: Vec<String>,
+    /// Each host that took over the writing, with its first moment. Empty in a [listing](Archive::listing).
+    pub hosts: Vec<(String, u64)>,
     /// The last moment that was stored, even if it is lost.
     pub latest: Option<u64>,
     /// Later changes are stored, but the first base of their history is unfinished.
@@ -111,9 +113,11 @@ impl<D: Vfs> Archive<D> {
         Ok(self.has_base()? || !list(&self.fs, &self.pieces_dir())?.is_empty())
     }
 
-    /// Finds missing files, but reads only the descriptions of the bases.
+    /// Finds missing files, but reads only the descriptions of the bases, and one change file for each host.
     pub fn catalog(&self) -> Result<Catalog> {
-        self.without_races(|| self.list_once(true))
+        let mut catalog = self.without_races(|| self.list_once(true))?;
+        catalog.hosts = self.turns(&catalog)?;
+        Ok(catalog)
     }
 
     /// As [`Archive::catalog`], from listings alone. A restore finds a damaged base when it tries it.
@@ -177,6 +181,7 @@ impl<D: Vfs> Archive<D> {
             has_unfinished_base: unfinished.iter().rfind(is_later).is_some(),
             base_bytes: vec![0; bases.len()],
             base_hosts: vec![String::new(); bases.len()],
+            hosts: Vec::new(),
             pieces: BTreeMap::new(),
             plan,
             damage,

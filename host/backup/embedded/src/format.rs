@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! WRITER                                             header `Holder`; no restore needs it
+//! SUCCESSOR, PREDECESSOR                             empty; locked during the handover of a directory
 //! HISTORY-FIRST-MS.base                              header `Base`; its body is the engine's manifest
 //! pieces/HASH                                        up to 4 MiB of a table or a value-log segment
 //! changes/SHARD/HISTORY-NUMBER-FROM-TO-HAS_BASE.log  header `Changes`; its body is operations as in the WAL
@@ -100,6 +101,18 @@ pub(crate) struct Changes {
     /// each history.
     #[serde(default)]
     pub(crate) writers: (u64, u64),
+    /// `None` up to release 0.7.
+    #[serde(default)]
+    pub(crate) author: Option<Author>,
+}
+
+/// Who wrote a change file.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Author {
+    /// As in a [`Base`].
+    pub(crate) host: String,
+    /// That host has written every file of the history from this number on.
+    pub(crate) first_file: u64,
 }
 
 /// The state of the database from a time on.

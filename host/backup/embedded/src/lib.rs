@@ -6,6 +6,7 @@
 //! files     writes and reads whole files, for both kinds
 //! format    the names and contents of an embedded database's backup
 //! catalog   lists and verifies it
+//! hosts     says who wrote which of its moments
 //! restore   turns it into a database
 //! prune     removes what is older than the retention period
 //! writer    follows an open database
@@ -19,6 +20,7 @@ mod catalog;
 #[doc(hidden)]
 pub mod files;
 mod format;
+mod hosts;
 #[doc(hidden)]
 pub mod plan;
 mod prune;

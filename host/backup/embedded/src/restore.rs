@@ -31,7 +31,7 @@ const BATCH_BYTES: usize = 16 << 10;
 /// The result of a restore.
 #[derive(Debug, Clone)]
 pub struct Restored {
-    /// Who wrote that history; empty if that is unknown.
+    /// Who wrote that moment; empty if that is unknown.
     pub host: String,
     /// The time of the base that it began with.
     pub base_unix_ms: u64,
@@ -226,12 +226,12 @@ impl<D: Vfs> Archive<D> {
             write_manifest(fs, &staging, &manifest)?;
             let db = Db::open_on(fs.clone(), options.clone())?;
             let first = db.published_seq().0;
-            self.replay(catalog, route, &base, at, &db, advance)?;
+            let host = self.replay(catalog, route, &base, at, &db, advance)?.unwrap_or(base.host);
             let seq = db.published_seq().0;
             db.close()?;
             drop(db);
             publish(fs, dir)?;
-            Ok(Restored { host: base.host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
+            Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
         })
     }
 
@@ -271,6 +271,7 @@ impl<D: Vfs> Archive<D> {
         )
     }
 
+    /// Returns the host of the moment, if a change file names it.
     fn replay<V: Vfs>(
         &self,
         catalog: &Catalog,
@@ -279,8 +280,8 @@ impl<D: Vfs> Archive<D> {
         at: u64,
         db: &Db<V>,
         advance: &mut dyn FnMut(u64),
-    ) -> Attempt<()> {
-        let Some(last) = route.changes.clone().next_back() else { return Ok(()) };
+    ) -> Attempt<Option<String>> {
+        let Some(last) = route.changes.clone().next_back() else { return Ok(None) };
         let read =
             |index: usize| self.read_changes(catalog.changes[index].0).map_err(of_part(Part::Changes(index)));
         let incomplete =
@@ -311,6 +312,12 @@ impl<D: Vfs> Archive<D> {
             advance(bytes);
             Ok(apply(db, name, header.since, &ops, mark.seq)?)
         })?;
-        if db.published_seq().0 == mark.seq { Ok(()) } else { Err(incomplete().into()) }
+        if db.published_seq().0 != mark.seq {
+            return Err(incomplete().into());
+        }
+
+        // At the time of the base itself, the file after it adds nothing.
+        let is_of_file = at > catalog.bases[route.base].unix_ms;
+        Ok(header.author.filter(|_| is_of_file).map(|author| author.host))
     }
 }

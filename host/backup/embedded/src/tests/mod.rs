@@ -15,6 +15,8 @@ use crate::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer};
 
 mod bucket;
 mod cases;
+mod full;
+mod hosts;
 mod model;
 mod owners;
 mod restarts;
@@ -108,8 +110,13 @@ struct Server {
 
 impl Server {
     fn start(disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
+        Self::start_in("db", disk, store, now_ms, policy)
+    }
+
+    fn start_in(dir: &str, disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
         let (clock, store) = (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store));
-        let db = open_db(disk.clone(), Options { clock: Some(clock.clone()), ..options() })?;
+        let db =
+            open_db(disk.clone(), Options { clock: Some(clock.clone()), work_dir: dir.into(), ..options() })?;
         let (archive, timeline) = (Archive::new(store.clone(), "backup"), Timeline::resume(&db)?);
         let mut claim = Claim::new(db.clone(), timeline.clone(), policy, 96 << 10);
         let writer = match claim.poll(&archive, 0, &Standing::default())? {

@@ -4,13 +4,15 @@
 use std::sync::Arc;
 
 use nokv_core::clock::ManualClock;
-use nokv_db::{Db, Options};
+use nokv_db::{Db, Options, Vfs};
 use nokv_testkit::{AnyFs, Rng, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::bucket::Bucket;
 use super::cases::HOURLY;
 use super::{DAY_MS, content, options, restore_to};
+use crate::files::write_file;
+use crate::format::{Format, encode};
 use crate::{Archive, Claim, Outcome, Standing, Timeline, Wait, Writer, is_taken};
 
 struct Process {
@@ -143,7 +145,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.rng.below(8) {
+        match self.rng.below(9) {
             0 => self.snapshots.push(self.processes[self.rng.index(2)].disk.kill_clone()),
             // A copy starts while the master is idle or busy, on a fast or a slow link.
             1 | 2 if !self.snapshots.is_empty() => {
@@ -188,6 +190,20 @@ impl World {
                 self.start(0, disk);
                 self.settle(14);
             }
+            // The master hangs, and its promoted replica is lost while it waits for the directory.
+            7 if self.bucket.capabilities().directory_sync => {
+                self.promote_replica();
+                self.processes[0].run(usize::MAX);
+                self.processes.remove(0);
+                if self.rng.below(2) == 0 {
+                    let disk = self.processes[0].disk.kill_clone();
+                    self.processes.remove(0);
+                    self.start(0, disk);
+                }
+                self.start(1, MemFs::new());
+                self.link();
+                self.settle(2);
+            }
             _ => {
                 let disk = self.processes.remove(0).disk.kill_clone();
                 self.start(0, disk);
@@ -224,4 +240,95 @@ fn a_copy_takes_over_on_request_only_after_the_writer_has_stopped() {
         world.processes[0].standing.requests += 1;
         world.settle(14);
     }
+}
+
+/// The replica has asked for the directory, and the old master has unlocked it.
+fn world_with_waiting_successor() -> World {
+    let mut world = World::new(1);
+    world.promote_replica();
+    world.processes.iter_mut().for_each(|process| process.run(usize::MAX));
+    world.clock.advance_ms(2000);
+    world.processes[1].run(usize::MAX);
+    assert!(world.processes.iter().all(|process| process.writer.is_none()));
+    world
+}
+
+#[test]
+fn the_old_master_waits_for_a_slow_successor_and_takes_over_from_a_dead_one() {
+    let mut world = world_with_waiting_successor();
+    for _ in 0..30 {
+        world.clock.advance_ms(10_000);
+        world.processes[1].run(usize::MAX);
+        assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+    }
+    world.processes.remove(0);
+    world.settle(1);
+}
+
+#[test]
+fn a_copy_leaves_the_directory_of_a_dead_successor_to_the_running_master() {
+    let mut world = world_with_waiting_successor();
+    world.processes.remove(0);
+    world.start(1, world.processes[0].disk.kill_clone());
+    world.processes[1].run(usize::MAX);
+    assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+    world.settle(1);
+}
+
+#[test]
+fn the_old_master_leaves_the_directory_to_a_successor_that_has_written_to_it() {
+    let mut world = world_with_waiting_successor();
+    world.processes[1].run(usize::MAX);
+    world.processes[0].run(usize::MAX);
+    world.processes.remove(0);
+    (0..15).for_each(|_| world.tick(true, usize::MAX));
+    assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+}
+
+#[test]
+fn a_successor_that_restarts_while_it_waits_gets_the_directory() {
+    let mut world = World::new(1);
+    world.promote_replica();
+    world.processes[0].run(usize::MAX);
+    let disk = world.processes.remove(0).disk.kill_clone();
+    world.start(0, disk);
+    world.processes[0].run(usize::MAX);
+    world.clock.advance_ms(2000);
+    (0..2).for_each(|_| world.processes[1].run(usize::MAX));
+    assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+    world.settle(1);
+}
+
+#[test]
+fn a_successor_of_release_0_7_counts_as_gone_after_two_minutes() {
+    let mut world = world_with_waiting_successor();
+    let (mut holder, _) = world.processes[0].archive.read::<serde_json::Value>("backup", "WRITER").unwrap();
+    holder.as_object_mut().unwrap().remove("has_successor_lock").unwrap();
+    let record = encode(Format::First, "WRITER".to_owned(), &holder, &[]);
+    write_file(&world.bucket.files, "backup", "WRITER", &record).unwrap();
+    world.processes.remove(0);
+
+    (0..12).for_each(|_| world.tick(true, usize::MAX));
+    assert_eq!(world.processes[0].wait, Some(Wait::ForQuiet));
+    world.settle(1);
+}
+
+#[test]
+fn a_delayed_record_of_a_stop_does_not_take_the_bucket_from_the_next_writer() {
+    let mut world = World::new(0);
+    let stopped = world.processes.remove(0).stop();
+    let delayed = world.bucket.files.contents("backup/WRITER").unwrap();
+    world.start(1, stopped.kill_clone());
+    world.processes.swap(0, 1);
+    world.promote_replica();
+    world.processes.truncate(1);
+    world.settle(2);
+
+    write_file(&world.bucket.files, "backup", "WRITER", &delayed).unwrap();
+    world.start(1, stopped);
+    for _ in 0..15 {
+        world.settle(1);
+        assert!(world.processes[1].writer.is_none());
+    }
+    assert_ne!(world.bucket.files.contents("backup/WRITER").unwrap(), delayed);
 }

@@ -7,7 +7,7 @@ use nokv_testkit::open_db;
 use nokv_vfs_mem::{MemFs, Rule};
 
 use super::cases::{HOURLY, paths, restarted, server, write};
-use super::{HOUR_MS, Server, content, options};
+use super::{HOUR_MS, Server, content, options, renew};
 use crate::files::write_file;
 
 /// Also checks the latest moment.
@@ -32,6 +32,27 @@ fn a_restart_stores_the_moments_of_an_outage_without_a_base() {
     let server = restarted(&server);
     assert_eq!(paths(&server, ".base").len(), 1);
     assert!(server.store.bytes_read() < 5000 + (20 << 10), "descriptions, and the last change file");
+    assert!(states.into_iter().all(|(at, state)| server.restore(at).unwrap() == Some(state)));
+}
+
+#[test]
+fn a_restart_after_an_outage_uploads_each_renewed_value_once() {
+    let (mut server, mut states) = (server(HOURLY), Vec::new());
+    server.store.add_rule(Rule::any(IoErrorKind::Other).sticky());
+    for turn in 0..30 {
+        server.clock.advance_ms(1000);
+        (10..20).for_each(|key| renew(&server.db, &[key], server.now() + HOUR_MS).unwrap());
+        // A new value of a renewed key must still be uploaded.
+        if turn % 10 == 5 {
+            server.db.set(&[10], &[turn; 3000]).unwrap();
+        }
+        assert!(server.writer.step().is_err());
+        states.push((server.now(), content(&server.db)));
+    }
+
+    let server = restarted(&server);
+    assert_eq!(paths(&server, ".base").len(), 1);
+    assert!(server.writer.written_bytes() < 2 * 10 * 4000, "{}", server.writer.written_bytes());
     assert!(states.into_iter().all(|(at, state)| server.restore(at).unwrap() == Some(state)));
 }
 

@@ -6,8 +6,9 @@
 
 use nokv_db::{Db, Result, Vfs};
 
+use super::handover::{Handover, Side};
 use super::history::{History, random};
-use super::holder::{Holder, Membership, host_of};
+use super::holder::{End, Holder, Membership, host_of};
 use super::rule::{Activity, LastWriter, Role, Verdict, Wait, decide};
 use super::target::taken;
 use super::{Destination, Policy, Timeline, UNMOUNTED, Writer, is_taken};
@@ -18,6 +19,8 @@ use crate::format::{Archive, BaseName};
 const QUIET_MS: u64 = 120_000;
 /// How often the writer of a directory looks for a successor.
 const SUCCESSOR_POLL_MS: u64 = 1000;
+/// How often the writer of a bucket checks that the record still names it.
+const RECORD_POLL_MS: u64 = 60_000;
 /// A replica doubts that the writer is its master once their ids have differed for this long.
 const ID_DELAY_MS: u64 = 30_000;
 const DATABASES_MAX: usize = 64;
@@ -66,6 +69,9 @@ pub struct Claim<V: Vfs> {
     /// This process has drawn its tenure, and has not waited since.
     has_new_tenure: bool,
     has_seen_writer: bool,
+    /// Another server was waiting for the directory's lock at the last look.
+    has_seen_successor: bool,
+    handover: Handover,
     /// The address when the watch began, and that time.
     watch: Option<(Fingerprint, u64)>,
     /// This replica's id while the writer records another, and since when.
@@ -92,6 +98,8 @@ impl<V: Vfs> Claim<V> {
             is_requested: false,
             has_new_tenure: false,
             has_seen_writer: false,
+            has_seen_successor: false,
+            handover: Handover::default(),
             watch: None,
             unrecorded_id: None,
         }
@@ -125,11 +133,16 @@ impl<V: Vfs> Claim<V> {
         if std::mem::replace(&mut self.requests, standing.requests) != standing.requests {
             self.is_requested = true;
             self.has_seen_writer = false;
+            self.has_seen_successor = false;
             self.watch = None;
         }
         self.check_mounted(archive)?;
         let bases = archive.checked_base_names()?;
         self.holder = archive.holder()?;
+        if self.holder.as_ref().is_none_or(|holder| !holder.awaits_lock) {
+            self.handover.leave();
+        }
+
         let role = self.role(standing);
         let last = self.last_writer_of(archive, &bases, standing)?;
         let verdict = match decide(role, last, Activity::Unknown) {
@@ -152,22 +165,38 @@ impl<V: Vfs> Claim<V> {
         match locked {
             // Another server has taken the address since the proof. It takes the lock back.
             Ok(_) if verdict == Verdict::Take && archive.holder()? != self.holder => Err(taken(&archive.dir)),
-            Ok(writer) => {
+            Ok(mut writer) => {
                 let holder = self.as_holder(standing, last, database);
-                self.announce(&writer.target.archive, holder, standing)?;
+                // A prune stores nothing, so it need not wait for the record. It has the lock.
+                writer.pruning_if_full(|writer| {
+                    self.announce(&writer.target.archive, holder.clone(), standing)
+                })?;
                 self.is_requested = false;
                 self.has_seen_writer = false;
+                self.has_seen_successor = false;
+                self.handover.leave();
                 self.watch = None;
                 Ok(Outcome::Writer(Box::new(writer)))
             }
             Err(error) if is_taken(&error) && verdict == Verdict::Succeed => {
-                let holder = Holder { awaits_lock: true, ..self.as_holder(standing, last, database) };
+                // ORDER: the lock comes before the record, or this server would pass for dead.
+                let has_successor_lock = self.handover.join(archive, Side::Successor)?;
+                let holder = Holder {
+                    awaits_lock: true,
+                    has_successor_lock,
+                    ..self.as_holder(standing, last, database)
+                };
                 self.announce(archive, holder, standing)?;
                 Err(error)
             }
             Err(error) if is_taken(&error) && last != LastWriter::Itself => {
                 self.has_seen_writer = true;
                 Ok(self.wait(Wait::ForOperator, standing))
+            }
+            // This server may have been restarted while it waited.
+            Err(error) if is_taken(&error) && self.holder.as_ref().is_some_and(|own| own.awaits_lock) => {
+                self.handover.join(archive, Side::Successor)?;
+                Err(error)
             }
             Err(error) => Err(error),
         }
@@ -183,7 +212,8 @@ impl<V: Vfs> Claim<V> {
         // A history that has ended stores no changes until the next base begins.
         let seems_quiet = !writer.is_continuous() && self.holder.as_ref().is_some_and(is_old);
         let is_due = !is_current || seems_quiet || self.promotions != standing.promotions;
-        if is_due || self.now_ms() >= self.read_ms + SUCCESSOR_POLL_MS {
+        let is_due = is_due || self.is_record_overwritten(archive)?;
+        if has_true_lock(archive) && (is_due || self.now_ms() >= self.read_ms + SUCCESSOR_POLL_MS) {
             self.check_for_successor(archive)?;
         }
         self.requests = standing.requests;
@@ -197,17 +227,35 @@ impl<V: Vfs> Claim<V> {
     /// Records a clean stop. The next start of this database then need not wait, whatever happens to it
     /// meanwhile.
     pub fn release<D: Vfs>(&mut self, writer: Writer<D, V>) -> Result<()> {
-        self.check_for_successor(&writer.target.archive)?;
+        let archive = &writer.target.archive;
+        self.check_for_successor(archive)?;
+        let history = writer.history.as_ref().filter(|_| !has_true_lock(archive));
+        let end_at_stop = history.map(|history| End { files: history.files, stored_ms: history.stored_ms });
         self.membership.stop = Some(random());
         self.membership.save(&self.db);
-        let holder = Holder { stop: self.membership.stop, ..self.holder.take().unwrap_or_default() };
-        writer.target.archive.set_holder(&holder)
+        let holder =
+            Holder { stop: self.membership.stop, end_at_stop, ..self.holder.take().unwrap_or_default() };
+        archive.set_holder(&holder)
+    }
+
+    /// In a bucket without conditional writes, a delayed request of the last writer can replace the record.
+    /// Writing it again fails unless this server still has the lock.
+    fn is_record_overwritten(&mut self, archive: &Archive<impl Vfs>) -> Result<bool> {
+        if has_true_lock(archive) || self.now_ms() < self.read_ms + RECORD_POLL_MS {
+            return Ok(false);
+        }
+        self.read_ms = self.now_ms();
+        Ok(archive.holder()? != self.holder)
     }
 
     fn check_for_successor(&mut self, archive: &Archive<impl Vfs>) -> Result<()> {
         if has_true_lock(archive)
             && archive.holder()?.is_some_and(|holder| holder.tenure != self.membership.tenure)
         {
+            // ORDER: before the directory is unlocked, so that no copy takes it if the successor is lost.
+            if let Err(error) = self.handover.join(archive, Side::Predecessor) {
+                tracing::warn!(%error, "the backup cannot mark its handover; it stops all the same");
+            }
             return Err(taken(&archive.dir));
         }
         self.read_ms = self.now_ms();
@@ -289,10 +337,10 @@ impl<V: Vfs> Claim<V> {
     fn was_last_writer(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
         match &self.holder {
             Some(holder) if holder.tenure != self.membership.tenure => Ok(false),
-            Some(holder)
-                if holder.awaits_lock || (holder.stop.is_some() && holder.stop == self.membership.stop) =>
-            {
-                Ok(true)
+            Some(holder) if holder.awaits_lock => Ok(true),
+            // A delayed record of the stop may have replaced that of a later writer.
+            Some(holder) if holder.stop.is_some() && holder.stop == self.membership.stop => {
+                holder.end_at_stop.map_or(Ok(true), |end| Ok(!archive.has_changes_after(end, bases)?))
             }
             _ => History::noted(&self.timeline)
                 .map_or(Ok(self.has_new_tenure), |own| own.is_latest(archive, bases)),
@@ -300,14 +348,28 @@ impl<V: Vfs> Claim<V> {
     }
 
     fn activity(&mut self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<Activity> {
-        self.has_seen_writer |=
-            !self.is_requested && self.holder.as_ref().is_some_and(|holder| holder.awaits_lock);
+        let successor = self.holder.as_ref().filter(|holder| holder.awaits_lock && !self.is_requested);
+        let has_successor_lock = successor.map(|holder| holder.has_successor_lock);
+        // A successor that no longer waits has become the writer.
+        self.has_seen_writer |= self.has_seen_successor && successor.is_none();
+        self.has_seen_successor = successor.is_some();
         if self.has_seen_writer {
             return Ok(Activity::Live);
         }
-        if has_true_lock(archive) {
-            return Ok(Activity::Quiet);
+
+        match has_successor_lock {
+            // If the successor is lost, the writer that has made way for it comes first.
+            Some(_) if self.handover.has_other(archive, Side::Predecessor)? => Ok(Activity::Live),
+            Some(true) if self.handover.has_other(archive, Side::Successor)? => Ok(Activity::Live),
+            Some(true) => Ok(Activity::Quiet),
+            // If it lives, it tries the directory's lock at least twice a minute.
+            Some(false) => self.watch_files(archive, bases),
+            None if has_true_lock(archive) => Ok(Activity::Quiet),
+            None => self.watch_files(archive, bases),
         }
+    }
+
+    fn watch_files(&mut self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<Activity> {
         let now_ms = self.now_ms();
         let base = bases.last().copied();
         let fingerprint = (self.holder.clone(), base, archive.count_changes_after(base)?);
@@ -330,6 +392,10 @@ impl<V: Vfs> Claim<V> {
     fn wait<D: Vfs>(&mut self, wait: Wait, standing: &Standing) -> Outcome<D, V> {
         self.timeline.abandon(&self.db, "another server, or another copy of this database, wrote to it last");
         self.has_new_tenure = false;
+        // Only a master that has made way may get the directory back.
+        if standing.is_replica || self.handover.is(Side::Successor) {
+            self.handover.leave();
+        }
         self.is_requested &= wait == Wait::ForQuiet;
         let now_ms = self.now_ms();
         let holder_id = self.holder.as_ref().and_then(|holder| holder.replication_ids.first());
@@ -361,10 +427,12 @@ impl<V: Vfs> Claim<V> {
         }
         Holder {
             awaits_lock: false,
+            has_successor_lock: false,
             unix_ms: self.db.engine().wall_ms(),
             host: host_of(&self.db),
             tenure: self.membership.tenure,
             stop: None,
+            end_at_stop: None,
             databases,
             is_replica: standing.is_replica,
             replication_ids: standing.replication_ids.clone(),

@@ -14,13 +14,17 @@ use nokv_core::vfs::join;
 use nokv_db::{Db, Kind, Result, Seq, Vfs, WriteBatch};
 use serde::{Deserialize, Serialize};
 
+use super::holder::host_of;
 use super::records::{Destination, to_json};
+use super::renewals::Renewals;
 use super::target::taken;
 use super::timeline::{Position, States, Timeline};
 use super::{FILE_BYTES, Target, UPLOADS_MAX};
 use crate::catalog::{longest_branches, plan_of};
 use crate::files::{create_dir, is_damage, missing};
-use crate::format::{Archive, BaseName, Changes, ChangesName, Families, Format, Mark, SHARD_RUN, encode};
+use crate::format::{
+    Archive, Author, BaseName, Changes, ChangesName, Families, Format, Mark, SHARD_RUN, encode,
+};
 
 /// How often new changes are stored.
 const INTERVAL_MS: u64 = 1000;
@@ -45,10 +49,15 @@ pub(super) struct History {
     seq: u64,
     state: Option<(Mark, Families)>,
     pub(super) last_writer: u64,
+    /// That of the last file.
+    #[serde(default)]
+    author: Option<Author>,
     /// A failed write may have taken effect, so it is repeated with the same name and content.
     unsent: Vec<Unsent>,
     #[serde(skip, default = "random")]
     writer: u64,
+    #[serde(skip)]
+    renewals: Renewals,
     /// Its newest complete base.
     #[serde(skip)]
     pub(super) base: Option<BaseName>,
@@ -138,8 +147,10 @@ impl History {
             seq: seq.0,
             state: None,
             last_writer: 0,
+            author: None,
             unsent: Vec::new(),
             writer: random(),
+            renewals: Renewals::default(),
             base: None,
             cut: None,
             is_behind: false,
@@ -155,6 +166,7 @@ impl History {
         bases: &[BaseName],
     ) -> Result<Option<Self>> {
         let Some(mut own) = Self::noted(timeline) else { return Ok(None) };
+        own.renewals = Renewals::resume(&target.db);
         own.cut = own.reconcile(target, bases)?;
         match own.cut {
             None => own.base = bases.last().copied().filter(|base| base.history == own.id),
@@ -343,13 +355,21 @@ impl History {
         while bodies.len() < target.window.files
             && bodies.last().is_none_or(|last| seq < until && last.bytes() >= FILE_BYTES)
         {
-            let ops = read_log(&target.db, seq, until)?;
+            let keeps_value = |seq, pointer: &[u8]| self.renewals.keeps_value(&target.db, seq, pointer);
+            let ops = read_log_omitting(&target.db, seq, until, &keeps_value)?;
             seq += ops.len() as u64;
             bodies.push(ops);
         }
         self.is_behind = seq < until || bodies.len() > 1;
         // The read stopped before `until` although the file had space, so the log lacks the next write.
         let is_cut = seq < until && bodies.len() == 1 && bodies[0].bytes() < FILE_BYTES;
+
+        // The history may have begun on another machine, or in another directory.
+        let host = host_of(&target.db);
+        if self.author.as_ref().is_none_or(|author| author.host != host) {
+            self.author = Some(Author { host, first_file: self.files });
+        }
+
         {
             let states = &mut *timeline.0.lock();
             bodies.iter().for_each(|ops| self.add_file(ops, states));
@@ -370,7 +390,7 @@ impl History {
         let id = xxhash_rust::xxh3::xxh3_64_with_seed(ops.encoded(), self.writer ^ self.last_writer);
         let writers = (std::mem::replace(&mut self.last_writer, id), id);
         let (marks, families) = self.state.clone().into_iter().unzip();
-        let mut header = Changes { since: self.seq, marks, families, writers };
+        let mut header = Changes { since: self.seq, marks, families, writers, author: self.author.clone() };
         self.seq += ops.len() as u64;
         self.bytes_since_base += ops.bytes() as u64;
         let (from_ms, to_ms) = match self.unsent.last() {

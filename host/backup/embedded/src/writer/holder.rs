@@ -1,5 +1,6 @@
 //! What an address says about its last writer, and what a database remembers about its part in that.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use nokv_db::{Db, Result, Vfs};
@@ -20,14 +21,28 @@ pub(super) struct Holder {
     pub tenure: u64,
     /// It waits for the previous writer to unlock the directory.
     pub awaits_lock: bool,
+    /// It has the [successor's lock](super::handover) while it waits. Release 0.7 does not take that.
+    #[serde(default)]
+    pub has_successor_lock: bool,
     /// It changes with each write, so a writer that stores no changes can show that it lives.
     pub unix_ms: u64,
     /// Drawn at a clean stop, and cleared at the next start.
     pub stop: Option<u64>,
+    /// How far the backup had come at that stop. `None` in a directory, and in release 0.7.
+    #[serde(default)]
+    pub end_at_stop: Option<End>,
     /// The ids of the databases that have had the address, the present one first.
     pub databases: Vec<u64>,
     pub is_replica: bool,
     pub replication_ids: Vec<String>,
+}
+
+/// Where the changes of a history end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct End {
+    /// The number of the next file.
+    pub files: u64,
+    pub stored_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -66,6 +81,14 @@ impl<D: Vfs> Archive<D> {
             HOLDER_FILE,
             &encode(Format::First, HOLDER_FILE.to_owned(), holder, &[]),
         )
+    }
+
+    /// Whether a server has stored later changes. They would continue that history, begin another one, or
+    /// follow the last base.
+    pub(super) fn has_changes_after(&self, end: End, bases: &[BaseName]) -> Result<bool> {
+        let numbers = [end.files, 0, bases.last().map_or(0, |base| base.first_changes)];
+        let shards = BTreeSet::from(numbers.map(|number| number / SHARD_RUN % SHARDS));
+        Ok(self.changes_in(shards)?.iter().any(|(name, _)| name.to_ms > end.stored_ms))
     }
 
     /// The number of change files that follow `base`, in its own history or in one that has no base yet.

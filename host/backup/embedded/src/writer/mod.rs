@@ -30,10 +30,12 @@ use crate::plan::Pruned;
 use crate::prune::{PieceUsers, Prune};
 
 mod claim;
+mod handover;
 mod history;
 mod holder;
 mod oldest;
 mod records;
+mod renewals;
 mod rule;
 mod steps;
 mod target;
@@ -291,6 +293,34 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// Takes one base, reads back all pieces that it shares, and prunes. Returns the time of the base.
     pub fn take_base(&mut self, progress: Progress<'_>) -> Result<u64> {
+        let unix_ms = self.pruning_if_full(|writer| writer.upload_base(progress))?;
+        self.prune_now()?;
+        Ok(unix_ms)
+    }
+
+    /// Runs `write`. If the destination is full, prunes it, which needs no space, and runs `write` again.
+    fn pruning_if_full<T>(&mut self, mut write: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+        match write(self) {
+            Err(error) if error.is_no_space() => self.prune_now()?,
+            written => return written,
+        }
+        write(self).inspect_err(|_| {
+            if let Err(error) = &self.pruned {
+                tracing::warn!(%error, "the backup's destination is full, and its prune fails");
+            }
+        })
+    }
+
+    /// No other job may be under way. The outcome is in [`Writer::pruned`].
+    fn prune_now(&mut self) -> Result<()> {
+        self.begin_prune();
+        while self.job.is_some() {
+            self.step_job()?;
+        }
+        Ok(())
+    }
+
+    fn upload_base(&mut self, progress: Progress<'_>) -> Result<u64> {
         let history = self.next_history();
         let db = self.target.db.clone();
         present(&db)?.ok_or(Error::Busy(LOADING))?;
@@ -302,10 +332,6 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             progress(upload.done_bytes(), upload.base.bytes());
         }
         upload.finish(&mut self.target)?;
-        self.begin_prune();
-        while self.job.is_some() {
-            self.step_job()?;
-        }
         Ok(unix_ms)
     }
 

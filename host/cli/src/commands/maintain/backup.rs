@@ -68,9 +68,6 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
     let mut hosts = Vec::new();
     let restorable = std::collections::BTreeSet::from_iter(catalog.plan.base_times());
     for ((base, bytes), host) in catalog.plan.bases.iter().zip(&catalog.base_bytes).zip(&catalog.base_hosts) {
-        if !host.is_empty() && hosts.last().is_none_or(|(last, _)| *last != host) {
-            hosts.push((host, base.at));
-        }
         let size = if base.is_damaged { "damaged".to_owned() } else { output::bytes(*bytes) };
         let age = whole_seconds(now_unix_ms().saturating_sub(base.at) / 1000);
         lines.push(format!("backup at {}: {size}; {age} ago", exact_date(base.at)));
@@ -80,11 +77,10 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
         }
         backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": !is_restorable, "host": host}));
     }
-    lines.extend(
-        hosts
-            .iter()
-            .map(|(host, at)| format!("written by {} since {}", host.escape_debug(), exact_date(*at))),
-    );
+    for (host, at) in &catalog.hosts {
+        lines.push(format!("written by {} since {}", host.escape_debug(), exact_date(*at)));
+        hosts.push(json!({"host": host, "since": exact_date(*at), "since_unix_ms": at}));
+    }
     let mut end = None;
     for (from, to) in catalog.plan.periods().into_iter().map(std::ops::RangeInclusive::into_inner) {
         let gap_ms = end.replace(to).and_then(|end| from.checked_sub(end));
@@ -94,7 +90,7 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
             json!({"from": exact_date(from), "to": exact_date(to), "from_unix_ms": from, "to_unix_ms": to}),
         );
     }
-    (lines, json!({"backups": backups, "periods": periods}))
+    (lines, json!({"backups": backups, "periods": periods, "hosts": hosts}))
 }
 
 const UNFINISHED: &str =
