@@ -4,11 +4,16 @@
 
 use std::error::Error as _;
 
-use nokv_core::vfs::IoErrorKind::{self, AlreadyExists, InvalidInput, NotFound, Other, PermissionDenied};
+use nokv_core::vfs::IoErrorKind::{
+    self, AlreadyExists, InvalidInput, NoSpace, NotFound, Other, PermissionDenied, WouldBlock,
+};
 use object_store::Error;
 
+use super::http::{LISTING_CUT, PLAIN_HTTP_REFUSED};
+
 /// Error codes of S3 and STS that are transient although their status may be 200, 400 or 409.
-const TRANSIENT_CODES: [&str; 9] = [
+const TRANSIENT_CODES: [&str; 10] = [
+    "BadDigest",
     "ConditionalRequestConflict",
     "IDPCommunicationError",
     "IncompleteBody",
@@ -20,12 +25,22 @@ const TRANSIENT_CODES: [&str; 9] = [
     "Throttling",
 ];
 
+/// Parts of the errors of a full store or an exhausted quota: Ceph and MinIO, Ceph, MinIO, B2, and any store.
+const FULL: [&str; 5] = [
+    "QuotaExceeded<",
+    "<Code>InsufficientCapacity<",
+    "<Code>XMinioStorageFull<",
+    "storage cap exceeded",
+    "status code: 507",
+];
+
 const ACCESS: &str = "check that the credentials (AWS_ACCESS_KEY_ID or AWS_ROLE_ARN) may list, read, write and \
                       delete below this prefix";
 const CONDITIONAL: &str = "if the server has no conditional writes, set AWS_CONDITIONAL_PUT=disabled";
 const ENDPOINT: &str = "check the scheme, host and port in AWS_ENDPOINT_URL, and AWS_REGION";
 const REGION: &str = "set AWS_REGION to the region of the bucket";
 const ROLE: &str = "check AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or the AWS_CONTAINER_ variables";
+const SPACE: &str = "raise the quota of the bucket, or shorten the retention period";
 const TOKEN: &str = "renew the credentials and AWS_SESSION_TOKEN";
 const TRANSIENT: &str = "check that the server is up and that AWS_ENDPOINT_URL and AWS_REGION name it, then run \
                          the command again";
@@ -33,7 +48,7 @@ const UNKNOWN: &str = "check the bucket and the AWS_ variables for endpoint, reg
                        the command again";
 
 /// Permanent errors by a part of their text, and the advice for each. The first match wins.
-const PERMANENT: [(&str, &str); 17] = [
+const PERMANENT: [(&str, &str); 19] = [
     ("<Code>InvalidAccessKeyId<", "check AWS_ACCESS_KEY_ID, and AWS_SESSION_TOKEN if the key is temporary"),
     ("<Code>SignatureDoesNotMatch<", "check AWS_SECRET_ACCESS_KEY"),
     ("<Code>ExpiredToken<", TOKEN),
@@ -57,7 +72,9 @@ const PERMANENT: [(&str, &str); 17] = [
     ),
     // The server does not speak TLS.
     ("received corrupt message", ENDPOINT),
-    ("HTTP error: builder error", ENDPOINT),
+    (PLAIN_HTTP_REFUSED, ENDPOINT),
+    ("cannot load the CA certificates", "install the system's CA certificates, or set AWS_CA_BUNDLE"),
+    (LISTING_CUT, "use a server that has ListObjectsV2"),
 ];
 
 /// Why a request failed.
@@ -69,6 +86,8 @@ pub(super) struct Cause {
     pub(super) what: String,
     /// What the user should do.
     pub(super) next: &'static str,
+    /// The server may lack a feature that the request uses.
+    pub(super) is_unsupported: bool,
 }
 
 impl Cause {
@@ -77,7 +96,29 @@ impl Cause {
     pub(super) fn of(error: &Error, was_reached: bool) -> Self {
         let text = text_of(error);
         let (kind, next) = classify(error, &text, was_reached);
-        Self { kind, what: summary(&text), next }
+        let is_unsupported = next == CONDITIONAL || (next == UNKNOWN && status_of(&text) == Some(400));
+        Self { kind, what: summary(&text), next, is_unsupported }
+    }
+
+    fn plain(kind: IoErrorKind, what: &str, next: &'static str) -> Self {
+        Self { kind, what: what.to_owned(), next, is_unsupported: false }
+    }
+
+    pub(super) fn missing() -> Self {
+        Self::plain(NotFound, "the object does not exist", UNKNOWN)
+    }
+
+    pub(super) fn replaced() -> Self {
+        Self::plain(AlreadyExists, "the object was replaced while it was read", "run the command again")
+    }
+
+    pub(super) fn taken() -> Self {
+        Self::plain(WouldBlock, "another process has the lock", "")
+    }
+
+    /// The credentials are valid, as far as the response shows.
+    pub(super) fn is_denied_by_policy(&self) -> bool {
+        self.next == ACCESS
     }
 
     pub(super) fn is_transient(&self) -> bool {
@@ -116,10 +157,16 @@ fn summary(text: &str) -> String {
     line.chars().take(500).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
+fn status_of(text: &str) -> Option<u16> {
+    text.split_once("status code: ")?.1.get(..3)?.parse().ok()
+}
+
 fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'static str) {
     let has = |part: &str| text.contains(part);
-    // A delete reports its error in a response with status 200, which the crate prints in the second form.
-    let code = between(text, "<Code>", "</Code>").or_else(|| between(text, "(code: ", ")"));
+    if FULL.into_iter().any(has) {
+        return (NoSpace, SPACE);
+    }
+    let code = between(text, "<Code>", "</Code>");
     if code.is_some_and(|code| TRANSIENT_CODES.contains(&code)) {
         return (Other, TRANSIENT);
     }
@@ -129,8 +176,7 @@ fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'sta
     }
     // The last two are `EAI_AGAIN` in glibc and in musl.
     let is_unknown_host = has("failed to lookup address") && !has("Temporary failure") && !has("Try again");
-    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
-    match (error, status) {
+    match (error, status_of(text)) {
         (Error::NotFound { .. }, _) => (NotFound, UNKNOWN),
         (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => (AlreadyExists, UNKNOWN),
         (_, Some(401 | 403)) => (PermissionDenied, ACCESS),
@@ -166,8 +212,6 @@ mod tests {
                 "AWS_CA_BUNDLE",
             ),
             ("HTTP error: received corrupt message of type InvalidContentType", false, "AWS_ENDPOINT_URL"),
-            ("DeleteObjects request failed for key a: Sorry (code: InternalError)", true, "AWS_ENDPOINT_URL"),
-            ("DeleteObjects request failed for key a: No (code: AccessDenied)", false, "AWS_ACCESS_KEY_ID"),
             (
                 "Server returned error response: <Error><Code>SlowDown</Code></Error>",
                 true,

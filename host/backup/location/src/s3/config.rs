@@ -4,142 +4,208 @@
 //! metadata service, needs an explicit request: elsewhere it is a long wait, and on a cloud machine it may be
 //! an identity that the user did not mean.
 
-use std::env;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
-use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
-use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
+use hyper_util::client::proxy::matcher::Matcher;
+use md5::{Digest, Md5};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::signer::Url;
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
 
-use super::cause::describe;
+use super::cause::{Cause, describe};
+use super::http::{Dialer, Transport, Trust};
 use super::retry::{ATTEMPTS, Retry};
-use super::upload_timeout::{SILENCE_MAX, UploadTimeout};
 use crate::error::{LocationError, Result};
 
-/// A server may take long to join the parts of an upload.
-const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
+/// The `AWS_` variables. An empty one counts as unset.
+pub(super) struct Variables(pub(super) BTreeMap<String, String>);
 
-fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
+impl Variables {
+    pub(super) fn of_process() -> Self {
+        let all = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Self(all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect())
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn allow_conditions(&self) -> bool {
+        self.get("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled")
+    }
+
+    /// Those that the crate knows.
+    fn settings(&self) -> impl Iterator<Item = (Key, &str)> {
+        self.0.iter().filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, &**value)))
+    }
 }
 
-/// Clients of one bucket, which send each request once. The crate fixes headers when it builds a client.
+/// Clients of one bucket, which send each request once. They share their connections and credentials.
 pub(super) struct Clients {
-    /// For requests without much of a body. They time out when their response makes no progress.
     pub(super) store: AmazonS3,
-    /// Leaves the timeout to `upload_timeout`.
-    pub(super) uploading: AmazonS3,
-    pub(super) upload_timeout: UploadTimeout,
-    /// Does not complete a multipart upload over an existing object.
-    pub(super) creating: AmazonS3,
     pub(super) retry: Retry,
-    /// False for a server without conditional writes.
-    pub(super) is_conditional: bool,
+    /// The crate signs an extra header only if a client is built with it.
+    template: AmazonS3Builder,
+    options: ClientOptions,
+    sends_checksums: bool,
 }
 
-pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
-    let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
-    let attempts = attempts
-        .filter(|attempts| *attempts > 0)
-        .ok_or_else(|| LocationError::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
-    let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
-    // This fails only if a provider is installed already, which serves as well.
-    #[allow(deprecated, reason = "the provider that all TLS connections use")]
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let build = |builder: AmazonS3Builder| {
-        let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
-        let built = builder.with_bucket_name(bucket).with_retry(retry).build();
-        built.map_err(|error| LocationError::new(describe(&error), address, "check the AWS_ variables"))
+impl Clients {
+    pub(super) fn new(bucket: &str, address: &str, variables: &Variables) -> Result<Self> {
+        let attempts = variables.get("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
+        let attempts = attempts
+            .filter(|attempts| *attempts > 0)
+            .ok_or_else(|| LocationError::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
+        let sends_checksums = variables
+            .get("AWS_REQUEST_CHECKSUM_CALCULATION")
+            .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"));
+
+        let mut builder = AmazonS3Builder::new();
+        let mut options = ClientOptions::new();
+        for (key, value) in variables.settings() {
+            match key {
+                Key::Client(key) => options = options.with_config(key, value),
+                key => builder = builder.with_config(key, value),
+            }
+        }
+        let dialer = Dialer::new(proxies(&options)?, trust(variables, &options)?);
+        check_credentials(&builder, address, variables)?;
+        if has_plain_endpoint(&builder)? {
+            options = options.with_allow_http(true);
+        }
+        check_header_values(&builder)?;
+
+        let builder = builder
+            .with_bucket_name(bucket)
+            .with_client_options(options.clone())
+            .with_http_connector(Transport::new(dialer))
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_disable_bulk_delete(true);
+        let store = builder.clone().build();
+        let store = store
+            .map_err(|error| LocationError::new(describe(&error), address, "check the AWS_ variables"))?;
+        let template = builder.with_credentials(store.credentials().clone());
+        Ok(Self { store, retry: Retry::new(attempts), template, options, sends_checksums })
+    }
+
+    /// The client that uploads `body`. A bucket with Object Lock refuses an upload without a checksum, and
+    /// `Content-MD5` is the only one that all stores accept.
+    pub(super) fn uploader_of(&self, body: &[u8]) -> std::result::Result<AmazonS3, Cause> {
+        if !self.sends_checksums {
+            return Ok(self.store.clone());
+        }
+        let checksum = BASE64_STANDARD.encode(Md5::digest(body));
+        let checksum = HeaderValue::try_from(checksum).expect("Base64 is ASCII");
+        self.with_header(HeaderName::from_static("content-md5"), checksum)
+    }
+
+    /// A client that does not complete a multipart upload over an existing object.
+    pub(super) fn creator(&self) -> std::result::Result<AmazonS3, Cause> {
+        self.with_header(IF_NONE_MATCH, HeaderValue::from_static("*"))
+    }
+
+    fn with_header(&self, name: HeaderName, value: HeaderValue) -> std::result::Result<AmazonS3, Cause> {
+        let options = self.options.clone().with_default_headers(HeaderMap::from_iter([(name, value)]));
+        self.template.clone().with_client_options(options).build().map_err(|error| Cause::of(&error, true))
+    }
+}
+
+/// Reads a switch as the crate does.
+pub(super) fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
+    let value = options.get_config_value(&key).unwrap_or_default();
+    matches!(&*value.to_ascii_lowercase(), "1" | "true" | "on" | "yes" | "y")
+}
+
+/// `AWS_PROXY_URL` overrides `HTTPS_PROXY` and its siblings.
+fn proxies(options: &ClientOptions) -> Result<Matcher> {
+    let Some(url) = options.get_config_value(&ClientConfigKey::ProxyUrl) else {
+        return Ok(if cfg!(test) { Matcher::builder().build_lossy() } else { Matcher::from_system() });
     };
-    let options = client_options()?.with_timeout_disabled();
-    let store = build(builder(address, options.clone().with_read_timeout(SILENCE_MAX))?)?;
-    let uploading = build(builder(address, options.clone())?.with_credentials(store.credentials().clone()))?;
-    let if_absent = is_conditional.then(|| (IF_NONE_MATCH, HeaderValue::from_static("*")));
-    let headers: HeaderMap = if_absent.into_iter().collect();
-    let creating = builder(address, options.with_timeout(COMPLETION_TIMEOUT).with_default_headers(headers))?;
-    let creating = build(creating.with_credentials(store.credentials().clone()))?;
-    Ok(Clients {
-        store,
-        uploading,
-        upload_timeout: UploadTimeout::default(),
-        creating,
-        retry: Retry::new(attempts),
-        is_conditional,
+    let excluded = options.get_config_value(&ClientConfigKey::ProxyExcludes).unwrap_or_default();
+    let matcher = Matcher::builder().all(url).no(excluded).build_strict();
+    matcher.map_err(|_| {
+        LocationError::new("this is not a proxy's URL", "AWS_PROXY_URL", "write http://HOST:PORT")
     })
 }
 
 /// As in the AWS command line, the certificates in `AWS_CA_BUNDLE` replace those of the system.
-fn client_options() -> Result<ClientOptions> {
-    let Some(path) = variable("AWS_CA_BUNDLE") else { return Ok(ClientOptions::new()) };
-    let unusable = |why: String| {
-        LocationError::new(
-            format!("cannot use {path} ({why})"),
-            "AWS_CA_BUNDLE",
-            "name a PEM file with CA certificates",
-        )
-    };
-    let pem = std::fs::read(&path).map_err(|error| unusable(error.to_string()))?;
-    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(describe(&error)))?;
-    if certificates.is_empty() {
-        return Err(unusable("it has no certificate".to_owned()));
+fn trust(variables: &Variables, options: &ClientOptions) -> Result<Trust> {
+    let bundle = variables.get("AWS_CA_BUNDLE");
+    let mut certificates = Vec::new();
+    if let Some(path) = bundle {
+        let unusable = |why| {
+            let next = "name a PEM file with CA certificates";
+            LocationError::new(format!("cannot use {path} ({why})"), "AWS_CA_BUNDLE", next)
+        };
+        let pem = std::fs::read(path).map_err(|error| error.to_string());
+        let found = pem.and_then(|pem| certificates_in(&pem));
+        certificates.extend(found.map_err(unusable)?);
     }
-    let options = ClientOptions::new().with_no_system_certificates(true);
-    Ok(certificates.into_iter().fold(options, ClientOptions::with_root_certificate))
+    if let Some(pem) = options.get_config_value(&ClientConfigKey::ProxyCaCertificate) {
+        let found = certificates_in(pem.as_bytes());
+        certificates.extend(found.map_err(|why| LocationError::new(why, "AWS_PROXY_CA_CERTIFICATE", ""))?);
+    }
+
+    Ok(if is_on(options, ClientConfigKey::AllowInvalidCertificates) {
+        Trust::Any
+    } else if bundle.is_some() || is_on(options, ClientConfigKey::NoSystemCertificates) {
+        Trust::Only(certificates)
+    } else {
+        Trust::SystemAnd(certificates)
+    })
 }
 
-fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
-    let mut builder = AmazonS3Builder::new().with_client_options(options);
-    // A bucket with Object Lock refuses an upload without a checksum. The signature needs this hash anyway.
-    if variable("AWS_REQUEST_CHECKSUM_CALCULATION")
-        .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"))
-    {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+fn certificates_in(pem: &[u8]) -> std::result::Result<Vec<CertificateDer<'static>>, String> {
+    let mut certificates = Vec::new();
+    for certificate in CertificateDer::pem_slice_iter(pem) {
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        RootCertStore::empty().add(certificate.clone()).map_err(|error| error.to_string())?;
+        certificates.push(certificate);
     }
-    // Unlike `from_env`, this treats an empty variable as unset.
-    for name in
-        env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|n| n.starts_with("AWS_"))
-    {
-        if let (Ok(key), Some(value)) = (name.to_ascii_lowercase().parse(), variable(&name)) {
-            builder = builder.with_config(key, value);
-        }
-    }
+    if certificates.is_empty() { Err("it has no certificate".to_owned()) } else { Ok(certificates) }
+}
+
+fn check_credentials(builder: &AmazonS3Builder, address: &str, variables: &Variables) -> Result<()> {
     let has = |keys: &[Key]| keys.iter().all(|key| builder.get_config_value(key).is_some());
     let has_keys = has(&[Key::AccessKeyId, Key::SecretAccessKey]);
     let has_role = has(&[Key::WebIdentityTokenFile, Key::RoleArn])
         || has(&[Key::ContainerCredentialsRelativeUri])
         || has(&[Key::ContainerCredentialsFullUri, Key::ContainerAuthorizationTokenFile])
-        || variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+        || variables
+            .get("AWS_EC2_METADATA_DISABLED")
+            .is_some_and(|value| value.eq_ignore_ascii_case("false"));
     if !has_keys && !has_role {
         let next = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=false to use \
                     the role of this EC2 instance";
         return Err(LocationError::new("there are no credentials for S3", address, next));
     }
-    if let Some(endpoint) =
-        builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint))
-    {
-        // The crate panics on an endpoint that is no URL.
-        let url =
-            if endpoint.parse::<hyper::Uri>().is_ok() { reqwest::Url::parse(&endpoint).ok() } else { None };
-        match url.as_ref().map(reqwest::Url::scheme) {
-            Some("https") => {}
-            Some("http") => {
-                builder = builder.with_allow_http(true);
-                // No request needs TLS then, so the machine need not have any CA certificates.
-                if has_keys {
-                    builder = builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true");
-                }
-            }
-            _ => {
-                let what = format!("the endpoint {endpoint:?} is not a URL");
-                return Err(LocationError::new(
-                    what,
-                    "AWS_ENDPOINT_URL",
-                    "write https://HOST:PORT or http://HOST:PORT",
-                ));
-            }
+    Ok(())
+}
+
+/// Returns whether the endpoint is plain HTTP. The crate panics on one that is no URL.
+fn has_plain_endpoint(builder: &AmazonS3Builder) -> Result<bool> {
+    let endpoint = builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint));
+    let Some(endpoint) = endpoint else { return Ok(false) };
+    let url = if endpoint.parse::<hyper::Uri>().is_ok() { Url::parse(&endpoint).ok() } else { None };
+    match url.as_ref().map(Url::scheme) {
+        Some("https") => Ok(false),
+        Some("http") => Ok(true),
+        _ => {
+            let what = format!("the endpoint {endpoint:?} is not a URL");
+            Err(LocationError::new(what, "AWS_ENDPOINT_URL", "write https://HOST:PORT or http://HOST:PORT"))
         }
     }
-    // It also panics on a value that cannot be part of an HTTP header.
+}
+
+/// The crate also panics on a value that cannot be part of an HTTP header.
+fn check_header_values(builder: &AmazonS3Builder) -> Result<()> {
     for key in [Key::AccessKeyId, Key::Token, Key::Region] {
         if builder
             .get_config_value(&key)
@@ -149,5 +215,5 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
             return Err(LocationError::new(what, key.as_ref().to_ascii_uppercase(), "remove it"));
         }
     }
-    Ok(builder)
+    Ok(())
 }

@@ -4,20 +4,26 @@
 //!    name.
 //! 2. A file named `*.tmp` stays in this process's memory until it is renamed, so an atomic replacement is
 //!    one request. No other file can be renamed.
-//! 3. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock.
-//!    Before each attempt at a change in or below the lock's directory, the holder checks that it still is
-//!    the holder.
-//! 4. A request can still arrive long after that check. So each write is conditional on the version that it
-//!    replaces, and fails if the next holder has written that object. A multipart upload replaces nothing.
+//! 3. Only the holder of a directory's [lock] changes it. A multipart upload replaces nothing.
+//!
+//! These are all the requests that a backup sends:
+//!
+//! | request | relies on | does not rely on |
+//! |---|---|---|
+//! | `ListObjectsV2` | prefix, delimiter, continuation token | the size of a page |
+//! | `GetObject`, `HeadObject` | one range; reading the last write | `If-Match`; 404 for a missing object |
+//! | `PutObject` | `Content-MD5` | `x-amz-checksum-*`; conditions, which are [used](put) where they work |
+//! | multipart upload | equal parts; user metadata | the same |
+//! | `DeleteObject` | | `DeleteObjects`; the status for a missing object |
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use nokv_core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs};
 use nokv_db::Error;
+use object_store::ObjectStoreExt;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
@@ -25,19 +31,27 @@ use crate::error::{LocationError, Result};
 
 mod cause;
 mod config;
+mod http;
+mod lock;
 mod object;
+mod put;
 mod retry;
+#[cfg(test)]
+mod tests;
 mod upload;
-mod upload_timeout;
 
 use cause::Cause;
-use config::Clients;
+use config::{Clients, Variables};
+use lock::{Held, Lock};
 pub(crate) use object::Object;
+use put::Conditions;
 
+const LOG_TARGET: &str = "nokv::cli::s3";
 const TEMPORARY: &str = ".tmp";
 const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
-/// A conditional write is repeated if it meets an existing object, a late write, or its own earlier attempt.
-const CONFLICTS_MAX: usize = 8;
+
+/// The outcome of a request after its retries.
+type Requested<T> = std::result::Result<T, Cause>;
 
 #[derive(Clone)]
 pub struct Bucket(Arc<Shared>);
@@ -49,24 +63,13 @@ struct Shared {
     root: String,
     /// The synced `*.tmp` files, by path.
     temporary: Mutex<HashMap<String, Vec<u8>>>,
-    /// For each locked directory: the lock object, and the content that this process gave it.
-    locks: Mutex<HashMap<String, (Path, String)>>,
-    /// The object that was put last, and its version.
-    last_put: Mutex<Option<(Path, UpdateVersion)>>,
+    /// By the directory that each is for.
+    locks: Mutex<HashMap<String, Held>>,
+    conditions: Conditions,
+    /// The object that was put last, and its ETag.
+    last_put: Mutex<Option<(Path, String)>>,
     /// The cause of the last failed request, which an [`IoError`] cannot hold.
     last_error: Mutex<Option<Cause>>,
-}
-
-/// The lock on an address in a bucket.
-pub struct Lock {
-    bucket: Bucket,
-    dir: String,
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        self.bucket.0.locks.lock().remove(&self.dir);
-    }
 }
 
 fn dir_of(path: &str) -> &str {
@@ -76,6 +79,10 @@ fn dir_of(path: &str) -> &str {
 impl Bucket {
     /// Prepares access to the bucket of `address`, as the environment says. Sends no request.
     pub(super) fn connect(address: &str) -> Result<Self> {
+        Self::connect_with(address, &Variables::of_process())
+    }
+
+    fn connect_with(address: &str, variables: &Variables) -> Result<Self> {
         let rest = address.strip_prefix(crate::S3).unwrap_or_default();
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_name =
@@ -83,7 +90,7 @@ impl Bucket {
         if !is_name || prefix.starts_with('/') || Path::parse(prefix).is_err() {
             return Err(LocationError::new("this is not an S3 address", address, "write s3://BUCKET/PREFIX"));
         }
-        let clients = config::clients(name, address)?;
+        let clients = Clients::new(name, address, variables)?;
         // A worker thread sends the parts of an upload while the caller produces the next ones.
         let runtime =
             Builder::new_multi_thread().worker_threads(1).thread_name("nokv-s3").enable_all().build();
@@ -94,6 +101,7 @@ impl Bucket {
             root: format!("{}{name}", crate::S3),
             temporary: Mutex::default(),
             locks: Mutex::default(),
+            conditions: Conditions::new(variables.allow_conditions()),
             last_put: Mutex::default(),
             last_error: Mutex::default(),
         })))
@@ -127,25 +135,23 @@ impl Bucket {
     }
 
     /// Runs a request, including its retries.
-    fn request<T, F>(&self, request: impl Fn() -> F) -> IoResult<T>
+    fn request<T, F>(&self, request: impl Fn() -> F) -> Requested<T>
     where
         F: Future<Output = object_store::Result<T>>,
     {
-        self.0.runtime.block_on(self.0.clients.retry.run(request)).map_err(|cause| self.fail(cause))
+        self.0.runtime.block_on(self.0.clients.retry.run(request))
     }
 
-    /// Fails if another process has taken this one's lock on the nearest locked directory above `path`.
-    fn check_lock(&self, path: &str) -> IoResult<()> {
-        let mut dirs = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
-        let Some((key, own)) = dirs.find_map(|dir| self.0.locks.lock().get(dir).cloned()) else {
-            return Ok(());
-        };
-        let found = self.request(|| self.0.clients.store.get_range(&key, 0..own.len() as u64))?;
-        if found == own.as_bytes() { Ok(()) } else { Err(IoError::new(IoErrorKind::WouldBlock)) }
+    /// Runs a request that reads `key`.
+    fn read<T, F>(&self, key: &Path, request: impl Fn() -> F) -> Requested<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        self.request(request).map_err(|cause| self.reveal_missing(key, cause))
     }
 
     /// Runs a request that changes `path`. Checks the lock before each attempt.
-    fn change<T, F>(&self, path: &str, request: impl Fn() -> F) -> IoResult<T>
+    fn change<T, F>(&self, path: &str, request: impl Fn() -> F) -> Requested<T>
     where
         F: Future<Output = object_store::Result<T>>,
     {
@@ -155,9 +161,58 @@ impl Bucket {
             self.check_lock(path)?;
             match self.0.runtime.block_on(retry.once(request())) {
                 Ok(value) => return Ok(value),
-                Err(cause) => std::thread::sleep(backoff.after(cause).map_err(|cause| self.fail(cause))?),
+                Err(cause) => std::thread::sleep(backoff.after(cause)?),
             }
         }
+    }
+
+    /// Under a policy for one prefix, a store may deny access to a missing object. Only a listing tells that
+    /// from a true denial, which must never pass for a lost file.
+    fn reveal_missing(&self, key: &Path, cause: Cause) -> Cause {
+        if !cause.is_denied_by_policy() {
+            return cause;
+        }
+        match self.list_below(dir_of(key.as_ref())) {
+            Ok(entries) if entries.iter().any(|entry| Some(&*entry.name) == key.filename()) => cause,
+            Ok(_) => Cause::missing(),
+            Err(of_listing) => of_listing,
+        }
+    }
+
+    /// Some stores refuse to delete a missing object, as when the response to an earlier attempt was lost.
+    fn ignore_missing(&self, key: &Path, deleted: Requested<()>) -> Requested<()> {
+        match deleted.map_err(|cause| self.reveal_missing(key, cause)) {
+            Err(cause) if cause.kind == IoErrorKind::NotFound => Ok(()),
+            deleted => deleted,
+        }
+    }
+
+    /// `dir` is a key. Each page has its own retries, so that an error does not restart a long listing.
+    fn list_below(&self, dir: &str) -> Requested<Vec<DirEntry>> {
+        let prefix = (!dir.is_empty()).then(|| format!("{dir}/"));
+        let entry = |path: &Path, size, is_dir| {
+            Some(DirEntry { name: path.filename()?.to_owned(), size, is_dir, links: 1 })
+        };
+        let mut options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+        let mut entries = Vec::new();
+        loop {
+            let page =
+                self.request(|| self.0.clients.store.list_paginated(prefix.as_deref(), options.clone()))?;
+            // Some tools create an empty object that stands for the directory itself.
+            let files = page.result.objects.iter().filter(|object| object.location.as_ref() != dir);
+            entries.extend(files.filter_map(|object| entry(&object.location, object.size, false)));
+            entries.extend(page.result.common_prefixes.iter().filter_map(|path| entry(path, 0, true)));
+
+            options.page_token = page.page_token.filter(|token| !token.is_empty());
+            if options.page_token.is_none() {
+                break;
+            }
+        }
+
+        // A directory can appear on several pages.
+        entries.sort_by(|a, b| (a.is_dir, &a.name).cmp(&(b.is_dir, &b.name)));
+        entries.dedup_by(|a, b| a.is_dir == b.is_dir && a.name == b.name);
+        Ok(entries)
     }
 
     fn put(&self, path: &str, bytes: Vec<u8>) -> IoResult<()> {
@@ -165,33 +220,7 @@ impl Bucket {
             self.0.temporary.lock().insert(path.to_owned(), bytes);
             return Ok(());
         }
-        let key = self.key(path)?;
-        let bytes = PutPayload::from(bytes);
-        let clients = &self.0.clients;
-        let mut replaced =
-            self.0.last_put.lock().take().filter(|(last, _)| *last == key).map(|(_, version)| version);
-        for _ in 0..CONFLICTS_MAX {
-            let mode = match replaced.take() {
-                _ if !clients.is_conditional => PutMode::Overwrite,
-                version => version.map_or(PutMode::Create, PutMode::Update),
-            };
-            let put = || clients.uploading.put_opts(&key, bytes.clone(), mode.clone().into());
-            match self.change(path, || clients.upload_timeout.upload(bytes.content_length(), put())) {
-                Err(error) if error.kind == IoErrorKind::AlreadyExists => {}
-                put => {
-                    *self.0.last_put.lock() = Some((key.clone(), put?.into()));
-                    // The next holder may have missed this write, and removed the files that it refers to.
-                    return self.check_lock(path);
-                }
-            }
-            replaced = match self.request(|| clients.store.head(&key)) {
-                Err(error) if error.kind == IoErrorKind::NotFound => None,
-                found => {
-                    found.map(|meta| Some(UpdateVersion { e_tag: meta.e_tag, version: meta.version }))?
-                }
-            };
-        }
-        Err(IoError::new(IoErrorKind::AlreadyExists))
+        self.put_object(path, &self.key(path)?, bytes).map_err(|cause| self.fail(cause))
     }
 }
 
@@ -235,24 +264,22 @@ impl Vfs for Bucket {
             return Ok(());
         }
         let key = self.key(path)?;
-        self.change(path, || self.0.clients.store.delete(&key))
+        let deleted = self.change(path, || self.0.clients.store.delete(&key));
+        if deleted.as_ref().is_err_and(|cause| cause.kind == IoErrorKind::NotFound) {
+            // It may be the lock that is missing.
+            self.check_lock(path).map_err(|cause| self.fail(cause))?;
+        }
+        self.ignore_missing(&key, deleted).map_err(|cause| self.fail(cause))
     }
 
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        let own = self.key(dir)?;
-        let found = self.request(|| self.0.clients.store.list_with_delimiter(Some(&own)))?;
-        let entry = |path: &Path, size, is_dir| {
-            Some(DirEntry { name: path.filename()?.to_owned(), size, is_dir, links: 1 })
-        };
-        // Some tools create an empty object that stands for the directory itself.
-        let files = found.objects.iter().filter(|object| object.location != own);
-        let files = files.filter_map(|object| entry(&object.location, object.size, false));
-        Ok(files.chain(found.common_prefixes.iter().filter_map(|path| entry(path, 0, true))).collect())
+        self.list_below(self.key(dir)?.as_ref()).map_err(|cause| self.fail(cause))
     }
 
     fn size(&self, path: &str) -> IoResult<u64> {
         let key = self.key(path)?;
-        Ok(self.request(|| self.0.clients.store.head(&key))?.size)
+        let found = self.read(&key, || self.0.clients.store.head(&key));
+        found.map(|meta| meta.size).map_err(|cause| self.fail(cause))
     }
 
     fn sync_dir(&self, _: &str) -> IoResult<()> {
@@ -260,12 +287,7 @@ impl Vfs for Bucket {
     }
 
     fn lock(&self, path: &str) -> IoResult<Lock> {
-        let key = self.key(path)?;
-        let dir = dir_of(path).to_owned();
-        let own = format!("{:016x}\n", RandomState::new().hash_one(path));
-        self.request(|| self.0.clients.store.put(&key, own.clone().into()))?;
-        self.0.locks.lock().insert(dir.clone(), (key, own));
-        Ok(Lock { bucket: self.clone(), dir })
+        self.take_lock(path)
     }
 
     fn free_space(&self, _: &str) -> IoResult<u64> {

@@ -3,6 +3,7 @@
 //! A reader holds at most [`WINDOWS`] windows, and a writer one part besides those of its [`Upload`].
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use nokv_core::vfs::{IoResult, Vfs, VfsFile, VfsMap};
@@ -10,7 +11,7 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore};
 use parking_lot::Mutex;
 
-use super::cause::is_range_unsatisfiable;
+use super::cause::{Cause, is_range_unsatisfiable};
 use super::upload::Upload;
 use super::{Bucket, TEMPORARY, UNSUPPORTED};
 
@@ -52,7 +53,7 @@ impl Object {
     pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
         let key = bucket.key(path)?;
         let options = GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES));
-        let found = bucket.request(|| async {
+        let found = bucket.read(&key, || async {
             let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
                 // An empty object satisfies no range.
                 Err(error) if is_range_unsatisfiable(&error) => return Ok(None),
@@ -60,12 +61,26 @@ impl Object {
             };
             let meta = found.meta.clone();
             found.bytes().await.map(|first| Some((meta, first)))
-        })?;
-        let (size, e_tag, first) = match found {
+        });
+        let (size, e_tag, first) = match found.map_err(|cause| bucket.fail(cause))? {
             Some((meta, first)) => (meta.size, meta.e_tag, first),
             None => (bucket.size(path)?, None, Bytes::new()),
         };
         Self::new(bucket, path, size, State::Reading { e_tag, windows: [(0, first)].into() })
+    }
+
+    /// Fails if the object no longer has the ETag `opened`. Stores disagree on the form of `If-Match`.
+    fn read_window(&self, range: Range<u64>, opened: Option<&str>) -> IoResult<Bytes> {
+        let options = GetOptions::new().with_range(Some(range));
+        let read = self.bucket.read(&self.key, || async {
+            let found = self.bucket.0.clients.store.get_opts(&self.key, options.clone()).await?;
+            Ok((found.meta.e_tag.clone(), found.bytes().await?))
+        });
+        let (e_tag, bytes) = read.map_err(|cause| self.bucket.fail(cause))?;
+        if opened.is_some() && e_tag.as_deref() != opened {
+            return Err(self.bucket.fail(Cause::replaced()));
+        }
+        Ok(bytes)
     }
 
     fn append(&self, state: &mut State, mut bytes: &[u8]) -> IoResult<()> {
@@ -95,12 +110,7 @@ impl VfsFile for Object {
             let (start, bytes) = match held.and_then(|index| windows.remove(index)) {
                 Some(window) => window,
                 None => {
-                    let range = at..at.saturating_add(WINDOW_BYTES).min(*size);
-                    let options = GetOptions::new().with_range(Some(range)).with_if_match(e_tag.clone());
-                    let read = || async {
-                        self.bucket.0.clients.store.get_opts(&self.key, options.clone()).await?.bytes().await
-                    };
-                    (at, self.bucket.request(read)?)
+                    (at, self.read_window(at..at.saturating_add(WINDOW_BYTES).min(*size), e_tag.as_deref())?)
                 }
             };
             let rest = &bytes[(at - start) as usize..];

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use super::LOG_TARGET;
 use super::cause::Cause;
-
-const LOG_TARGET: &str = "nokv::cli::s3";
 
 /// The default of `AWS_MAX_ATTEMPTS`.
 pub(super) const ATTEMPTS: usize = 16;
-/// No attempt starts later than this after the first.
+/// No attempt starts later than this after the first failure. An attempt that makes progress can take any time.
 const DEADLINE: Duration = Duration::from_secs(180);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Eight doubling pauses take 25.5 s, and the other seven reach the deadline.
@@ -61,13 +60,13 @@ impl Retry {
 
     /// Starts the schedule of one request.
     pub(super) fn backoff(&self) -> Backoff {
-        Backoff { start: Instant::now(), retries_left: self.attempts.saturating_sub(1), pause: PAUSE_MIN }
+        Backoff { failed_at: None, retries_left: self.attempts.saturating_sub(1), pause: PAUSE_MIN }
     }
 }
 
 /// The pauses between the attempts of one request.
 pub(super) struct Backoff {
-    start: Instant,
+    failed_at: Option<Instant>,
     retries_left: usize,
     pause: Duration,
 }
@@ -75,7 +74,8 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Returns the pause before the next attempt, or `cause` if there is none.
     pub(super) fn after(&mut self, cause: Cause) -> Result<Duration, Cause> {
-        let Some(pause) = self.pause_at(self.start.elapsed()) else {
+        let elapsed = self.failed_at.get_or_insert_with(Instant::now).elapsed();
+        let Some(pause) = self.pause_at(elapsed) else {
             return Err(cause);
         };
         if !cause.is_transient() {
@@ -99,14 +99,17 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// Returns the number of attempts and the start of the last, if each fails after `duration`.
+    /// Returns the number of attempts and the start of the last, counted from the first failure, if each
+    /// retry fails after `duration`.
     fn schedule(attempts: usize, duration: Duration) -> (usize, Duration) {
         let mut backoff = Retry::new(attempts).backoff();
         let mut made = 1;
         let mut start = Duration::ZERO;
-        while let Some(pause) = backoff.pause_at(start + duration) {
+        let mut elapsed = Duration::ZERO;
+        while let Some(pause) = backoff.pause_at(elapsed) {
             made += 1;
-            start = start + duration + pause;
+            start = elapsed + pause;
+            elapsed = start + duration;
         }
         (made, start)
     }
@@ -116,6 +119,6 @@ mod tests {
         assert_eq!(schedule(ATTEMPTS, Duration::ZERO), (ATTEMPTS, DEADLINE));
         assert_eq!(schedule(1, Duration::ZERO), (1, Duration::ZERO));
         assert_eq!(schedule(1000, Duration::from_millis(1)), (ATTEMPTS, DEADLINE));
-        assert_eq!(schedule(ATTEMPTS, Duration::from_secs(120)).0, 2);
+        assert_eq!(schedule(ATTEMPTS, Duration::from_secs(120)).0, 3);
     }
 }

@@ -7,13 +7,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use nokv_core::vfs::{IoErrorKind, IoResult};
+use object_store::aws::AmazonS3;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{Attribute, AttributeValue, Attributes, GetOptions, MultipartId, ObjectStore, PutPayload};
 use tokio::task::JoinHandle;
 
-use super::Bucket;
 use super::cause::Cause;
+use super::{Bucket, Shared};
 
 const PARTS_IN_FLIGHT: usize = 4;
 /// How long a failed writer tries to make the server discard its parts.
@@ -36,7 +37,8 @@ impl Upload {
         let mark = AttributeValue::from(format!("{:016x}", RandomState::new().hash_one(key)));
         let metadata = Attributes::from_iter([(MARK, mark.clone())]);
         let id =
-            bucket.request(|| bucket.0.clients.store.create_multipart_opts(key, metadata.clone().into()))?;
+            bucket.request(|| bucket.0.clients.store.create_multipart_opts(key, metadata.clone().into()));
+        let id = id.map_err(|cause| bucket.fail(cause))?;
         let bucket = bucket.clone();
         let key = key.clone();
         Ok(Self { bucket, key, id, mark, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
@@ -45,17 +47,13 @@ impl Upload {
     /// Starts to send the next part.
     pub(super) fn send(&mut self, part: Vec<u8>) -> IoResult<()> {
         self.wait_until_in_flight(PARTS_IN_FLIGHT - 1)?;
-        let store = self.bucket.0.clients.uploading.clone();
+        let store = self.bucket.0.clients.uploader_of(&part).map_err(|cause| self.bucket.fail(cause))?;
         let key = self.key.clone();
         let id = self.id.clone();
         let index = self.sent.len() + self.in_flight.len();
         let retry = self.bucket.0.clients.retry.clone();
         let part = PutPayload::from(part);
-        let upload_timeout = self.bucket.0.clients.upload_timeout.clone();
-        let bytes = part.content_length() * PARTS_IN_FLIGHT;
-        let request = async move {
-            retry.run(|| upload_timeout.upload(bytes, store.put_part(&key, &id, index, part.clone()))).await
-        };
+        let request = async move { retry.run(|| store.put_part(&key, &id, index, part.clone())).await };
         self.in_flight.push_back(self.bucket.0.runtime.spawn(request));
         Ok(())
     }
@@ -74,15 +72,31 @@ impl Upload {
     /// Makes the object appear. `path` is its address.
     pub(super) fn complete(mut self, path: &str) -> IoResult<()> {
         self.wait_until_in_flight(0)?;
-        let creating = &self.bucket.0.clients.creating;
-        let completed =
-            self.bucket.change(path, || creating.complete_multipart(&self.key, &self.id, self.sent.clone()));
+        let completed = self.bucket.complete_lock(path).and_then(|()| self.join_parts(path));
         // If the response to an attempt is lost, its retry fails although the object is there.
         self.is_complete = match &completed {
-            Ok(_) => true,
-            Err(error) => self.has_appeared(error.kind != IoErrorKind::Other),
+            Ok(()) => true,
+            Err(cause) => self.has_appeared(cause.kind != IoErrorKind::Other),
         };
-        if self.is_complete { self.bucket.check_lock(path) } else { completed.map(drop) }
+        let outcome = if self.is_complete { self.bucket.check_lock(path) } else { completed };
+        outcome.map_err(|cause| self.bucket.fail(cause))
+    }
+
+    fn join_parts(&self, path: &str) -> Result<(), Cause> {
+        let Shared { clients, conditions, .. } = &*self.bucket.0;
+        let join = |client: &AmazonS3| {
+            self.bucket
+                .change(path, || client.complete_multipart(&self.key, &self.id, self.sent.clone()))
+                .map(drop)
+        };
+        if !conditions.are_used() {
+            return join(&clients.store);
+        }
+        match join(&clients.creator()?) {
+            // Some stores have the condition only for single requests.
+            Err(cause) if cause.is_unsupported => join(&clients.store).inspect(|()| conditions.warn()),
+            joined => joined,
+        }
     }
 
     /// `may_retry` is false if the completion has used up the time for retries.

@@ -1,0 +1,157 @@
+//! Days of a server on a store with random quirks: restarts, crashes, stale copies, prunes and restores.
+//! `NOKV_BACKUP_SEEDS` sets the number of runs.
+
+use std::sync::Arc;
+
+use nokv_archive::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer};
+use nokv_core::clock::ManualClock;
+use nokv_db::{Db, Options};
+use nokv_testkit::{AnyFs, Rng, open_db, sampled};
+use nokv_vfs_mem::MemFs;
+
+use super::DIR;
+use super::mock::{LARGE_BYTES, Mock, Quirk};
+use crate::s3::Bucket;
+
+const HOUR_MS: u64 = 3_600_000;
+const POLICY: Policy = Policy { base_interval_ms: HOUR_MS, retention_ms: Some(3 * HOUR_MS) };
+/// A store has each of these for good, or never.
+const LASTING: [Quirk; 9] = [
+    Quirk::RefusesQuotedETag,
+    Quirk::RefusesUnquotedETag,
+    Quirk::RefusesConditions,
+    Quirk::IgnoresConditions,
+    Quirk::DeniesMissingObjects,
+    Quirk::RefusesToDeleteMissingObjects,
+    Quirk::RequiresChecksum,
+    Quirk::ShortPages,
+    Quirk::LosesResponses,
+];
+
+fn options(clock: &Arc<ManualClock>) -> Options {
+    Options { background_threads: false, clock: Some(clock.clone()), ..Options::new("db") }
+}
+
+struct Server {
+    disk: MemFs,
+    db: Db<AnyFs>,
+    claim: Claim<AnyFs>,
+    writer: Writer<Bucket, AnyFs>,
+}
+
+impl Server {
+    /// `None` if it may not write.
+    fn start(disk: MemFs, bucket: Bucket, clock: &Arc<ManualClock>, policy: Policy) -> Option<Self> {
+        let db = open_db(disk.clone(), options(clock)).unwrap();
+        let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), policy, 16 << 20);
+        match claim.poll(&Archive::new(bucket, DIR), 0, &Standing::default()).unwrap() {
+            Outcome::Writer(writer) => Some(Self { disk, db, claim, writer: *writer }),
+            Outcome::Wait(_) => None,
+        }
+    }
+}
+
+struct Life {
+    rng: Rng,
+    mock: Mock,
+    clock: Arc<ManualClock>,
+    server: Server,
+    /// Each time, and the counter that was written then.
+    moments: Vec<(u64, u64)>,
+}
+
+impl Life {
+    fn write_after(&mut self, ms: u64) {
+        let Server { db, claim, writer, .. } = &mut self.server;
+        self.clock.advance_ms(ms);
+        let counter = self.moments.len() as u64;
+        db.set(b"counter", &counter.to_le_bytes()).unwrap();
+        claim.keep(writer, &Standing::default()).unwrap();
+        while writer.step().unwrap() {}
+        writer.catch_up().unwrap();
+        assert!(writer.pruned().is_ok(), "{:?}", writer.pruned());
+        self.moments.push((writer.restorable_ms().unwrap(), counter));
+    }
+
+    fn restart(mut self, is_clean: bool, policy: Policy, meanwhile: impl FnOnce(&Mock)) -> Self {
+        let Server { disk, mut claim, writer, .. } = self.server;
+        if is_clean {
+            claim.release(writer).unwrap();
+        }
+        meanwhile(&self.mock);
+        self.clock.advance_ms(1000);
+        self.server = Server::start(disk.kill_clone(), self.mock.connect(), &self.clock, policy).unwrap();
+        self
+    }
+
+    /// The last two moments are within any retention period of this test.
+    fn assert_restores(&self) {
+        let archive = Archive::new(self.mock.connect(), DIR);
+        let catalog = archive.verify(&mut |_, _| {}).unwrap();
+        assert_eq!(catalog.damage, []);
+        for (at, counter) in self.moments.iter().rev().take(2) {
+            let (disk, options) = (MemFs::new(), options(&self.clock));
+            let target = AnyFs::new(disk.clone());
+            archive.restore(&catalog, *at, (&target, "db"), &options, &mut |_, _| {}).unwrap().unwrap();
+            let restored = open_db(disk, options).unwrap().get(b"counter").unwrap();
+            assert_eq!(restored.as_deref(), Some(&counter.to_le_bytes()[..]));
+        }
+    }
+
+    fn bases(&self) -> usize {
+        self.mock.state.lock().objects.keys().filter(|key| key.ends_with(".base")).count()
+    }
+
+    fn step(mut self) -> Self {
+        match self.rng.below(12) {
+            roll @ 0..3 => self = self.restart(roll == 0, POLICY, |_| {}),
+            3 => {
+                let stale = self.server.disk.kill_clone();
+                self.write_after(2000);
+                assert!(Server::start(stale, self.mock.connect(), &self.clock, POLICY).is_none());
+            }
+            4 => {
+                self.mock.switch_on(self.rng.choose(&[Quirk::SlowListing, Quirk::LostListing]));
+                self.assert_restores();
+            }
+            5 => {
+                self.mock.switch_on(Quirk::StalledUpload);
+                self.server.db.set(b"large", &self.rng.bytes(LARGE_BYTES + 1000)).unwrap();
+                self.write_after(2000);
+                self.server.db.del(b"large").and_then(|()| self.server.db.compact()).unwrap();
+            }
+            // The bucket is full, and the operator shortens the retention period.
+            6 => {
+                (0..3).for_each(|_| self.write_after(HOUR_MS));
+                let short = Policy { retention_ms: Some(HOUR_MS + HOUR_MS / 2), ..POLICY };
+                self = self.restart(false, short, |mock| mock.switch_on(Quirk::Full));
+                self.write_after(2000);
+                self = self.restart(true, POLICY, |_| {});
+            }
+            _ => self.write_after(HOUR_MS),
+        }
+        self.write_after(2000);
+        self
+    }
+}
+
+#[test]
+fn a_backup_goes_on_and_restores_on_a_store_with_any_quirks() {
+    let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(1, 4), |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        let mut rng = Rng::new(seed);
+        let quirks = Vec::from_iter(LASTING.into_iter().filter(|_| rng.below(3) == 0));
+        println!("seed {seed}: {quirks:?}");
+        let (mock, clock) = (Mock::start(&quirks), Arc::new(ManualClock::new(24_000 * HOUR_MS)));
+        let server = Server::start(MemFs::new(), mock.connect(), &clock, POLICY).unwrap();
+        let mut life = Life { rng, mock, clock, server, moments: Vec::new() };
+
+        life.write_after(2000);
+        for _ in 0..15 {
+            life = life.step();
+        }
+        life.assert_restores();
+        assert!(life.bases() <= 6, "{} bases", life.bases());
+        assert!(!life.mock.state.lock().stalled_uploads.contains(&true));
+    }
+}
