@@ -15,6 +15,8 @@ use crate::s3::Bucket;
 
 const HOUR_MS: u64 = 3_600_000;
 const POLICY: Policy = Policy { base_interval_ms: HOUR_MS, retention_ms: Some(3 * HOUR_MS) };
+/// After this time a base is due.
+const PAST_BASE_MS: u64 = HOUR_MS + 100;
 /// A store has each of these for good, or never.
 const LASTING: [Quirk; 9] = [
     Quirk::RefusesQuotedETag,
@@ -122,13 +124,13 @@ impl Life {
             }
             // The bucket is full, and the operator shortens the retention period.
             6 => {
-                (0..3).for_each(|_| self.write_after(HOUR_MS));
+                (0..3).for_each(|_| self.write_after(PAST_BASE_MS));
                 let short = Policy { retention_ms: Some(HOUR_MS + HOUR_MS / 2), ..POLICY };
                 self = self.restart(false, short, |mock| mock.switch_on(Quirk::Full));
                 self.write_after(2000);
                 self = self.restart(true, POLICY, |_| {});
             }
-            _ => self.write_after(HOUR_MS),
+            _ => self.write_after(PAST_BASE_MS),
         }
         self.write_after(2000);
         self

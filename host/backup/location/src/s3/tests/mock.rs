@@ -64,7 +64,8 @@ pub struct State {
     marks: HashMap<String, String>,
     parts: HashMap<String, BTreeMap<u32, Vec<u8>>>,
     slow_listing: Option<String>,
-    large_uploads: u64,
+    /// The attempts, by their targets.
+    large_uploads: HashMap<String, u64>,
     changes: u64,
 }
 
@@ -130,6 +131,8 @@ impl Mock {
     /// With `tls`, a connection may begin with the `CONNECT` of a proxy.
     pub fn start_with(quirks: &[Quirk], tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        // Otherwise the buffer of a busy connection grows until it holds a whole upload.
+        socket2::SockRef::from(&listener).set_recv_buffer_size(128 << 10).unwrap();
         let state = State { quirks: quirks.iter().copied().collect(), ..State::default() };
         let port = listener.local_addr().unwrap().port();
         let mock = Self { state: Arc::new(Mutex::new(state)), changed: Arc::default(), port };
@@ -212,16 +215,17 @@ impl Mock {
         }
     }
 
-    /// If the upload stalls, returns true once another one has begun.
+    /// If the upload stalls, returns true once its retry has begun.
     fn stalls(&self, request: &Request) -> bool {
         if request.body.len() < LARGE_BYTES {
             return false;
         }
         let (stalls, count) = self.change(|state| {
-            state.large_uploads += 1;
-            (state.quirks.remove(&Quirk::StalledUpload), state.large_uploads)
+            let count = state.large_uploads.entry(request.target.clone()).or_default();
+            *count += 1;
+            (state.quirks.remove(&Quirk::StalledUpload), *count)
         });
-        self.wait_until(|state| !stalls || state.large_uploads > count);
+        self.wait_until(|state| !stalls || state.large_uploads[&request.target] > count);
         stalls
     }
 
