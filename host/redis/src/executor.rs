@@ -92,11 +92,13 @@ impl Server for ServerHost<'_> {
         let state = &mut *self.state;
         let of_script = session.in_script.then(|| state.script_client(self.client, db, session.protocol));
         let client = of_script.as_ref().unwrap_or(self.client);
+
         // An earlier `SELECT` in this transaction reaches the client only at the commit, so apply it
         // temporarily.
         let own_db = in_exec.then(|| std::mem::replace(&mut client.borrow_mut().db, db));
         let result =
             (command.handler)(&mut Call { args, command, db, keys, state, client, in_exec, ready: None });
+
         if let Some(own_db) = own_db {
             client.borrow_mut().db = own_db;
             session.protocol = client.borrow().protocol;

@@ -238,6 +238,7 @@ pub fn show(bytes: &mut &[u8]) -> String {
 pub fn words(text: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = text.trim_start().as_bytes();
+
     while !rest.is_empty() {
         let mut word = Vec::new();
         let mut quote = None;
@@ -263,6 +264,7 @@ pub fn words(text: &str) -> Vec<Vec<u8>> {
                 (byte, _) => word.push(byte),
             }
         }
+
         words.push(word);
         rest = rest.trim_ascii_start();
     }

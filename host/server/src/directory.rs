@@ -40,6 +40,7 @@ pub fn contents(dir: &Path) -> Contents {
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
     let has_prefix = |prefix: &str| entries.iter().any(|entry| entry.name.starts_with(prefix));
     let has_suffix = |suffix: &str| entries.iter().any(|entry| entry.name.ends_with(suffix));
+
     if has_prefix("RESTORING-") && !has("CURRENT") {
         return Contents::UnfinishedRestore;
     }
@@ -49,6 +50,7 @@ pub fn contents(dir: &Path) -> Contents {
     if has("cluster.json") {
         return Contents::LocalCluster;
     }
+
     let below = dir.join(SERVER_SUBDIR);
     // A database that has lost its manifest still has its log, and a subdirectory must not hide it.
     if !dir.join("wal").is_dir() && below.is_dir() {
@@ -57,6 +59,7 @@ pub fn contents(dir: &Path) -> Contents {
             return Contents::Server;
         }
     }
+
     if has("wal") || has("tables") || has("vlog") || has_prefix("CURRENT") || has_prefix("MANIFEST-") {
         Contents::DamagedDatabase
     } else if has("pieces") && has_suffix(".base") {

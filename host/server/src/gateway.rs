@@ -70,6 +70,7 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
             "add --redis-password-file, or set requirepass below [redis]",
         ));
     }
+
     continuous::Settings::of(&config, true)?;
     for (name, is_set) in [
         ("daemonize", config.daemonize),
@@ -187,6 +188,7 @@ impl Gateway {
                 }
             }
         }
+
         match &mut self.running {
             None if Instant::now() >= self.next_start => {
                 self.next_start = Instant::now() + RESTART_INTERVAL;

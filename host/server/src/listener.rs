@@ -42,6 +42,7 @@ impl Listener {
         {
             config.port = address.port();
         }
+
         Ok(Self {
             config,
             request_bytes,

@@ -111,12 +111,14 @@ impl Plan {
         if is_gateway {
             listener.choose_host(None, &storage.to_string_lossy());
         }
+
         // A gateway with a token shows that the nodes require one.
         #[cfg(feature = "cluster")]
         if nokv_net::internal::is_ca_shared() && nokv_net::Credentials::of_process().files().token.is_none() {
             let warning = nokv_net::internal::SHARED_CA_WARNING;
             tracing::warn!(target: LOG_TARGET, "unless the nodes require tokens, {warning}");
         }
+
         if let Some(backup) = &backup {
             backup.check(&storage, note)?;
         }

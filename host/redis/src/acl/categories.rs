@@ -62,12 +62,14 @@ impl Categories {
             || (name == "cluster" && matches!(command.name, "addslots" | "forget" | "meet" | "replicas"));
         let is_cluster_mode = matches!(name, "asking" | "readonly" | "readwrite");
         let is_help = command.name == "help";
+
         let mut all = Self(0);
         let mut add = |name: &str, when: bool| {
             if when {
                 all.0 |= Self::named(name).map_or(0, |category| category.0);
             }
         };
+
         // `+@read` must not permit scripts, such as `EVAL_RO`.
         add("read", has(Flags::READ) && command.group != "scripting");
         add("write", has(Flags::WRITE));
@@ -85,6 +87,7 @@ impl Categories {
                 || (is_help && name == "client"),
         );
         add("scripting", is_help && matches!(name, "script" | "function"));
+
         for (group, category) in [
             ("string", "string"),
             ("bitmap", "bitmap"),
@@ -100,6 +103,7 @@ impl Categories {
         ] {
             add(category, command.group == group);
         }
+
         add("json", name.starts_with("json."));
         add("bloom", name.starts_with("bf."));
         let is_sort = matches!(name, "sort" | "sort_ro");

@@ -23,6 +23,7 @@ impl Acl {
         if let Some(default) = self.users.get(super::DEFAULT) {
             new.users.insert(super::DEFAULT.to_owned(), default.clone());
         }
+
         let mut wrong = Vec::new();
         for (line, number) in text::lines(&text).zip(1..) {
             if wrong.len() >= conf_file::ERRORS_MAX {
@@ -40,9 +41,11 @@ impl Acl {
                 wrong.push(format!("{name}:{number}: {what}. "));
             }
         }
+
         if !wrong.is_empty() {
             return Err(wrong.concat());
         }
+
         self.users = new.users;
         self.declared = new.declared;
         Ok(())

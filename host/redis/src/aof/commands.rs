@@ -69,6 +69,7 @@ impl<'i> Commands<'i> {
         if count == 0 {
             return Err(damaged(at));
         }
+
         for _ in 0..count {
             let at = self.offset;
             let Some(len) = self.number(b'$', out)? else { return Ok(Next::Cut) };

@@ -24,6 +24,7 @@ pub fn parse(text: &[u8]) -> Result<Vec<String>, String> {
     let mut base = None;
     let mut increments = Vec::new();
     let mut last_seq = 0;
+
     for (line, number) in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..) {
         if line.is_empty() || line.starts_with(b"#") {
             continue;

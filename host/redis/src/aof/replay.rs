@@ -143,6 +143,7 @@ impl<'p> Replay<'p> {
         let mut run = Vec::new();
         let mut next = Next::Command;
         let mut whole_until = commands.offset();
+
         while next == Next::Command {
             let run_offset = commands.offset();
             let wanted = run.len() + RUN_BYTES;

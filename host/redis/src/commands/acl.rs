@@ -179,6 +179,7 @@ fn dry_run(call: &mut Call<'_>) -> Answer<Reply> {
     let name = text(call.args[2]);
     let user = call.state.acl.get(&name).cloned();
     let user = user.ok_or_else(|| Fail::text(format!("ERR User '{name}' not found")))?;
+
     let args = &call.args[3..];
     let not_found = || Fail::text(format!("ERR Command '{}' not found", text(args[0])));
     if call.state.table.find(args[0]).is_none() {
@@ -189,6 +190,7 @@ fn dry_run(call: &mut Call<'_>) -> Answer<Reply> {
     if args.len() > 1 && !entry.command.subcommands.is_empty() && entry.command.name != "debug" {
         return Err(not_found());
     }
+
     Ok(match user.check(entry, args) {
         Ok(()) => Reply::Ok,
         Err(denied) => Reply::bulk(match denied {
@@ -294,6 +296,7 @@ fn log(call: &mut Call<'_>) -> Answer<Reply> {
         [_, _, count] => usize::try_from(integer(count)?).unwrap_or(0),
         _ => return Err(too_many_arguments(call.args[1])),
     };
+
     let now = call.keys.now();
     let entries = call.state.acl.log.iter().take(count).map(|refusal| {
         let age = now.saturating_sub(refusal.created_ms) as f64 / 1000.0;

@@ -75,6 +75,7 @@ impl Call<'_> {
                 ..Session::new(self.state.data_settings(), client.protocol)
             }
         };
+
         self.keys.set_chunks_all_databases(session.settings.chunks_all_databases);
         let result = work(&mut data::Call {
             args: self.args,
@@ -172,11 +173,13 @@ impl Host for ServerHost<'_> {
         let at_peers = state.remote_status.subscribers.reached(to, channel);
         let most = state.request_bytes_max().max(bytes);
         let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
+
         if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len()))
             || self.client.borrow().is_master
         {
             return Ok(state.pubsub.count(to, channel) + at_peers);
         }
+
         let count = state.pubsub.checked_count(to, channel)?;
         // A client with many matching patterns is bounded by its own output limit.
         let copies = count.min(state.clients.len());

@@ -265,6 +265,7 @@ pub fn line(client: &Client) -> String {
     if flags.is_empty() {
         flags.push('N');
     }
+
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} \
          qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} oll=0 omem={} tot-mem={} events=r \
@@ -351,6 +352,7 @@ pub(crate) fn list_own(state: &State, args: &[&[u8]]) -> Answer<String> {
         }
         _ => return Err(Fail::SYNTAX),
     }
+
     let mut text = String::new();
     for client in state.clients.values() {
         let client = client.borrow();
@@ -382,12 +384,14 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
             client.end(close);
         }
     };
+
     if let [addr] = args {
         let found = state.clients.values().find(|client| client.borrow().peer.as_bytes() == *addr);
         let Some(found) = found else { return Ok(0) };
         end(&mut found.borrow_mut());
         return Ok(1);
     }
+
     let mut id = None;
     let mut of_kind = None;
     let mut user = None;
@@ -426,6 +430,7 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
             _ => return Err(Fail::SYNTAX),
         }
     }
+
     // The link to a master is not among the clients. The signal makes the replica connect again.
     let ends_link = of_kind == Some(Kind::Master)
         && pairs.len() == 1
@@ -434,6 +439,7 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
     if ends_link && acts {
         state.replication.changed.notify_one();
     }
+
     let mut killed = usize::from(ends_link);
     for client in state.clients.values() {
         let mut client = client.borrow_mut();

@@ -100,6 +100,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
+
     let is_shared = call.state.is_gateway() && sets_shared_setting(call.args);
     if is_shared {
         call.change(Change::Begin)?;
@@ -107,6 +108,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let mut config = call.state.config.clone();
     let mut done: Vec<&str> = Vec::new();
     let mut changes = Vec::with_capacity(pairs.len());
+
     // Validate all names before any value, as Redis does.
     for [name, value] in pairs {
         let name = String::from_utf8_lossy(name);
@@ -115,6 +117,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         })?;
         changes.push((setting, *value));
     }
+
+    // The changes go to a copy of the configuration, so that an invalid value changes nothing.
     for (setting, value) in changes {
         let wrong = |what: String| {
             let name = setting.name;
@@ -142,6 +146,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         config.record_source(setting, conf_file::Source::ConfigSet);
         done.push(setting.name);
     }
+
     if config.chunks_all_databases() {
         call.keys.check_chunking()?;
     }
@@ -154,6 +159,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             )));
         }
     }
+
     let default = if done.contains(&"requirepass") { call.state.acl.get(DEFAULT) } else { None };
     let default = default.map(|user| {
         let mut user = User::clone(user);
@@ -163,6 +169,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if is_shared && let Some(user) = &default {
         call.change(Change::CheckUser(user))?;
     }
+
     eviction::configure(call.keys, &config, call.state.is_gateway())?;
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
@@ -172,10 +179,12 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             "ERR CONFIG SET failed (possibly related to argument '{name}') - {what}"
         )));
     }
+
     apply(call.state, &old);
     for name in &done {
         call.state.config.warn_if_ignored(name);
     }
+
     if is_shared {
         let stored =
             done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));
@@ -192,6 +201,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         }
         None => {}
     }
+
     if let Some(file) = std::env::var_os(CHANGES_FILE_VARIABLE)
         && let Err(error) = conf_file::record(Path::new(&file), &call.state.config, &done)
     {
@@ -285,6 +295,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
             config.password.clone_from(&call.state.acl.outdated_password);
         }
     }
+
     let Some(file) = &config.file else {
         return Err(Fail::of("ERR The server is running without a config file"));
     };
@@ -292,6 +303,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         tracing::warn!(%error, file = %file.display(), "CONFIG REWRITE has failed: a restart loses a changed role");
         Fail::text(format!("ERR Rewriting config file: {error}"))
     };
+
     let text = std::fs::read(file).or_else(|error| match error.kind() {
         std::io::ErrorKind::NotFound => Ok(Vec::new()),
         _ => Err(fail(error)),

@@ -76,6 +76,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
         };
         rest = after;
     }
+
     let mut name = None;
     let mut credentials = None;
     loop {
@@ -95,6 +96,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
             }
         }
     }
+
     if let Some(name) = name
         && !is_plain(name)
     {
@@ -103,6 +105,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
     if let Some((user, password)) = credentials {
         log_in(call, user, password)?;
     }
+
     let mut client = call.client.borrow_mut();
     if client.user.is_none() {
         audit::actor(&client).denied("hello", "NOAUTH");
@@ -112,10 +115,12 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
              same time",
         ));
     }
+
     if let Some(name) = name {
         client.name = name.to_vec();
     }
     client.protocol = protocol;
+
     let version = if protocol == Protocol::V3 { 3 } else { 2 };
     Ok(Reply::Map(vec![
         (Reply::Text("server"), Reply::Text("redis")),
@@ -162,6 +167,7 @@ fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
         let name = std::str::from_utf8(user).ok().filter(|name| call.state.acl.get(name).is_some());
         let actor = audit::actor(&call.client.borrow()).named(name.unwrap_or("(unknown)"));
         actor.denied(call.command.name, "WRONGPASS");
+
         let now = call.keys.now();
         let refusal = Refusal {
             id: 0,
@@ -177,6 +183,7 @@ fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
         call.state.acl.note(refusal, call.state.config.acl_log_kept);
         return Err(Fail::of("WRONGPASS invalid username-password pair or user is disabled."));
     };
+
     call.client.borrow_mut().user = Some(user);
     Ok(())
 }

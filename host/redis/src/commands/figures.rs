@@ -28,6 +28,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("nokv_cluster_version_supported:{}", version.supported));
         line(out, format_args!("nokv_cluster_version_held_back_by:{}", stores.join(" ")));
     }
+
     line(out, format_args!("redis_mode:standalone"));
     let system = &*SYSTEM;
     line(out, format_args!("os:{system} {}", std::env::consts::ARCH));
@@ -36,6 +37,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("monotonic_clock:POSIX clock_gettime"));
         line(out, format_args!("multiplexing_api:epoll"));
     }
+
     line(out, format_args!("process_id:{}", std::process::id()));
     let supervised = match state.config.supervised {
         Supervised::No => "no",
@@ -45,6 +47,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         Supervised::Auto => "unknown",
     };
     line(out, format_args!("process_supervised:{supervised}"));
+
     line(out, format_args!("run_id:{}", state.run_id));
     line(out, format_args!("tcp_port:{}", state.tcp_port));
     line(out, format_args!("server_time_usec:{}", call.keys.wall_time(call.keys.now()) * 1000));
@@ -58,6 +61,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let file = state.config.file.as_deref().map_or_else(String::new, |file| file.display().to_string());
     line(out, format_args!("config_file:{file}"));
     line(out, format_args!("io_threads_active:{}", u8::from(state.config.io_threads() > 1)));
+
     if let Some(port) = state.listeners.port() {
         let at: String = state.config.bind.iter().map(|address| format!(",bind={address}")).collect();
         line(out, format_args!("listener0:name=tcp{at},port={port}"));
@@ -118,6 +122,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     // A gateway has no store that counts its memory, so the rest of the heap stands for it.
     let store = space.memory.unwrap_or_else(|| heap_bytes().saturating_sub(clients));
     let allocated = clients + store;
+
     // With `maxmemory`, report the data size: monitoring compares `used_memory` with the limit.
     let is_limited = call.state.config.eviction.bytes_max != 0;
     let data = if is_limited {
@@ -131,11 +136,13 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         None if is_limited && space.memory.is_none() => clients,
         None => allocated,
     };
+
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();
     let seen = &call.state.memory;
     let status = read_proc("/proc/self/status").unwrap_or_default();
     let rss = bytes_in(&status, "VmRSS:");
+
     let mut figure = |name: &str, bytes: Option<u64>| {
         if let Some(bytes) = bytes {
             line(out, format_args!("{name}:{bytes}"));
@@ -149,6 +156,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     figure("total_system_memory", *SYSTEM_MEMORY_BYTES);
     figure("used_memory_lua", Some(vm as u64));
     figure("maxmemory", shown("maxmemory", call).parse().ok());
+
     let overhead = seen.at_start + clients;
     let dataset = used.saturating_sub(overhead);
     line(out, format_args!("used_memory_peak_perc:{:.2}%", percent(used, seen.peak)));
@@ -159,6 +167,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("used_memory_dataset_perc:{:.2}%", percent(dataset, free)));
     line(out, format_args!("maxmemory_policy:{}", shown("maxmemory-policy", call)));
     fragmentation(&status, allocated, out);
+
     let libraries = &call.state.scripts.libraries;
     let (functions_vm, functions_texts) = libraries.usage();
     line(out, format_args!("used_memory_vm_eval:{vm}"));
@@ -170,6 +179,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("used_memory_vm_total:{}", vm + functions_vm));
     line(out, format_args!("used_memory_functions:{functions_texts}"));
     line(out, format_args!("used_memory_scripts:{}", texts + functions_texts));
+
     line(out, format_args!("mem_not_counted_for_evict:0"));
     line(out, format_args!("mem_clients_normal:{clients}"));
     line(out, format_args!("mem_clients_slaves:0"));
@@ -184,6 +194,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             call.keys.leftovers() + call.state.health.swept_collections
         ),
     );
+
     // A scan that starts over is at time 0 until it has found its first key.
     let due = Some(call.keys.next_due()).filter(|due| *due != 0);
     let own_ms = due.map_or(0, |due| call.keys.now().saturating_sub(due));

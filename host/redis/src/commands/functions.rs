@@ -214,8 +214,10 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         },
         _ => return Err(wrong_arguments(call)),
     };
+
     let codes = rdb::functions::read(call.args[2])?;
     refresh(call)?;
+
     // ORDER: load all libraries before storing any. `EXEC` commits the writes of a command that failed.
     let libraries = &mut call.state.scripts.libraries;
     let before = libraries.texts();
@@ -234,6 +236,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         // Redis omits the quotes in this message.
         if is_name_taken(&fail) { Fail::text(fail.line().replace('\'', "")) } else { fail }
     })?;
+
     for name in removed {
         store(call, &name, None);
     }
@@ -303,6 +306,7 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
             ])
         }
     };
+
     let libraries = &scripts.libraries;
     let engine = Reply::Map(vec![
         (Reply::Text("libraries_count"), Reply::count(libraries.all().len())),

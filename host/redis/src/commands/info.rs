@@ -98,11 +98,13 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         }
     }
     let [connected, blocked, tracking, timed, subscribed, watching] = counts;
+
     for client in state.clients.values() {
         let client = client.borrow();
         input = client.query_bytes.max(input);
         output = client.waiting_bytes().max(output);
     }
+
     line(out, format_args!("connected_clients:{connected}"));
     if !state.is_standalone() {
         line(out, format_args!("nokv_gateway_clients:{}", state.clients.len()));
@@ -112,6 +114,7 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("client_recent_max_input_buffer:{input}"));
     line(out, format_args!("client_recent_max_output_buffer:{output}"));
     line(out, format_args!("blocked_clients:{blocked}"));
+
     let waits = state.waits();
     for wait in &waits.by_cause {
         line(out, format_args!("waiting_clients_{}:{}", wait.cause, wait.clients));
@@ -134,6 +137,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let loading = &call.state.loading;
     let or_none =
         |seconds: Option<u64>| seconds.map_or(-1, |seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
+
     line(out, format_args!("loading:{}", u8::from(loading.is_some())));
     line(out, format_args!("async_loading:0"));
     line(out, format_args!("rdb_changes_since_last_save:{changes}"));
@@ -145,21 +149,25 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("rdb_current_bgsave_time_sec:{}", or_none(current)));
     line(out, format_args!("rdb_saves:{}", saver.saves));
     line(out, format_args!("nokv_rdb_last_save_left_out:{}", saver.left_out));
+
     line(out, format_args!("aof_enabled:1"));
     let eraser = &call.state.eraser;
     line(out, format_args!("aof_rewrite_in_progress:{}", u8::from(eraser.is_busy())));
     line(out, format_args!("aof_rewrite_scheduled:{}", u8::from(eraser.is_scheduled())));
     line(out, format_args!("aof_last_bgrewrite_status:{}", status(!eraser.has_failed)));
     line(out, format_args!("aof_rewrites:{}", eraser.completed));
+
     let failure = durable.failure.or_else(|| call.keys.txn().backend().failure());
     line(out, format_args!("aof_last_write_status:{}", status(failure.is_none())));
     if let Some(failure) = failure {
         line(out, format_args!("nokv_storage_error:{}", failure.replace(['\r', '\n'], " ")));
     }
+
     if let Some(loading) = loading {
         line(out, format_args!("loading_loaded_bytes:{}", loading.bytes.load(Ordering::Relaxed)));
         line(out, format_args!("nokv_loading_loaded_keys:{}", loading.keys.load(Ordering::Relaxed)));
     }
+
     out.push_str(&call.state.backup_info());
     figures::files(call, out);
     Ok(())
@@ -169,6 +177,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let expired_fields = call.keys.counts().expired_fields;
     let state = &call.state;
     let counters = &call.state.counters;
+
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
     if !state.is_standalone() {
@@ -182,10 +191,12 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_net_input_bytes:{}", counters.bytes_in));
     line(out, format_args!("total_net_output_bytes:{}", counters.bytes_out));
     line(out, format_args!("rejected_connections:{}", counters.refused));
-    // The names of Redis and of Valkey.
+
     line(out, format_args!("sync_full:{}", state.resync.syncs.full));
     line(out, format_args!("sync_partial_ok:{}", state.resync.syncs.partial));
     line(out, format_args!("sync_partial_err:{}", state.resync.syncs.partial_refused));
+
+    // Redis and Valkey have different names for this counter.
     line(out, format_args!("expired_subkeys:{expired_fields}"));
     line(out, format_args!("expired_fields:{expired_fields}"));
     line(out, format_args!("expired_keys:{}", counters.expired));
@@ -194,12 +205,14 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("evicted_scripts:{}", state.scripts.cache.evicted));
     line(out, format_args!("prepared_reads_used:{}", state.prepared_reads.used));
     line(out, format_args!("prepared_reads_dropped:{}", state.prepared_reads.dropped));
+
     let waits = state.waits();
     line(out, format_args!("cancelled_requests:{}", waits.cancelled));
     line(out, format_args!("longest_pause_ms:{}", waits.longest_pause_ms));
     for wait in &waits.by_cause {
         line(out, format_args!("total_wait_ms_{}:{}", wait.cause, wait.total_ms));
     }
+
     line(out, format_args!("keyspace_hits:{}", counters.hits));
     line(out, format_args!("keyspace_misses:{}", counters.misses));
     line(out, format_args!("pubsub_channels:{}", state.subscribed_count(Topic::Channel)));
@@ -224,16 +237,19 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let of = &call.state.replication;
     let settings = &state.config.replicated;
     let ago = |since: Option<Instant>| since.map_or(-1, |since| since.elapsed().as_secs() as i64);
+
     line(
         out,
         format_args!("role:{}", if state.is_replica() || state.is_cut_off() { "slave" } else { "master" }),
     );
+
     if state.is_cut_off() && !state.is_replica() {
         line(out, format_args!("master_host:?"));
         line(out, format_args!("master_port:0"));
         line(out, format_args!("master_link_status:down"));
         line(out, format_args!("master_link_down_since_seconds:{}", state.silence_ms() / 1000));
     }
+
     if let Some((host, port)) = &settings.master {
         let is_up = of.link.state == LinkState::Up;
         line(out, format_args!("master_host:{host}"));
@@ -259,6 +275,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if let Some(address) = state.remote_statistics().and_then(|remote| remote.follower) {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
+
         // Sentinel must never promote a gateway, because a cluster cannot have replicas. Nor a server without a
         // whole copy, whose master would then lose its data to it.
         let priority = if state.is_standalone() && state.has_whole_copy() {
@@ -270,6 +287,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_gateway())));
         line(out, format_args!("replica_announced:{}", u8::from(state.config.is_on("replica-announced"))));
     }
+
     let replicas = state.replicas_shown();
     line(out, format_args!("connected_slaves:{}", replicas.len()));
     if settings.requires_replicas() {
@@ -286,6 +304,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             format_args!("slave{at}:ip={},port={port},state={state},offset={offset},lag={lag}", of.address),
         );
     }
+
     let (second_id, second_offset) = match &of.before {
         Some((id, offset)) => (id.clone(), (offset + 1).to_string()),
         None => ("0".repeat(40), "-1".to_owned()),
@@ -360,6 +379,7 @@ fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             );
         }
     }
+
     if let Some(remote) = call.state.remote_statistics().filter(|remote| remote.are_keys_estimated) {
         let age = remote.keys_age_ms.map_or(-1, |ms| (ms / 1000) as i64);
         line(out, format_args!("nokv_keyspace_estimated:1"));

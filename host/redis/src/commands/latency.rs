@@ -161,12 +161,14 @@ fn histogram(call: &mut Call<'_>) -> Answer<Reply> {
                 .iter()
                 .any(|name| name.eq_ignore_ascii_case(full.as_bytes()) || name.eq_ignore_ascii_case(parent))
     };
+
     let mut found = Vec::new();
     for entry in call.state.table.entries().iter().filter(|entry| is_meant(&entry.full)) {
         let Some(counters) = call.state.counters.by_command.get(entry.index) else { continue };
         if counters.calls == 0 {
             continue;
         }
+
         let powers = counters.times.by_power().into_iter();
         let powers = powers.map(|(micros, count)| (Reply::count(micros), Reply::count(count))).collect();
         found.push((
@@ -189,6 +191,7 @@ fn doctor(call: &mut Call<'_>) -> Answer<Reply> {
                 .to_owned(),
         ));
     }
+
     let mut text = String::new();
     for (name, spikes) in &call.state.latency.events {
         let count = spikes.samples.len().max(1) as u64;
@@ -198,6 +201,7 @@ fn doctor(call: &mut Call<'_>) -> Answer<Reply> {
             spikes.max_ms
         ));
     }
+
     if text.is_empty() {
         text.push_str("No event has taken as long as the threshold.\n");
     } else {

@@ -127,6 +127,7 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
         let text = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         text.and_then(|text| text.trim_end_matches('%').parse().ok()).unwrap_or(0.0)
     };
+
     let mut pairs: Vec<_> =
         BYTES.iter().map(|(name, from)| (Reply::Text(name), Reply::Int(figure(from) as i64))).collect();
     pairs.extend(RATIOS.iter().map(|(name, from)| (Reply::Text(name), Reply::Double(figure(from)))));
@@ -135,6 +136,7 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
         ["allocator-fragmentation.ratio", "rss-overhead.ratio"]
             .map(|name| (Reply::Text(name), Reply::Double(1.0))),
     );
+
     let mut keys = 0;
     for db in 0..SPACES as u8 {
         let count = match call.state.remote_statistics() {
@@ -148,6 +150,7 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
         }
         keys += count;
     }
+
     let space = call.keys.txn().backend().space();
     let dataset = space.disk.unwrap_or(0);
     let backlog = call.state.replication.backlog.as_ref();
@@ -173,16 +176,19 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
         },
         _ => return Err(Fail::SYNTAX),
     };
+
     let key = call.args[2];
     let Some(found) = call.keys.find_metadata(call.db, key)? else { return Ok(Reply::Nil) };
     let own = key.len() as u64 + found.value_len().unwrap_or(found.value.len() as u64) + ENTRY_OVERHEAD;
     if found.value_len().is_some() {
         return Ok(Reply::count(own));
     }
+
     let collection = call.keys.collection_of(call.db, key, &found)?;
     if collection.is_packed() {
         return Ok(Reply::count(own));
     }
+
     let (lower, upper) = collection.bounds(Table::Elements);
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
     let mut seen = 0u64;
@@ -191,6 +197,8 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
         seen += 1;
         bytes += cursor.key().len() as u64 + cursor.entry()?.value.len() as u64 + ENTRY_OVERHEAD;
     }
+
+    // A sorted set stores each member twice: by name and by score.
     let times = if found.kind == Kind::SortedSet { 2 } else { 1 };
     let mean = bytes.checked_div(seen).unwrap_or(0);
     Ok(Reply::count(own.saturating_add(mean.saturating_mul(collection.head.count).saturating_mul(times))))

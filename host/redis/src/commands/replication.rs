@@ -143,10 +143,12 @@ fn role(call: &mut Call<'_>) -> Answer<Reply> {
             Reply::Int(offset),
         ]));
     }
+
     if call.state.is_cut_off() {
         let [role, host, link] = ["slave", "?", "connect"].map(Reply::Text);
         return Ok(Reply::Array(vec![role, host, Reply::Int(0), link, Reply::Int(-1)]));
     }
+
     let replicas = call.state.replicas_shown().into_iter().filter(|replica| replica.is_online);
     let shown = |of: Shown| [of.address, of.port.to_string(), of.offset.to_string()].map(Reply::bulk).into();
     let shown = Reply::Array(replicas.map(shown).map(Reply::Array).collect());
@@ -161,9 +163,11 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         call.change(Change::Promote { is_forced: !is_no_one })?;
         return Ok(Reply::Ok);
     }
+
     if call.state.resync.failover.is_some() {
         return Err(Fail::of("ERR REPLICAOF not allowed while failing over."));
     }
+
     if is_no_one {
         if call.state.is_replica() {
             call.state.promote_on_request(call.keys)?;

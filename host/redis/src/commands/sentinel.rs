@@ -275,6 +275,7 @@ impl State {
             return;
         }
         let old = std::mem::replace(&mut self.sentinel.gateways, gateways.to_vec());
+
         // Publish only if Sentinel is in use here, so that subscribers to `*` get no unexpected messages.
         let is_used = self.sentinel.named.is_some() || self.pubsub.channels.contains_key(SWITCH_CHANNEL);
         let named = self.sentinel.named.as_ref();
@@ -287,6 +288,7 @@ impl State {
         if !is_used {
             return;
         }
+
         let Some(new) = oldest(own, gateways, address).or(named_own) else { return };
         let present: Vec<_> = gateways.iter().chain([own]).filter_map(address).collect();
         let deposed = oldest(own, &old, address).filter(|master| *master != new && present.contains(master));

@@ -107,6 +107,7 @@ impl Table {
         let counted = debug.map_or(index, |debug| debug.index);
         let categories = Categories::of(command, parent);
         let is_plain = command.flags.has(Flags::CHEAP);
+
         let Command { name, arity, flags, keys, group, .. } = *command;
         let is_subcommand = parent.is_some();
         let subcommands = command.subcommands.len();
@@ -122,6 +123,7 @@ impl Table {
             subcommands,
             data,
         };
+
         let at_leader = spec.needs();
         self.catalog.push(spec);
         self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain, at_leader });

@@ -215,6 +215,7 @@ pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
     if !call.state.shows_cluster() {
         return Err(Fail::of("ERR This instance has cluster support disabled"));
     }
+
     let shards =
         shards(call, call.state.remote_status.peers.as_ref().unwrap_or(&call.state.sentinel.gateways));
     Ok(match call.command.name {

@@ -31,6 +31,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     if !is(mode, "on") {
         return Err(Fail::SYNTAX);
     }
+
     if call.keys.is_shared() && !call.state.is_gateway() {
         return Err(Fail::of(
             "ERR other servers write to this store, so nobody can say when a cached key changes",
@@ -39,6 +40,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     if !options.is_broadcast && !options.prefixes.is_empty() {
         return Err(Fail::of("ERR PREFIX option requires BCAST mode to be enabled"));
     }
+
     let mut client = call.client.borrow_mut();
     let old = client.tracks.as_ref().map(|tracks| &tracks.mode);
     if old.is_some_and(|old| matches!(old, Mode::Broadcast(_)) != options.is_broadcast) {
@@ -64,6 +66,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
              with a different mode.",
         ));
     }
+
     let mode = if options.is_broadcast {
         Mode::Broadcast(prefixes(old, &options.prefixes)?)
     } else if options.opts_in {
@@ -73,6 +76,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     } else {
         Mode::Read
     };
+
     let redirect = options.redirect.unwrap_or(0);
     let no_loop = options.no_loop;
     let tracks = Tracks { redirect, is_broken: false, mode, no_loop, is_asked: false };
@@ -207,6 +211,7 @@ pub fn info(call: &Call<'_>) -> Reply {
         }
     }
     drop(client);
+
     Reply::Map(vec![
         (Reply::Text("flags"), Reply::Set(flags.into_iter().map(Reply::Text).collect())),
         (Reply::Text("redirect"), redirect(call)),

@@ -117,6 +117,7 @@ fn with_tokens(items: Vec<Argument>) -> Vec<Argument> {
             out.push(item);
             continue;
         }
+
         let mut named = Vec::new();
         while let Some(next) = items.next_if(|next| {
             let is_choice = next.is_choice && !next.is_optional;
@@ -126,6 +127,7 @@ fn with_tokens(items: Vec<Argument>) -> Vec<Argument> {
         }) {
             named.push(next);
         }
+
         let mut argument = if named.is_empty() { Argument::default() } else { block(named, false) };
         if argument.parts.is_empty() && argument.name.is_empty() {
             argument.name = item.name.to_ascii_lowercase();
@@ -201,6 +203,7 @@ impl Argument {
         if let Some(token) = &self.token {
             pairs.push((Reply::Text("token"), Reply::bulk(token)));
         }
+
         let mut flags = Vec::new();
         if self.is_optional {
             flags.push(Reply::Status("optional".into()));
@@ -211,6 +214,7 @@ impl Argument {
         if !flags.is_empty() {
             pairs.push((Reply::Text("flags"), Reply::Set(flags)));
         }
+
         if !self.parts.is_empty() {
             let parts = self.parts.iter().map(|part| part.to_reply(key_at)).collect();
             pairs.push((Reply::Text("arguments"), Reply::Array(parts)));

@@ -52,11 +52,13 @@ pub(crate) async fn attach(
     shared.server.borrow_mut().state.topology = Topology::LegacyPeer;
     shared.server.borrow_mut().state.remote = Some(remote.clone());
     shared.server.borrow_mut().state.notify_remote(Event::RequestEnded);
+
     tokio::select! {
         biased;
         update = remote.cluster.hear() => remote.receive(&mut shared.server.borrow_mut(), update),
         () = timeout => {}
     }
+
     let own = shared.clone();
     shared.spawn(async move {
         loop {

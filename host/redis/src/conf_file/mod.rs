@@ -301,6 +301,7 @@ impl<'c> Reader<'c> {
         if name == "user" {
             return self.user(values);
         }
+
         let text = |word| String::from_utf8(word).map_err(|_| format!("{name}: this is no UTF-8"));
         let values = values.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
         match (name, &values[..]) {
@@ -317,6 +318,7 @@ impl<'c> Reader<'c> {
             }
             _ => {}
         }
+
         let setting = settings::find(name).ok_or_else(|| unknown(name))?;
         // A bare `save` means no save points.
         if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list) {
@@ -332,6 +334,7 @@ impl<'c> Reader<'c> {
                 return Err(format!("save: all lines together are longer than {SAVE_BYTES_MAX} bytes"));
             }
         }
+
         setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))?;
         let is_included = self.source == Source::File && self.files.len() > 1;
         let source = if is_included { Source::OtherFile } else { self.source };

@@ -16,11 +16,13 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
     let mut beside = file.clone().into_os_string();
     beside.push(format!(".{:016x}.new", RandomState::new().hash_one(0)));
+
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut new = options.open(&beside)?;
+
     let mut install = || {
         new.write_all(text)?;
         match fs::metadata(&file) {
@@ -36,6 +38,7 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
         let _ = fs::remove_file(&beside);
         return Err(error);
     }
+
     // ORDER: sync the directory before reporting success.
     sync_dir(file.parent())
 }

@@ -31,6 +31,7 @@ pub(crate) fn user_lines(
             ));
         }
     }
+
     let mut stored = users.to_vec();
     stored.retain(|user| sources.other_file_of_user(&user.name).is_none());
     if !defined.is_declared(DEFAULT) && !is_password_flag_outdated(config, &sources) {

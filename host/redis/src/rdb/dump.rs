@@ -119,12 +119,14 @@ pub fn not_written(error: &io::Error) -> Fail {
 /// A storage or write error, or `stop` was set.
 pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<Written> {
     source.view.check_complete()?;
+
     let mut out = Out { to, bytes: 0, crc: 0 };
     let header = match version(source, stop)? {
         VERSION_VALKEY => format!("{MAGIC_VALKEY}{VERSION_VALKEY:03}"),
         version => format!("{MAGIC}{version:04}"),
     };
     out.push(header.as_bytes())?;
+
     let seconds = (source.now / 1000).to_string();
     for (name, value) in [("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &seconds)] {
         let mut about = vec![OP_ABOUT];
@@ -138,11 +140,13 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
         push_string(&mut about, db.to_string().as_bytes());
         out.push(&about)?;
     }
+
     let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
     while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
         out.push(&[OP_FUNCTION])?;
         out.string(&libraries.entry()?.value)?;
     }
+
     let mut keys = 0;
     for (db, space) in source.spaces()?.iter().enumerate() {
         let mut cursor = source.view.scan(Table::Keys(*space), &[], None)?;
@@ -159,6 +163,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             {
                 continue;
             }
+
             let named = |fail| of_key(db, cursor.key(), fail);
             let stored = cursor.entry().map_err(|error| named(error.into()))?;
             let of = written_type(&stored, source.target).map_err(named)?.unwrap_or(TYPE_MODULE);
@@ -174,6 +179,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             keys += 1;
         }
     }
+
     out.push(&[OP_END])?;
     let crc = out.crc;
     out.push(&crc.to_le_bytes())?;
@@ -233,9 +239,11 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     if stored.kind == Kind::String as u8 {
         return out.string(&stored.value);
     }
+
     if kind == Kind::Json {
         return module::write_json(&stored.value, &mut |bytes| out.push(bytes));
     }
+
     let head = Head::decode(&stored.value)?;
     let lower = redis::collection_prefix(space, head.collection);
     let upper = redis::collection_prefix(space, head.collection + 1);
@@ -243,10 +251,12 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
         let mut chunks = source.view.scan(Table::Elements, &lower, Some(&upper))?;
         return out.string(&join_chunks(&head, &mut *chunks)?);
     }
+
     if kind == Kind::Bloom {
         let mut elements = source.view.scan(Table::Elements, &lower, Some(&upper))?;
         return module::write_bloom(key, &mut *elements, &mut |bytes| out.push(bytes));
     }
+
     if kind == Kind::Stream {
         let state = State::of_value(&stored.value)?;
         let mut scan = |from: &[u8], to: &[u8]| {
@@ -255,15 +265,18 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
         };
         return write_stream(&head, &state, &mut scan, &mut |bytes| out.push(bytes));
     }
+
     if hash_expiry::written_type(&head, source.target).is_some() {
         let scan = |table, from: &[u8]| source.view.scan(table, &[&lower[..], from].concat(), Some(&upper));
         return hash_expiry::write(&head, source.target, scan, |time| source.wall_ms(time), &mut |bytes| {
             out.push(bytes)
         });
     }
+
     let mut len = Vec::with_capacity(9);
     push_length(&mut len, head.count);
     out.push(&len)?;
+
     // A list may have stale rows outside its ends.
     let (lower, upper) = match head.ends {
         Some((first, last)) if kind == Kind::List => (
@@ -281,6 +294,7 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
             })?
         }
     };
+
     let mut count = 0;
     while elements.advance()? {
         count += 1;
@@ -293,6 +307,7 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
             Kind::SortedSet => out.push(&score(&elements.entry()?.value)?.to_le_bytes())?,
         }
     }
+
     if count == head.count {
         return Ok(());
     }

@@ -51,15 +51,18 @@ impl Server {
         if self.state.config.dir.as_os_str().is_empty() || !path.is_file() {
             return Ok(None);
         }
+
         let shown = path.display();
         if self.keys.is_shared() {
             return Ok(Some(format!("{shown} is not loaded: a cluster takes a dump only by nokv import")));
         }
+
         let row = self.keys.txn().backend().get(Table::System, SYSTEM_STARTED)?;
         let known = row.map(|row| row.value.into_vec());
         if known.is_none() {
             self.record_dump(Vec::new());
         }
+
         let why = match fingerprint(&path) {
             Ok(found) if known.as_ref() == Some(&found) => return Ok(None),
             Ok(_) => "this database has no record of reading or writing it".to_owned(),

@@ -124,6 +124,7 @@ impl Loader<'_> {
         look: &mut dyn FnMut(&Loaded) -> Answer<()>,
     ) -> Outcome<()> {
         let mut reader = FileReader::new(input)?;
+        // Skip the records that an earlier attempt has stored.
         while reader.offset() < from {
             match reader.next_record()? {
                 Some(Record::Key(key)) => reader.value(&key, &mut |_| Ok(()))?,
@@ -131,6 +132,7 @@ impl Loader<'_> {
                 None => return Ok(()),
             }
         }
+
         self.keys.begin(self.now);
         look(self.loaded)?;
         while let Some(record) = reader.next_record()? {
@@ -149,6 +151,7 @@ impl Loader<'_> {
                 }
                 Record::Key(key) => self.key(&mut reader, &key)?,
             }
+
             self.loaded.bytes = reader.offset();
             if self.pending >= BATCH_KEYS || self.keys.txn().changes().bytes() > BATCH_BYTES {
                 self.commit()?;
@@ -185,6 +188,7 @@ impl Loader<'_> {
                 return reader.value(key, &mut |_| Ok(()));
             }
         };
+
         let at = reader.offset();
         let keys = &mut *self.keys;
         let expires_at = keys.store_time(key.expires_at);
@@ -192,6 +196,7 @@ impl Loader<'_> {
         if slot.found.is_some() {
             keys.remove(&slot)?;
         }
+
         if kind.is_single() {
             let mut slot = Some(keys.slot(key.db, &key.name)?);
             rules::value(reader, key, &mut |element| match (element, slot.take()) {
@@ -201,9 +206,12 @@ impl Loader<'_> {
             self.pending += 1;
             return Ok(());
         }
+
         let mut filling = Filling::new(keys, key.db, &key.name, kind);
         let count = rules::value(reader, key, &mut |element| filling.add(keys, element))?;
         filling.finish(keys, expires_at)?;
+
+        // Beyond `NAMES_MAX` names, a duplicate shows only as a stored count that is too low.
         if !matches!(kind, Kind::List | Kind::Stream) && count > NAMES_MAX && stored(keys, key)? != count {
             let slot = keys.slot(key.db, &key.name)?;
             keys.remove(&slot)?;

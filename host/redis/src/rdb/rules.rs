@@ -31,6 +31,7 @@ pub(super) fn value<R: Read>(
     let at = reader.offset();
     let wrong = |what: &'static str| Trouble::File { offset: at, what: what.into() };
     check_name(&key.name)?;
+
     let mut names = Names::default();
     let mut count = 0;
     let mut is_twice = false;
@@ -58,6 +59,7 @@ pub(super) fn value<R: Read>(
         }
         take(element)
     });
+
     if is_twice {
         return Err(wrong(TWICE));
     }

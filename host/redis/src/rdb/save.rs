@@ -175,18 +175,21 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
     source.target = state.config.rdb_target();
+
     // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
     // server.
     let suffix = if keys.is_shared() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
     if !keys.is_shared() {
         note_started(keys)?;
     }
+
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let seq = backend.seq();
     let stop = Arc::new(AtomicBool::new(false));
     let stop_flag = stop.clone();
     let (sender, result) = channel();
     let done = state.jobs.done.clone();
+
     let run = move || {
         let written =
             backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &stop_flag));
@@ -196,6 +199,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
         let _ = sender.send(written);
         done.notify_one();
     };
+
     let thread = std::thread::Builder::new()
         .name("nokv-redis-save".to_owned())
         .spawn(run)
@@ -282,6 +286,7 @@ impl Server {
                 }
                 Err(fail) => tracing::error!(error = %fail.line(), "no dump was written"),
             }
+
             for id in std::mem::take(&mut saver.waiting) {
                 let reply = match &result {
                     Ok(_) => Reply::Ok,
@@ -292,6 +297,7 @@ impl Server {
                 }
             }
         }
+
         // A dump of a half-loaded database must not replace the last good one.
         let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
         if may_start
@@ -301,6 +307,7 @@ impl Server {
         {
             self.record_dump(known);
         }
+
         if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
             self.begin();
             let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());

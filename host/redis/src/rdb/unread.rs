@@ -44,6 +44,7 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
     if !is_new(backend)? {
         return Ok(None);
     }
+
     let dump = config.dir.join(&config.dump_file);
     let log = log.display();
     let shown = dump.display();
@@ -55,6 +56,7 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
         }
         Some(_) => format!("{log}; {shown} is loaded"),
     };
+
     let next = "run `redis-cli save` on the old server after its last write, use REPLICAOF, or start a new database with --appendonly yes";
     Ok(Some(format!("the append-only file of Redis is not read: {what}: {next}")))
 }

@@ -82,6 +82,7 @@ impl State {
         if client.close.is_some() {
             return Poll::Ready(());
         }
+
         let Some(replica) = self.replication.replicas.get_mut(&client.id) else { return Poll::Pending };
         replica.drained = Instant::now();
         match replica.stage {

@@ -79,11 +79,13 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }
+
         let master = shared.server.borrow().state.config.replicated.master.clone();
         let Some((host, port)) = master else {
             changed.notified().await;
             continue;
         };
+
         let outage = shared.server.borrow().state.replication.outage();
         let ended = tokio::select! {
             // ORDER: after a change of the role, the old link must not run once more.
@@ -94,6 +96,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             }
             Err(ended) = follow(&shared, &host, port) => ended,
         };
+
         if matches!(ended, Ended::Rejected(..)) {
             shared.server.borrow_mut().state.replication.continue_outage_if_stuck(outage);
         }
@@ -145,6 +148,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             link.failure = Some(error);
             wait
         };
+
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             () = changed.notified() => {
@@ -179,6 +183,7 @@ pub async fn handshake(
         let tls = state.config.is_on("tls-replication").then(|| TlsClient::new(&state.config));
         (tls, Duration::from_secs(of.timeout_seconds), of.user.clone(), of.password.clone())
     };
+
     let mut wire = Wire::open(host, port, tls, timeout).await?;
     if let Some(password) = password {
         let said = match &user {
@@ -189,6 +194,7 @@ pub async fn handshake(
             return Err(format!("{AUTH_REFUSED}{}", said.trim_start_matches('-')));
         }
     }
+
     // Old masters reject these options, which is harmless.
     let said = wire.call(&[b"REPLCONF", b"listening-port", own_port.to_string().as_bytes()]).await?;
     if said.starts_with('+') {
@@ -199,12 +205,14 @@ pub async fn handshake(
             link.failure = None;
         }
     }
+
     if !own_host.is_empty() {
         wire.call(&[b"REPLCONF", b"ip-address", own_host.as_bytes()]).await?;
     }
     wire.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
     wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
+
     let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
     shared.server.borrow_mut().state.health.shard = shard;
     room::prefer_full_sync_if_master_has_shrunk(shared, &mut wire).await?;
@@ -217,6 +225,7 @@ pub async fn handshake(
             ("?".to_owned(), "-1".to_owned())
         }
     };
+
     let said = psync(shared, &mut wire, &id, &from).await?;
     let words: Vec<&str> = said.split_whitespace().collect();
     match words[..] {
@@ -317,6 +326,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         server.state.publish_standing(|_| {});
         Master::new(server, db)
     };
+
     let up_since = Instant::now();
     let rejected = |error| Ended::Rejected(error, up_since.elapsed());
     let mut acked = None::<Instant>;
@@ -326,6 +336,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
     let mut taken = 0;
     let mut read_ahead = ReadAhead::default();
     let mut stored = None;
+
     loop {
         let unapplied = wire.input.get(taken..).unwrap_or_default();
         let bytes = read_ahead.prepare(shared, &master, unapplied).await;
@@ -340,6 +351,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             server.state.resync.lacks_space &= applied.taken == 0;
             store_position_if_due(server, &mut stored).map_err(rejected)?;
         }
+
         taken += applied.taken;
         {
             let of = &mut shared.server.borrow_mut().state.replication;
@@ -351,6 +363,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         } else if taken * 2 >= wire.input.len() {
             wire.input.drain(..std::mem::take(&mut taken));
         }
+
         let is_asked = std::mem::take(&mut master.wants_ack);
         if is_asked || acked.is_none_or(|last| last.elapsed() >= ACK_EVERY) {
             acked = Some(Instant::now());
@@ -359,6 +372,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             let durable = durable.to_string();
             wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", durable.as_bytes()]).await?;
         }
+
         if applied.is_more {
             tokio::task::yield_now().await;
             continue;
@@ -369,6 +383,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             heard = Instant::now();
             continue;
         }
+
         let has_room = !is_paused || wire.input.len() < within_budget(PAUSED_BYTES_MAX);
         if !has_room {
             heard = Instant::now();

@@ -91,6 +91,7 @@ pub(super) async fn fill_from(
         shared.server.borrow_mut().state.loading = None;
         return Err(not_stored(&dir, &error));
     }
+
     shared.server.borrow_mut().state.drop_replicas();
     shared.server.borrow_mut().state.reset_backlog(false);
     let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Some((id.clone(), offset))).await;
@@ -107,6 +108,7 @@ pub(super) async fn fill_from(
             return Err(fail.line().into_owned());
         }
     };
+
     server.state.resync.lacks_space = false;
     server.state.begin_history_at(id, offset, Some(loaded.stream_db));
     if !server.state.is_replica() {
@@ -165,6 +167,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     let path = dir.join(&name);
     let is_copy = name == SYNC_FILE;
     tracing::info!(file = name, "the database is filled from a file");
+
     // A master's snapshot was checked when it arrived.
     if !is_copy && !aof::is_name(&name) {
         let progress = shared.server.borrow_mut().state.loading.get_or_insert_default().clone();

@@ -40,10 +40,12 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
     if !options.remainder().is_empty() {
         return Err(Fail::SYNTAX);
     }
+
     let number = |value: &[u8]| parse_integer(value).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);
     let options: Vec<(String, &[u8])> = options
         .filter_map(|pair| Some((String::from_utf8_lossy(pair.first()?).to_ascii_lowercase(), *pair.get(1)?)))
         .collect();
+
     if options.first().is_some_and(|(name, _)| name == "ack") {
         let Some(replica) = call.state.replication.replicas.get_mut(&id) else { return Ok(Reply::None) };
         let before = (replica.acked, replica.synced);
@@ -60,6 +62,7 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             // `redis-cli --replica` acknowledges once, and has no port.
             replica.has_acked = replica.acked > 0 || replica.port != 0;
         }
+
         let acked = replica.acked;
         let synced = replica.synced;
         call.state.serve_acked(false, before.0..=acked);
@@ -69,6 +72,7 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
         }
         return Ok(Reply::None);
     }
+
     let replica = call.state.replication.replicas.entry(id).or_insert_with(Replica::new);
     for (name, value) in &options {
         match name.as_str() {
@@ -109,15 +113,19 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     if call.state.resync.failover.is_some() {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while failing over"));
     }
+
     if let [_, name, _, word, ..] = call.args
         && is(word, "failover")
         && wants_stream
     {
         super::failover::take_over(call, name)?;
     }
+
+    // This check follows the takeover, which makes a replica a master.
     if call.state.is_replica() && call.state.replication.link.state != super::LinkState::Up {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
+
     if wants_stream {
         call.state.resync.lineage.note_replica();
     }
@@ -172,6 +180,7 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
         state.begin_history_at(new_id(), state.replication.offset, None);
         state.replication.pinged = Some(Instant::now());
     }
+
     if state.is_replica() {
         // A sub-replica receives the master's stream verbatim.
         source.stream_db = state.replication.db;
@@ -179,6 +188,7 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
         // Force a `SELECT` for the new replica.
         state.replication.db = None;
     }
+
     let dir = state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     source.target = replica.target.unwrap_or_else(|| state.config.rdb_target());
@@ -190,6 +200,7 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
     };
     let pieces =
         dump::start(source, framing, replica.stop_dump.clone()).map_err(|error| not_written(&error))?;
+
     let mut client = call.client.borrow_mut();
     client.feed = Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
     replica.attach(&client, Stage::Dumping, state.replication.offset);
@@ -199,6 +210,7 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
         state.resync.syncs.note_full(format!("to {}", replica.name()));
     }
     tracing::info!(client = id, peer = client.peer, "a replica gets a dump");
+
     if call.args.len() == 1 {
         return Ok(Reply::None);
     }
@@ -217,11 +229,13 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
              propagated.",
         ));
     }
+
     let (client, offset) = {
         let client = call.client.borrow();
         (client.id, client.written_to)
     };
     let wanted = Waiting { client, offset, replicas, is_for_sync };
+
     if call.state.is_gateway() {
         let reply = call.wait_for(&[], seconds, wanted.reply(0));
         let count = u32::try_from(replicas.max(0)).unwrap_or(u32::MAX);
@@ -231,10 +245,12 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         }
         return Ok(reply);
     }
+
     let count = call.state.count_acked(&wanted);
     if count >= replicas {
         return Ok(wanted.reply(count));
     }
+
     if call.state.replicas().next().is_some() && !call.in_exec {
         let mut getack = Vec::new();
         push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
@@ -256,6 +272,7 @@ impl Server {
         }
         state.expire_absent_replicas(|| self.keys.txn_ref().backend().space().disk.unwrap_or(0));
         state.trim_backlog();
+
         let timeout = Duration::from_secs(state.config.replicated.timeout_seconds);
         let backlog_start = state.backlog_start().unwrap_or(0);
         for (id, replica) in state.replication.replicas.iter_mut().filter(|(_, replica)| replica.is_one()) {
@@ -264,6 +281,7 @@ impl Server {
                 watch(replica, &mut client.borrow_mut(), timeout, backlog_start);
             }
         }
+
         // A replica only passes its master's stream on.
         if !state.is_replica() {
             let has_replicas = state.replicas().any(|(_, replica)| replica.reads_stream());

@@ -217,6 +217,7 @@ impl State {
         if self.takes_all() {
             return Ok(());
         }
+
         let mut client = client.borrow_mut();
         let is_exec = command.name == "exec";
         let own = self.flags_of(command, args);
@@ -227,12 +228,14 @@ impl State {
         let queued =
             queue.iter().filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags = queued.chain([own]);
+
         // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF`
         // while loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
         let ends_load = self.is_gateway() && is_replicaof(command);
         let needs_data = !ends_load && flags.clone().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.clone().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.clone().any(|flags| !flags.has(Flags::STALE));
+
         let why = match self.denies_writes() {
             _ if needs_data && self.loading.is_some() => LOADING,
             _ if client.is_master => return Ok(()),
@@ -240,6 +243,7 @@ impl State {
             _ if needs_master && self.is_stale() => STALE,
             _ => return Ok(()),
         };
+
         if is_exec {
             client.queue = None;
             client.watched.clear();

@@ -46,6 +46,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
         return Err("a replica needs a directory (dir) for the master's data".to_owned());
     }
     tracing::info!(offset, "the master sends all its data");
+
     let backend = shared.server.borrow().keys.txn_ref().backend().clone();
     let arriving = Temporary::new(&dir, DUMP);
     let file = create_private(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
@@ -65,6 +66,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
             .map_err(|error| not_stored(&path, &error))
     });
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
+
     // A running script would go on to read partial data.
     let script_ends = async {
         while shared.server.borrow().state.slow_script().is_some() {
@@ -72,6 +74,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
         }
     };
     wire.meanwhile(script_ends).await?;
+
     // ORDER: set `loading` before the task runs, so that no client or new master connection intervenes.
     shared.server.borrow_mut().state.loading.get_or_insert_default();
     let filled = tokio::task::spawn_local(fill_from(shared.clone(), dir, arriving, id.to_owned(), offset));
@@ -151,6 +154,7 @@ pub async fn receive<W: Write + Send + 'static>(
         syncs.received += 1;
         syncs.received_bytes = 0;
     }
+
     let header = wire.line().await?;
     let mut end = End::parse(&header).ok_or_else(|| format!("the master sent no dump: {header}"))?;
     let mut unwritten = Vec::new();

@@ -77,6 +77,7 @@ impl State {
                 self.unblock_for_master();
             }
         }
+
         self.resync.retention.note_new_role(self.feeds_replicas(), self.backlog_start().unwrap_or(0));
         self.end_link();
         oom::follow_role(&self.config);

@@ -39,6 +39,7 @@ impl Wire {
             socket.map_err(|_| "the master does not answer".to_owned())?.map_err(|e| e.to_string())?;
         // Acknowledgements are small.
         let _ = socket.set_nodelay(true);
+
         // In TLS 1.3, a client learns only at its first read that its certificate was refused.
         let advice = if tls.is_some() {
             "the master may want another certificate: see tls-client-cert-file"
@@ -49,6 +50,7 @@ impl Wire {
             Some(tls) => Box::new(tls.connect(host, socket).await.map_err(|error| error.to_string())?),
             None => Box::new(socket),
         };
+
         let mut wire = Self { stream, input: Vec::new(), timeout };
         let hello = wire.call(&[b"PING"]).await.map_err(|error| format!("{error}: {advice}"))?;
         if hello.starts_with('+') || hello.starts_with("-NOAUTH") || hello.starts_with("-NOPERM") {

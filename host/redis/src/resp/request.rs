@@ -128,6 +128,7 @@ impl Parser {
                 Some(_) => return self.inline(bytes, limits),
             }
         }
+
         while self.missing > 0 {
             let len = match self.bulk {
                 Some(len) => len,
@@ -152,6 +153,7 @@ impl Parser {
                     len
                 }
             };
+
             // The trailing CRLF is not validated, as in Redis.
             if bytes.len() - self.at < len + 2 {
                 return Ok(None);
@@ -281,6 +283,7 @@ pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
             rest = after;
         }
         let Some(first) = rest.first() else { return Some(words) };
+
         let mut word = Vec::new();
         let quote = match first {
             b'"' | b'\'' => Some(*first),
@@ -316,6 +319,7 @@ pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
                 return None;
             }
         }
+
         words.push(word);
     }
 }

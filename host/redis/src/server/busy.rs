@@ -97,6 +97,7 @@ impl Server {
         if client.borrow().is_master {
             return Ok(None);
         }
+
         let command = entry.command;
         let line = busy_line(is_function);
         let loses_nothing = command.name != "shutdown" || args[1..].iter().any(|word| is(word, "nosave"));
@@ -107,12 +108,14 @@ impl Server {
                 None => Fail::of(line),
             });
         }
+
         let mut execution = self.state.execution(&self.keys, client, false);
         let was_paused = self.keys.effects().stream.is_paused;
         let result = self.state.execute(&mut self.keys, client, &mut execution, false, |executor| {
             executor.server_command(executor.catalog.at(entry.index), args, false)
         });
         self.keys.effects().stream.is_paused = was_paused;
+
         let spent = self.clock.step();
         self.state.audit(
             client,

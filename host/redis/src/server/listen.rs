@@ -168,6 +168,7 @@ impl Bound {
         if config.has_outgoing_tls() {
             TlsClient::new(config).load()?;
         }
+
         let has_plain = has_plain(config, tls.is_some());
         let is_known = tls.is_some() && config.tls.clients == TlsClients::Yes;
         let hosts = listeners::hosts(config)?;
@@ -175,6 +176,7 @@ impl Bound {
         if !listens_on_tcp {
             return Ok(Checked { tls, hosts });
         }
+
         for Host { addresses, .. } in &hosts {
             // A host counts as local only if all its addresses are loopback.
             let open = addresses.iter().find(|at| !at.ip().is_loopback());
@@ -310,6 +312,7 @@ impl Bound {
             self.config.derive("appendfsync", |config| config.sync = SyncPolicy::Always);
         }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
+
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         if crate::conf_file::is_password_overridden(&state.config, &state.acl) {
             let is_open = state.acl.at_start().is_some();
@@ -318,6 +321,7 @@ impl Bound {
                 "requirepass has no effect{result}, because a `user default` line overrides it: change or delete that line"
             );
         }
+
         state.ledger.request_bytes_min = self.request_bytes;
         state.ledger.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
@@ -332,6 +336,7 @@ impl Bound {
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
         backend.attach(state.shared.clone());
+
         let configured_master = state.config.replicated.master.clone();
         if !backend.is_shared() {
             remove_leftovers(&state.config.dir, to_load.as_deref());
@@ -341,6 +346,7 @@ impl Bound {
         }
         state.scripts.libraries.restore(backend.as_ref())?;
         state.remote_status.host.clone_from(&self.host);
+
         let clock = Clock::of(&*backend);
         let mut server = Server { keys, state, clock };
         if to_load.is_none()
@@ -348,6 +354,7 @@ impl Bound {
         {
             tracing::warn!("{warning}");
         }
+
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
         let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
         let start_worker = |work| drop(tokio::task::spawn_blocking(work));
@@ -356,14 +363,17 @@ impl Bound {
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }
+
         let routed = shared.server.borrow().state.gateway();
         let following = match routed {
             Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),
         };
+
         shared.threads.replace(Threads::start(&shared, io_threads)?);
         let mut saturation = (io_threads == 0).then(Saturation::default);
         let measuring = tokio::task::spawn_local(super::diagnostics::pauses::measure(shared.clone()));
+
         let mut accepting = Vec::new();
         shared.server.borrow_mut().state.listeners.add(self.listeners);
         serve_fresh(&shared)?;
@@ -373,6 +383,7 @@ impl Bound {
         }
         accepting.extend(self.tls.map(|tls| tokio::task::spawn_local(tls.watch())));
         accepting.extend(self.unix.map(|unix| tokio::task::spawn_local(unix.accept(shared.clone()))));
+
         let mut stop = stop;
         let mut is_signalled = false;
         let mut ticks = tokio::time::interval(TICK);
@@ -400,6 +411,7 @@ impl Bound {
                 break;
             }
         }
+
         for task in &accepting {
             task.abort();
         }
@@ -408,6 +420,7 @@ impl Bound {
         let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
+
         // Only the gateway that has sent a deletion learns of it, and can publish the key's event.
         let in_flight_until = Instant::now() + IN_FLIGHT_TIMEOUT;
         finish_in_flight(&shared, in_flight_until, is_cleaning).await;
@@ -417,6 +430,7 @@ impl Bound {
         }
         // Likewise, only the reply to a write names its entries for the expiry index.
         finish_in_flight(&shared, in_flight_until, has_commands_in_flight).await;
+
         // Give clients time to read their pending replies.
         let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
@@ -426,6 +440,7 @@ impl Bound {
         if let Some(from) = needed_from {
             kept::save(&shared, from).await;
         }
+
         let load_runs =
             |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_gateway();
         let is_loading = load_runs(&shared.server.borrow().state);
@@ -433,6 +448,7 @@ impl Bound {
         while load_runs(&shared.server.borrow().state) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         let server = &mut *shared.server.borrow_mut();
         match server.state.failure.take() {
             None => server.finish(),

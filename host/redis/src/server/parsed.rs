@@ -56,6 +56,7 @@ impl Requests {
         let Some(request) = parser.parse(bytes, limits).inspect_err(|_| parser.clear())? else {
             return Ok(false);
         };
+
         self.places.extend(parser.places().iter().cloned());
         if parser.places().is_empty() {
             // No word is longer than its quoted form.
@@ -66,6 +67,7 @@ impl Requests {
             });
         }
         parser.clear();
+
         let places = &self.places[first..];
         let word = |at: usize| places.get(at).map_or(&[][..], |place| &bytes[place.clone()]);
         let spec = table.catalog().named(&[word(0), word(1)]).filter(|spec| spec.takes(places.len()));

@@ -91,6 +91,7 @@ impl State {
         if self.stopping.is_none() {
             return;
         }
+
         let is_behind = self.is_committing()
             || self.replicas_shown().iter().any(|replica| replica.offset < self.replication.offset);
         let cannot_save = self.loading.is_some() || self.slow_script().is_some();
@@ -101,6 +102,7 @@ impl State {
         if stopping.replicas_until.take().is_some() && is_behind {
             tracing::warn!("shutdown-timeout has passed, and a replica may lack the last writes");
         }
+
         let failure = if !stopping.saves {
             None
         } else if cannot_save {
@@ -114,6 +116,7 @@ impl State {
             }
             self.saver.failure.clone()
         };
+
         if let Some(error) = failure {
             let error = format!("no dump was written for the shutdown: {error}");
             tracing::error!("{error}");
@@ -125,6 +128,7 @@ impl State {
                 (false, false) => return self.cancel_shutdown(),
             }
         }
+
         let clients = std::mem::take(&mut stopping.clients);
         self.answer_shutdown(&clients, || Reply::None);
         self.shutdown = true;

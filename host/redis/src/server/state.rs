@@ -174,9 +174,11 @@ impl State {
             by_command: vec![CommandCounters::default(); table.entries().len()],
             ..Counters::default()
         };
+
         let mut random = [0u8; 20];
         // The run id is not a secret, so an RNG failure is harmless.
         let _ = getrandom::fill(&mut random);
+
         let state = Self {
             directory: Directory::open(&config.dir),
             table,
@@ -235,6 +237,7 @@ impl State {
             next_client: 0,
             ledger: Ledger::new(),
         };
+
         state.resize_pool();
         Ok(state)
     }

@@ -141,6 +141,7 @@ pub(super) fn set_output(config: &mut Config, text: &str) -> Result<(), String> 
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return Err("Wrong number of arguments in buffer limit configuration.".to_owned());
     }
+
     let mut output = config.output;
     for class in words.chunks_exact(4) {
         let size = |text: &str| memory(text, 0, usize::MAX as u64 / 2).map(|n| n as usize);
@@ -151,6 +152,7 @@ pub(super) fn set_output(config: &mut Config, text: &str) -> Result<(), String> 
             soft: size(class[2]).map_err(wrong)?,
             soft_seconds: number(class[3], 0, i64::from(i32::MAX)).map_err(wrong)? as u64,
         };
+
         match class[0].to_ascii_lowercase().as_str() {
             "normal" => output.normal = limit,
             "pubsub" => output.pubsub = limit,
@@ -158,6 +160,7 @@ pub(super) fn set_output(config: &mut Config, text: &str) -> Result<(), String> 
             _ => return Err("Invalid client class specified in buffer limit configuration.".to_owned()),
         }
     }
+
     config.output = output;
     Ok(())
 }

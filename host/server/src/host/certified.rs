@@ -55,6 +55,7 @@ fn pick(
     if covers(names, host) && !(bound.is_unspecified() && is_loopback) {
         return None;
     }
+
     let is_on_localhost = bound == Ipv4Addr::LOCALHOST || bound == Ipv6Addr::LOCALHOST;
     let is_usable = |name: &&str| {
         is_dns_name(name)
@@ -63,6 +64,7 @@ fn pick(
             && (is_on_localhost || *name != "localhost")
     };
     let usable: Vec<&str> = names.iter().map(String::as_str).filter(is_usable).collect();
+
     node.filter(|name| is_usable(name) && covers(names, name))
         .or_else(|| usable.iter().copied().find(|name| usable.len() > 1 && resolves_here(name)))
         .or_else(|| usable.first().copied())

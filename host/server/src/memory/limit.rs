@@ -40,15 +40,18 @@ fn of_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
         ["cgroup", _, options] if has_memory(options) => false,
         _ => return None,
     };
+
     let path = groups.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         (if is_v2 { controllers.is_empty() } else { has_memory(controllers) }).then_some(path)
     })?;
+
     let mut fields = mount.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
     let mounted = fields.next()?;
     let mount_point = fields.next()?;
     // A container may see only its own subtree of the hierarchy.
     let below = Path::new(path).strip_prefix(mounted).ok().filter(|below| !below.starts_with(".."))?;
+
     let top = root.join(mount_point.trim_start_matches('/'));
     let limits = below.ancestors().map(|group| top.join(group)).flat_map(|dir| {
         if is_v2 {

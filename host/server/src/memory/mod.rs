@@ -228,6 +228,7 @@ impl Parts {
                 "caches and buffers can exceed the memory budget under heavy load"
             );
         }
+
         let is_engine = |part: &Part| *part <= Part::BloomCache;
         let wanted = |of_engine: bool| {
             let ranges = self.ranges.iter().filter(|(part, _)| is_engine(part) == of_engine);
@@ -239,6 +240,7 @@ impl Parts {
         let engine = engine_wants.min((spare / 2).max(spare.saturating_sub(buffers_want)));
         let buffers = buffers_want.min(spare - engine);
         let surplus = spare - engine - buffers;
+
         let weight = |part: &Part, range: &Range| match part {
             _ if range.min == range.default => 0,
             Part::BlockCache => 7,
@@ -246,6 +248,7 @@ impl Parts {
             _ => 0,
         };
         let weights = sum(self.ranges.iter().map(|(part, range)| weight(part, range))).max(1);
+
         let share = |(part, range): (&Part, &Range)| {
             let (got, wanted) =
                 if is_engine(part) { (engine, engine_wants) } else { (buffers, buffers_want) };
@@ -253,6 +256,7 @@ impl Parts {
             (*part, range.min + fraction(range.default - range.min, got, wanted) + extra)
         };
         let bytes: BTreeMap<Part, u64> = self.ranges.iter().map(share).collect();
+
         let parts: Vec<String> =
             bytes.iter().map(|(part, bytes)| format!("{part:?}={}", show(*bytes))).collect();
         tracing::debug!(
@@ -261,7 +265,9 @@ impl Parts {
             parts = parts.join(" "),
             "divided the memory budget"
         );
+
         heap::keep_within(total);
+
         let is_fixed = |part| self.ranges.get(&part).is_none_or(|range| range.min == range.default);
         #[cfg(feature = "redis")]
         let lender = Some(Part::RedisClients);

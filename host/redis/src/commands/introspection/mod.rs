@@ -121,17 +121,20 @@ fn info(table: &'static Table, entry: &'static Entry) -> Reply {
         Keys::Counted { before: 0, .. } | Keys::Stated { .. } | Keys::Streams => (0, 0, 0),
         Keys::Counted { before, .. } => (before as i32, before as i32, 1),
     };
+
     let mut flags = command.flags;
     if matches!(command.keys, Keys::Counted { .. }) {
         flags = flags.and(Flags::MOVABLE_KEYS);
     }
     let flags =
         flags.names().chain(matches!(command.keys, Keys::Stated { .. }).then_some("no_mandatory_keys"));
+
     // A container only runs its subcommands, which have their own categories.
     let is_container = command.arity == -2 && !command.subcommands.is_empty() && command.name != "debug";
     let categories = entry.categories.names().filter(|name| !is_container || *name == "slow");
     let subs =
         table.entries().iter().filter(|sub| sub.parent.is_some_and(|parent| parent.name == entry.full));
+
     Reply::Array(vec![
         Reply::bulk(&entry.full),
         Reply::Int(i64::from(command.arity)),
@@ -160,6 +163,7 @@ fn key_specs(entry: &Entry) -> Vec<Reply> {
         Keys::None => (&["not_key"], &["not_key"]),
         _ => key_access::of(&entry.full, entry.command.flags),
     };
+
     let number = |name: &'static str, value: i32| (Reply::Text(name), Reply::Int(i64::from(value)));
     let range = |access: Access, from: i32, last: i32, step: i32| {
         let last = if last < 0 { last } else { last - from };
@@ -173,6 +177,7 @@ fn key_specs(entry: &Entry) -> Vec<Reply> {
     };
     let unknown =
         |access: Access| spec(entry.command, access, ("unknown", Vec::new()), ("unknown", Vec::new()));
+
     match listed_keys(entry.command) {
         Keys::None => Vec::new(),
         Keys::Range { first: from, last: 0, step } => {
@@ -271,6 +276,7 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
         },
         _ => return Err(Fail::SYNTAX),
     };
+
     Ok(Reply::Array(names.into_iter().map(|entry| Reply::bulk(&entry.full)).collect()))
 }
 

@@ -93,6 +93,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     ))?;
     let port = integer(args[2])?;
     let port = u16::try_from(port).map_err(|_| Fail::of("ERR Invalid port"))?;
+
     let mut greeting = Vec::new();
     if !options.login.is_empty() {
         push_command(&mut greeting, &[&[b"AUTH".to_vec()][..], &options.login[..]].concat());
@@ -107,11 +108,13 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
         greetings,
         keys: Vec::new(),
     };
+
     let now = call.keys.now();
     for key in positions.iter().map(|at| args[*at]) {
         let Some(payload) = call.with_data(|call| dump::payload(call, key))? else { continue };
         call.keys.budget().work_item(payload.len())?;
         let expires_at = call.keys.expiry_of(call.db, key)?.unwrap_or(0);
+        // `RESTORE` takes a TTL of 0 as no expiry, so a key that is about to expire gets 1 ms.
         let left = if expires_at == 0 { 0 } else { expires_at.saturating_sub(now).max(1) };
         let mut restore = vec![b"RESTORE".to_vec(), key.to_vec(), left.to_string().into_bytes(), payload];
         if options.replaces {
@@ -124,6 +127,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     if transfer.keys.is_empty() {
         return Ok(Reply::Status("NOKEY".into()));
     }
+
     let source_db = call.db;
     let space = call.keys.space(call.db);
     let since = call.keys.txn().since();
@@ -266,6 +270,7 @@ impl Server {
         {
             return Ok(keys);
         }
+
         let mut kept = Vec::new();
         for key in keys {
             self.begin();
@@ -278,6 +283,7 @@ impl Server {
                 kept.push(key);
                 continue;
             }
+
             let slot = self.keys.slot(db, &key)?;
             if self.keys.remove(&slot)? {
                 self.keys.event(Class::GENERIC, "del", db, &key);
@@ -286,6 +292,7 @@ impl Server {
                     stream.say(db, vec![b"DEL".to_vec(), key.clone()]);
                 }
             }
+
             if !self.commit_deletions()? {
                 kept.push(key);
             }

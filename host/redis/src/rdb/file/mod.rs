@@ -7,8 +7,7 @@
 //! record  := 0xfe length                     database                  | 0xfb length length   sizes of its tables
 //!          | 0xfd i32 | 0xfc i64             expiry of the next key, in seconds | milliseconds
 //!          | 0xf9 u8 | 0xf8 length           LFU counter | LRU idle time of the next key
-//!          | 0xfa string string              aux field                 | 0xf5 string          function
-//! library
+//!          | 0xfa string string              aux field                 | 0xf5 string   function library
 //!          | 0xf7 length, { module part }    module aux data
 //!          | 0xf4 length length length       sizes of a cluster slot
 //!          | 0xf3 ...                        Redis: metadata of the next key; Valkey: a slot import
@@ -203,6 +202,7 @@ impl<R: Read> FileReader<R> {
             }
             trouble => trouble,
         })?;
+
         let number = |magic: &str| {
             let digits = first.strip_prefix(magic.as_bytes())?;
             std::str::from_utf8(digits).ok()?.parse::<u16>().ok().filter(|version| *version > 0)
@@ -212,6 +212,7 @@ impl<R: Read> FileReader<R> {
             (_, Some(version)) => (Dialect::Valkey, version),
             _ => return Err(wrong("this is no RDB file: it does not begin with REDIS and a version".into())),
         };
+
         if Dialect::of_version(reader.version) != Some(reader.dialect) {
             let what = format!(
                 "the file has RDB version {}: supported are Redis' versions up to {VERSION_MAX} and Valkey's \

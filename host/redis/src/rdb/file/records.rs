@@ -84,12 +84,14 @@ impl<R: Read> FileReader<R> {
                         what: format!("opcode {byte} is not known{hint}").into(),
                     };
                     let of = self.dialect.value_type(byte).ok_or_else(unknown)?;
+
                     let name = self.string(Limit::NAME)?;
                     let module =
                         if matches!(of, TYPE_MODULE_EARLY | TYPE_MODULE) { self.length()? } else { 0 };
                     let kind =
                         if metadata.is_none() { kind_of(of).or(module::kind_of(module)) } else { None };
                     let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
+
                     if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
                         let name = shown(&key.name);
                         let of = type_name(of, module).unwrap_or_else(|| byte.to_string());

@@ -39,6 +39,7 @@ impl<R: Read> FileReader<R> {
             of if nokv_redis_data::rdb::hash_expiry::is_type(of) => return self.expiring_hash(of, take),
             _ => {}
         }
+
         let count = match key.of {
             TYPE_LIST
             | TYPE_SET
@@ -49,6 +50,7 @@ impl<R: Read> FileReader<R> {
             | TYPE_LIST_QUICKLIST_2 => self.length()?,
             _ => 1,
         };
+
         for _ in 0..count {
             let at = self.offset;
             self.raw.clear();
@@ -77,6 +79,7 @@ impl<R: Read> FileReader<R> {
             }
             self.decode_element(at, take, |reader, mut take| one(reader, key.of, &mut take))?;
         }
+
         // Release the memory of a huge element.
         self.raw.clear();
         self.raw.shrink_to(PIECE_BYTES);
@@ -97,6 +100,7 @@ impl<R: Read> FileReader<R> {
             left = left.checked_sub(1).ok_or(TOO_MANY)?;
             take(element).inspect_err(|_| failed = true)
         });
+
         match given {
             Ok(found) if reader.is_at_end() => Ok(found),
             Err(fail) if failed => Err(Trouble::Taker(fail)),

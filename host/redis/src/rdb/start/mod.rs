@@ -107,9 +107,11 @@ pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Opti
         }
         return Ok(Some(name));
     }
+
     if !has_dir {
         return Ok(None);
     }
+
     let path = dir.join(dump_file);
     // Starting empty cannot be undone: after the first write, the RDB file is ignored. So any problem other
     // than a missing file is an error.
@@ -214,6 +216,7 @@ pub(crate) fn fill_at(
     let path = dir.join(name);
     let mut keys = begin_load(backend, name, position, now)?;
     let known = (name != SYNC_FILE).then(|| fingerprint(&path)).transpose()?;
+
     let mut loaded = Loaded::default();
     let mut look = |loaded: &Loaded| {
         progress.bytes.store(loaded.bytes, Ordering::Relaxed);
@@ -224,10 +227,12 @@ pub(crate) fn fill_at(
             Ok(())
         }
     };
+
     load(open(&path)?, &mut keys, now, expired, &mut loaded, &mut look).map_err(|trouble| match trouble {
         Trouble::Taker(Fail::Store(error)) if error.is_no_space() => Fail::Store(error),
         trouble => Fail::text(format!("ERR {}: {trouble}", path.display())),
     })?;
+
     end_load(&mut keys, now, known, |keys| note(keys, &loaded))?;
     Ok((keys, loaded))
 }

@@ -107,6 +107,7 @@ impl Master {
         if server.is_busy() {
             return Ok(of);
         }
+
         let mut at = std::mem::take(&mut self.open);
         let mut parser = std::mem::take(&mut self.parser);
         // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit.
@@ -115,6 +116,7 @@ impl Master {
         let mut unbatched_until = 0;
         let mut result = Ok(());
         let mut done = 0;
+
         while result.is_ok() {
             let rest = bytes.get(at..).unwrap_or_default();
             let is_enough = (done >= AT_ONCE || (pipeline.is_empty() && server.are_writes_stopped()))
@@ -142,12 +144,14 @@ impl Master {
                 of.is_more = is_enough;
                 break;
             };
+
             let sent: Vec<&[u8]> = parser.args(rest).collect();
             let timed = absolute(&sent, now_ms);
             let args = timed.as_ref().map_or(sent, |timed| timed.iter().map(Vec::as_slice).collect());
             let end = at + request.len;
             done += 1;
             server.clock = Clock::before_all();
+
             let joined = if at >= unbatched_until {
                 server.join(&mut pipeline, &self.client, &args)
             } else {
@@ -182,8 +186,10 @@ impl Master {
                     }
                 }
             }
+
             parser.clear();
         }
+
         self.open = at - of.taken;
         self.parser = parser;
         server.refresh_clock();
@@ -211,12 +217,14 @@ impl Master {
             *at = *taken;
             return Ok(());
         }
+
         // If the commit's outcome is unknown, every reply is that error.
         let replies = std::mem::take(&mut self.client.borrow_mut().out);
         if replies.starts_with(b"-") {
             let line = replies.split(|byte| *byte == b'\r').next().unwrap_or_default();
             return Err(String::from_utf8_lossy(line).into_owned());
         }
+
         self.taken(server, &bytes[*taken..*at]);
         *taken = *at;
         Ok(())
@@ -236,6 +244,7 @@ impl Master {
             self.wants_ack |= args.get(1).is_some_and(|word| is(word, "getack"));
             return Ok(());
         }
+
         let skips = server.state.config.skips_unsupported();
         if skips && let Some(replacement) = self.skipper.replacement(args) {
             return self.run(server, &replacement, bytes);
@@ -243,17 +252,20 @@ impl Master {
         if let Some(fail) = unsupported::refusal(args) {
             return Err(self.reject(server, &shown(args), &fail));
         }
+
         let offset = server.state.replication.offset + bytes;
         // Skip this for a command that `MULTI` only queues: it commits nothing, and `db_after` scans the
         // whole queue.
         if self.client.borrow().queue.is_none() || is(name, "exec") {
             self.follow(server, offset, self.db_after());
         }
+
         // A script that finished on the master will finish here too, so run it without pausing.
         let busy_after_ms = std::mem::take(&mut server.state.config.busy_after_ms);
         let answer = server.admit(&self.client, args);
         server.state.config.busy_after_ms = busy_after_ms;
         server.keys.follow(None);
+
         let Err(fail) = answer else { return Ok(()) };
         match unsupported::after_failure(args, &fail) {
             Some(instead) if skips => self.run(server, &instead, bytes),

@@ -120,6 +120,7 @@ impl Server {
             client.active = self.clock.last();
             client.last_command = &entry.full;
         }
+
         match self.objection_to(client, entry, args) {
             None => Ok(()),
             Some(Objection::State(fail)) => {
@@ -214,6 +215,7 @@ impl State {
             Denied::Command => entry.full.clone().into_bytes(),
             Denied::Key(name) | Denied::Channel(name) => name.clone(),
         };
+
         let reason = format!("NOPERM for the {} {} ({context})", denied.reason(), word(&object));
         audit::actor(&client).denied(&entry.full, &reason);
         self.counters.acl_denied[match denied {
@@ -221,6 +223,7 @@ impl State {
             Denied::Key(_) => 1,
             Denied::Channel(_) => 2,
         }] += 1;
+
         let now = now_ms();
         let refusal = Refusal {
             id: 0,

@@ -89,6 +89,7 @@ impl Server {
         self.without_blocking(|server| server.keys.sweep_all_stale_rows(now))?;
         let sweep = self.keys.take_cold_sweep();
         let backend = self.keys.txn().backend().clone();
+
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let backlog = self.state.erase_backlog();
@@ -103,6 +104,7 @@ impl Server {
             sweep.map_or(Ok(()), |sweep| sweep())?;
             Ok(backend.erase(&|| stopped.load(Ordering::Relaxed))?)
         };
+
         let thread = std::thread::Builder::new().name("nokv-redis-erase".to_owned()).spawn(run);
         let thread = thread.map_err(|error| Fail::text(format!("ERR {error}")))?;
         self.state.eraser.running = Some(ErasureRun { thread, stop });

@@ -104,6 +104,7 @@ impl Syncer {
         let (progress, durable) = watch::channel(Durable::default());
         // If a later sync fails, the recovered data is known to be durable.
         let mut synced = if policy == SyncPolicy::Always { sync(&*backend, 0, &progress) } else { 0 };
+
         let run = move || {
             loop {
                 let wait = if policy == SyncPolicy::EverySecond { EVERY } else { Duration::MAX };
@@ -122,11 +123,13 @@ impl Syncer {
                     }
                     next = incoming.recv_timeout(Duration::ZERO);
                 }
+
                 if is_asked && progress.borrow().failure.is_none() {
                     synced = sync(&*backend, synced, &progress);
                 }
             }
         };
+
         let thread = std::thread::Builder::new().name("nokv-redis-sync".to_owned()).spawn(run)?;
         Ok(Self { handle: SyncHandle { requests, durable }, thread: Some(thread) })
     }

@@ -65,10 +65,12 @@ impl Server {
                 self.serve_inline(&key, Mode::default());
                 continue;
             };
+
             if let Some(is_written) = scheduler.waking.borrow_mut().get_mut(&key) {
                 *is_written = true;
                 continue;
             }
+
             let mode = Mode { is_tentative: true, yields: true, ticket: None };
             let turn = (!scheduler.wake_order.is_empty()).then(|| self.wake_turn(&scheduler, &key));
             if !self.state.is_gateway()
@@ -77,6 +79,7 @@ impl Server {
             {
                 continue;
             }
+
             let turn = turn.unwrap_or_else(|| self.wake_turn(&scheduler, &key));
             scheduler.waking.borrow_mut().insert(key.clone(), true);
             // Queue for the key before the task starts, so that no later unit overtakes the blocked clients.
@@ -145,6 +148,7 @@ impl Server {
         };
         let args = borrowed(&owned);
         let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
+
         client.borrow_mut().hold_pushes();
         // The user's permission may have been revoked while the client was blocked.
         let answer = match self.state.check_access(client, entry, &args, false) {
@@ -158,6 +162,7 @@ impl Server {
                 Err(fail)
             }
         };
+
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         let mut client = client.borrow_mut();
         client.answer(&reply);
@@ -190,6 +195,7 @@ impl Task {
         while self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take) {
             let turn = first_turn.take().unwrap_or_else(|| self.server().wake_turn(&self.scheduler, key));
             turn.granted().await;
+
             let may_yield = !self.server().state.take_overdue(key);
             let mut progress = Progress::default();
             loop {
@@ -198,6 +204,7 @@ impl Task {
                     progress.found_nothing();
                     continue;
                 }
+
                 let Some(unit) = self.server().defer_retry(&client, key) else { continue };
                 client.borrow_mut().routing.clear_deadline();
                 // Readers consume nothing, so they run concurrently and share round trips.
@@ -205,6 +212,7 @@ impl Task {
                     self.scheduler.dispatch(&client, vec![unit]);
                     continue;
                 }
+
                 let flight = Flight::start(&client, std::slice::from_ref(&unit));
                 let outcome = self.run(&client, vec![unit]).await;
                 if client.borrow().blocked.is_some() && client.borrow().unblocked.is_none() {

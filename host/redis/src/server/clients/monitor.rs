@@ -51,6 +51,7 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     let name = args.first().and_then(|name| table.find(name)).map(|command| command.name.as_bytes());
     let word_at = |at: usize| if at == 0 { name.or(args.first().copied()) } else { args.get(at).copied() };
     let is = |at: usize, word: &str| word_at(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
+
     let logins = if is(0, "hello") {
         // The protocol version may be missing.
         logins(args, if is(1, "auth") || is(1, "setname") { 1 } else { 2 }, HELLO_OPTIONS)
@@ -59,6 +60,7 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     } else {
         Vec::new()
     };
+
     let secret = |at: usize| {
         if is(0, "auth") {
             at >= 1
@@ -72,6 +74,7 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
             logins.get(at) == Some(&true)
         }
     };
+
     let each = args.iter().enumerate();
     each.map(|(at, arg)| if secret(at) { Cow::Borrowed(HIDDEN) } else { Cow::Borrowed(*arg) }).collect()
 }

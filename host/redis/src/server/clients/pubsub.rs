@@ -54,6 +54,7 @@ impl PubSub {
                     continue;
                 }
             };
+
             let mut reply = None;
             for client in subscribers {
                 delivered += 1;

@@ -123,9 +123,11 @@ impl Connection<'_> {
             let room = state.reply_room().min(left).min(state.config.query_bytes_max.saturating_sub(queued));
             if client.user.is_some() { (room / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
+
         let may_read = !self.is_at_end && self.unread() < most.max(self.shared.pool.unreserved_bytes());
         self.client.borrow_mut().request.apply(WaitEvent::Backlogged(!may_read && !self.is_at_end));
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
+
         let flow = tokio::select! {
             biased;
             read = read_next(reader, &mut self.input, &self.shared.pool), if may_read => {
@@ -152,6 +154,7 @@ impl Connection<'_> {
         } else {
             self.parser.wanted(self.input.len() - self.queue.end)
         };
+
         // A transaction grows like one request.
         let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
         if arrived + missing + queued >= unreserved
@@ -166,6 +169,7 @@ impl Connection<'_> {
             client.query_free = self.input.capacity() - arrived;
             state.note_bytes(&mut client);
         }
+
         client.request.memory.end_upload();
         None
     }

@@ -167,6 +167,7 @@ async fn serve_halves(
     let wake = client.borrow().wake.clone();
     shared.server.borrow().state.resize_pool();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
+
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
         let in_phases = !connection.is_at_end && shared.has_many_local_clients();
@@ -179,20 +180,24 @@ async fn serve_halves(
             tokio::task::yield_now().await;
         }
         connection.progress = connection.take_requests();
+
         // An I/O thread forms its own phases, but writers still have to share a sync.
         if in_phases && (hints.is_none() || client.borrow().needs_durable > 0) {
             after_ready_tasks().await;
         }
+
         // May wait for writes to become durable.
         if connection.flush(&mut reader, &mut writer, &mut durable).await == Flow::Close {
             break;
         }
+
         // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's
         // does.
         if std::mem::take(&mut connection.has_run_long) && in_phases && connection.progress == Progress::Idle
         {
             tokio::task::yield_now().await;
         }
+
         match connection.next_step() {
             Step::Run => {}
             Step::Yield => tokio::task::yield_now().await,
@@ -215,6 +220,7 @@ async fn serve_halves(
             }
         }
     }
+
     // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
 }
@@ -305,16 +311,19 @@ impl<'s> Connection<'s> {
             let is_held_up = client.request.has_waited() || client.blocked.is_some();
             return if is_held_up { Step::WatchUnits } else { Step::AwaitUnits };
         }
+
         // In-flight units may have finished during the flush.
         if self.was_in_flight {
             return Step::Run;
         }
+
         if client.is_done() {
             return Step::Finish;
         }
         if self.progress == Progress::More {
             return Step::Yield;
         }
+
         // The next turn cancels the blocked command of a client that has left.
         if self.is_at_end && client.waits_for_others() {
             return Step::Run;
@@ -333,10 +342,12 @@ impl<'s> Connection<'s> {
         let upload = if self.is_at_end { None } else { self.reserve_input() };
         let may_read = upload.is_none() && !self.is_at_end;
         client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
+
         let is_replica = client.borrow().feed.is_some();
         let feed = |context: &mut Context<'_>| {
             shared.server.borrow_mut().state.poll_feed(&mut client.borrow_mut(), context)
         };
+
         tokio::select! {
             biased;
             () = sleep_until(until) => {
@@ -399,6 +410,7 @@ impl<'s> Connection<'s> {
                 client.request.memory.spent_bytes = client.out.capacity() - client.out.len();
                 std::mem::take(&mut client.out)
             };
+
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
             if needs > durable.borrow().seq && !self.await_durable(needs, durable).await {
                 // The buffer mixes any number of replies and messages, so one error stands for all, and ends
@@ -411,11 +423,13 @@ impl<'s> Connection<'s> {
                 }
                 return Flow::Close;
             }
+
             let len = out.len();
             let is_large = out.capacity() > KEPT_OUT_BYTES.min(self.shared.pool.allowance());
             if self.send(reader, writer, &mut out).await == Flow::Close {
                 return Flow::Close;
             }
+
             let state = &mut self.shared.server.borrow_mut().state;
             let mut client = self.client.borrow_mut();
             state.counters.bytes_out += len as u64;
@@ -447,6 +461,7 @@ impl<'s> Connection<'s> {
             self.client.borrow_mut().request.note_moved(len);
             return Flow::Continue;
         }
+
         let wake = self.client.borrow().wake.clone();
         let mut sent = 0;
         let mut blocked = None;
@@ -488,6 +503,7 @@ impl<'s> Connection<'s> {
                 }
             }
         }
+
         self.drain(writer).await
     }
 

@@ -71,16 +71,19 @@ impl Connection<'_> {
             server.state.shed_clients();
             return Progress::More;
         }
+
         // An invalid request is reported when it is the next one.
         let _ = self.fill_queue(&server);
         if self.resume_or_cancel(&mut server) == Flow::Close {
             return Progress::Idle;
         }
+
         server.refresh_clock();
         let now = server.clock.started();
         if server.state.is_draining(now) && !self.client.borrow().request.has_left() {
             return Progress::More;
         }
+
         let mut done = 0;
         let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
         let stop = loop {
@@ -91,6 +94,7 @@ impl Connection<'_> {
             }
         };
         let fetch = scope.leave();
+
         if done > 0 && (self.batch.is_empty() || !server.state.is_gateway()) {
             let mut client = self.client.borrow_mut();
             client.note_reply();
@@ -99,6 +103,7 @@ impl Connection<'_> {
                 client.request.apply(WaitEvent::QueueEmpty);
             }
         }
+
         match (&server.state.scheduler, stop) {
             (Some(scheduler), _) if !self.batch.is_empty() => {
                 self.batch_bytes = 0;
@@ -120,6 +125,7 @@ impl Connection<'_> {
             }
             _ => {}
         }
+
         self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken();
         if let Some(hints) = self.hints {
@@ -127,6 +133,7 @@ impl Connection<'_> {
             CompressedValue::withdraw_all();
         }
         drop(server);
+
         if self.enforce_input_limit() == Flow::Close {
             self.client.borrow_mut().drop_now();
         }
@@ -143,18 +150,21 @@ impl Connection<'_> {
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
             client.routing.clear_deadline();
         }
+
         // A request that was incomplete at the last reply has not waited behind it.
         if (is_empty || (was_in_flight && self.next == self.queue.list.len())) && client.blocked.is_none() {
             client.request.apply(WaitEvent::QueueEmpty);
         } else if !is_empty && server.state.watch.is_after_pause() {
             client.request.apply(WaitEvent::ProcessPaused);
         }
+
         client.enter(Phase::Ready);
         let can_cancel =
             if client.blocked.is_some() { client.waits_for_others() } else { !is_empty && !is_running };
         if client.request.has_waited() {
             client.note_resumed(self.queue.list.get(self.next).and_then(|next| next.entry));
         }
+
         if !(can_cancel && client.is_cancelled()) {
             return Flow::Continue;
         }
@@ -188,6 +198,7 @@ impl Connection<'_> {
             self.queue.remove(std::mem::take(&mut self.next), 0);
         }
         self.prefetched = self.next;
+
         let limits = match self.client.borrow().user {
             None => Limits::STRANGER,
             Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
@@ -197,6 +208,7 @@ impl Connection<'_> {
             Some(hints) if limits != Limits::STRANGER => Some(hints.borrow()),
             _ => None,
         };
+
         while queue.end < self.input.len()
             && queue.list.len() < QUEUED_MAX
             && queue.arg_count() < QUEUED_ARGS_MAX
@@ -228,6 +240,7 @@ impl Connection<'_> {
             server.go_on_with_script(self.client);
             return Break(Stop::Yield);
         }
+
         {
             let client = self.client.borrow();
             if client.close.is_some() || client.blocked.is_some() {
@@ -242,6 +255,7 @@ impl Connection<'_> {
                 return Break(Stop::Yield);
             }
         }
+
         // The replies of earlier requests precede a protocol error.
         if self.next == self.queue.list.len()
             && self.unread() > 0
@@ -252,6 +266,7 @@ impl Connection<'_> {
         {
             protocol_error(self.client, &error.0);
         }
+
         let Some(request) = self.queue.list.get(self.next) else { return Break(Stop::Idle) };
         if server.state.pause.is_some()
             && server.is_postponed(self.client, &self.queue.args(request, &self.input))
@@ -269,6 +284,7 @@ impl Connection<'_> {
         {
             return Break(Stop::Idle);
         }
+
         // Refresh the cached ACL and role before rejecting: another gateway may have just granted the
         // permission.
         if self.fresh_bytes < request.len
@@ -280,6 +296,7 @@ impl Connection<'_> {
             }
             return Break(Stop::Idle);
         }
+
         self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
         self.next += 1;
         let replied = self.client.borrow().out.len();
@@ -289,11 +306,13 @@ impl Connection<'_> {
             let out = &mut self.client.borrow_mut().out;
             last.later_replies.extend(out.drain(replied.min(out.len())..));
         }
+
         let Some(deferred) = deferred else { return Continue(1) };
         let unit = deferred.into_unit(server, self.client, &args);
         self.batch_bytes += unit.bytes;
         let is_last =
             unit.ends_batch() || self.batch.len() + 1 >= BATCH_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
+
         // Most batches have one unit. `Vec` would allocate four at the first push, and units are large.
         self.batch.reserve_exact(usize::from(self.batch.is_empty()));
         self.batch.push(unit);
@@ -306,6 +325,7 @@ impl Connection<'_> {
         let client = self.client;
         let mut hints = self.hints.map(RefCell::borrow_mut);
         let prepared = hints.as_mut().and_then(|hints| hints.seek(request.start));
+
         if self.next >= self.prefetched
             && !matches!(prepared, Some(Prepared::Read(_)))
             && client.borrow().user.is_some()
@@ -315,6 +335,7 @@ impl Connection<'_> {
             self.prefetched = server
                 .without_blocking(|server| prefetch(&self.queue, &self.input, self.next, &server.keys, db));
         }
+
         let args = self.queue.args(request, &self.input);
         let joined = self.pipeline.len();
         let is_one_of_many = joined > 0 || self.next + 1 < self.queue.list.len();
@@ -330,6 +351,7 @@ impl Connection<'_> {
             }
             _ => Err(Apart::Alone),
         };
+
         self.next += self.pipeline.len() - joined;
         match result {
             Ok(()) => {
@@ -375,6 +397,7 @@ impl Connection<'_> {
                 Break(Stop::Idle)
             }
         };
+
         self.next += 1;
         self.loads = 0;
         step

@@ -39,6 +39,7 @@ fn action(entry: &Entry, args: &[&[u8]], db: u8) -> Option<(String, bool)> {
     let rest = args.get(1 + usize::from(entry.parent.is_some())..)?;
     let rest = &rest[..rest.len().min(ARGS_MAX)];
     let shown = |arg: &[u8], is_hidden: bool| if is_hidden { HIDDEN.to_owned() } else { word(arg) };
+
     let mut words: Vec<String> = match entry.full.as_str() {
         "acl|setuser" => {
             let is_hidden = |at: usize, arg: &[u8]| {
@@ -65,6 +66,7 @@ fn action(entry: &Entry, args: &[&[u8]], db: u8) -> Option<(String, bool)> {
         }
         _ => return None,
     };
+
     let is_complete = entry.full != "migrate" && words.iter().all(|word| word != HIDDEN);
     words.insert(0, entry.full.replace('|', " "));
     if entry.full == "flushdb" {
@@ -133,6 +135,7 @@ impl State {
                 calls.extend(self.table.named(&args).and_then(|entry| describe(client, entry, &args, db)));
             }
         }
+
         let client = client.borrow();
         let line = failure.map(Fail::line);
         let is_unknown = matches!(failure, Some(Fail::Store(Error::OutcomeUnknown(_))));
@@ -143,6 +146,7 @@ impl State {
                 has_run && request.multi.is_some() && !self.is_gateway() && !command.flags.has(Flags::WRITE);
             let continues = matches!(command.name, "bgsave" | "bgrewriteaof" | "sync" | "psync");
             let unit_error = if stays { None } else { line.as_deref() };
+
             let outcome = match (call.error.as_deref(), unit_error) {
                 (None, Some(line)) if is_unknown => Outcome::Unknown(reason(call, line)),
                 (Some(line), _) | (None, Some(line)) => Outcome::Failed(reason(call, line)),

@@ -91,6 +91,7 @@ impl Shared {
         let called = table.entries().iter().zip(&counters.by_command);
         let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
         called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
+
         let times = |(entry, counters): &(&Entry, &CommandCounters)| {
             let ns = |percent| (counters.times.percentile(percent) * 1000.0) as u64;
             let p50_ns = ns(50.0);
@@ -102,6 +103,7 @@ impl Shared {
             cumulative: counters.times.cumulative().collect(),
             sum_ns: counters.nanos,
         };
+
         *self.histograms.lock() = called.iter().map(histogram).collect();
         let slow_from = u64::try_from(config.slow_micros).ok();
         *self.commands.lock() = RedisCommands {

@@ -133,6 +133,7 @@ impl Task {
         if is_gateway && !self.server().may_expire() {
             return Some(Ok(false));
         }
+
         let met = self.scheduler.met.take();
         let evicts = self.scheduler.is_evicting.get();
         let (mut keys, is_active, eviction, excess) = {
@@ -148,6 +149,7 @@ impl Task {
             }
             (keys, server.state.config.active_expire, eviction, excess)
         };
+
         let work = move || {
             let deleted = collect(&mut keys, &met, is_active).and_then(|is_full| {
                 if excess > 0 {
@@ -160,12 +162,15 @@ impl Task {
             (keys, deleted, committed)
         };
         let (mut keys, deleted, committed) = self.scheduler.worker(false).await?.run(work).await?;
+
         if !is_gateway {
             keys.txn().leave_snapshot(self.server().keys.txn_ref());
         }
         let turn = if is_gateway { None } else { self.turn_to_write().await };
         self.until_resumed(false).await;
         let server = &mut *self.server();
+
+        // The role, the settings or the databases may have changed while the worker ran.
         let is_valid = server.may_expire()
             && eviction == server.state.config.eviction
             && keys.spaces() == server.keys.spaces()
@@ -182,9 +187,11 @@ impl Task {
                 Err(CommitError::Store(error)) => Err(error.into()),
             }
         });
+
         server.keys.absorb(&mut keys);
         server.state.health.swept_collections = 0;
         drop(turn);
+
         if evicts {
             self.scheduler.is_evicting.set(false);
             // Without a waiting writer, nobody else would go on before the next tick.
@@ -192,6 +199,7 @@ impl Task {
                 server.evict_in_background();
             }
         }
+
         server.serve_waiting();
         Some(result.map(|is_full| {
             is_full || self.scheduler.is_evicting.get() || !self.scheduler.met.borrow().is_empty()

@@ -69,6 +69,7 @@ impl Loader {
             }
             queue.push((fetch, sender));
         }
+
         // The first caller that gets a worker takes along the misses of all that are ready now.
         crate::server::connection::after_ready_tasks().await;
         let worker = tokio::select! {
@@ -76,6 +77,7 @@ impl Loader {
             fetch = &mut loaded => return fetch.ok(),
             worker = self.workers.clone().acquire_owned() => worker,
         };
+
         let (mut fetches, senders): (Vec<_>, Vec<_>) = self.queue.take().into_iter().unzip();
         let kept_bytes = self.pool.share().clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX);
         if fetches.is_empty() {

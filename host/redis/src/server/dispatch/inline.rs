@@ -112,6 +112,7 @@ impl Server {
         let Some(scheduler) = self.state.scheduler.as_ref() else {
             return Ok(Mode::default());
         };
+
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
         if let Some(remote) = self.state.gateway() {
@@ -121,11 +122,13 @@ impl Server {
             let is_tentative = flags.has(Flags::SCRIPT);
             return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);
         }
+
         // Between a worker's commit and its effects, the counts of keys and the replication offset lag behind
         // the data.
         if scheduler.is_committing.get() && self.state.sees_lag(entry) {
             return Err(Deferral::Turn);
         }
+
         // A read-only server command is tentative too: after a cache miss, a worker loads its keys into the
         // cache.
         let is_tentative =
@@ -152,12 +155,14 @@ impl Server {
         let db = client.borrow().db;
         // A database that takes no writes can still be read: expired keys are hidden.
         let _ = self.expire_due(EXPIRE_BEFORE);
+
         if request.entry.command.name == "watch" {
             let expire = |server: &mut Self| server.expire_watched(db, request.args);
             if would_block(&if mode.is_tentative { self.without_blocking(expire) } else { expire(self) }) {
                 return Outcome::Wait(Deferral::Slow);
             }
         }
+
         let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
         let user = request.multi.map(|_| client.borrow().user.clone());
         let outcome = if mode.is_tentative {
@@ -171,6 +176,7 @@ impl Server {
             // Roll back an `AUTH` inside a transaction that did not commit.
             client.borrow_mut().user = user;
         }
+
         let answer = match outcome {
             Outcome::Replied(answer) => answer,
             Outcome::Paused => {
@@ -179,6 +185,7 @@ impl Server {
             }
             Outcome::Wait(deferral) => return Outcome::Wait(deferral),
         };
+
         self.expire_lazily();
         let spent = self.clock.step();
         let conclusion = Conclusion::of(&answer, db, spent);
@@ -215,6 +222,7 @@ impl Server {
                 self.begin();
                 self.keys.set_budget(self.state.budget(client, mode.is_tentative));
             }
+
             let result = self.attempt(client, request, mode, execution);
             if !result.as_ref().is_ok_and(Outcome::keeps_changes) {
                 self.roll_back_functions();
@@ -258,6 +266,7 @@ impl Server {
             }
             return Ok(Outcome::Paused);
         }
+
         if (may_defer && would_block(&result)) || (mode.is_tentative && self.has_torn_reads()) {
             return Ok(Outcome::Wait(Deferral::Slow));
         }
@@ -266,12 +275,14 @@ impl Server {
             self.state.wait_until_durable(client, self.keys.txn().backend().seq());
             return Ok(Outcome::Replied(result));
         }
+
         if let Some(deferral) = self.held_by_others(mode) {
             return Ok(Outcome::Wait(deferral));
         }
         if !mode.is_tentative && !self.reserves_reply(client, request, mode) {
             return Ok(Outcome::Wait(Deferral::Memory));
         }
+
         // Rebuilding a collection that does not fit one batch takes long.
         match if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() } {
             Ok(seq) => {

@@ -64,6 +64,7 @@ impl Server {
         // Clients may block, track or watch before the job commits.
         keys.effects().is_watched = true;
         keys.txn().leave_traces(true);
+
         let meter = self.state.meter(&mut client.borrow_mut());
         let own = client.borrow();
         Job {
@@ -127,6 +128,7 @@ impl Job {
             tracks_reads: self.tracks_reads,
             ..Detached::new(catalog, &self.caller, runtime, &needs_server)
         });
+
         let Execution { session, journal, .. } = &mut self.execution;
         execute_all(
             &mut Executor { catalog, keys, session, journal, site, db: self.caller.db, slices_left },

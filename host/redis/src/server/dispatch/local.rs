@@ -83,6 +83,7 @@ impl Task {
                 unit.deferral = Deferral::Slow;
             }
         }
+
         let owned = |(space, key): (u8, &[u8])| (space, key.to_vec());
         let keys = unit.space_keys(&self.server().keys).take(KEYS_MAX).map(owned).collect();
         let mut attempts = Attempts {
@@ -96,12 +97,14 @@ impl Task {
         if let Deferral::Owners(keys) = &unit.deferral {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
+
         for _ in 0..TRIES {
             client.borrow_mut().end_attempt();
             if attempts.writes {
                 self.until_admitted().await?;
                 self.until_unpaused(client).await;
             }
+
             self.until_resumed(false).await;
             if attempts.writes && !unit.is_retry {
                 self.until_served(&attempts.keys).await;
@@ -109,6 +112,7 @@ impl Task {
             if !self.until_attempt_reserved(client).await {
                 return Some(());
             }
+
             let ticket = self.scheduler.owners.enqueue(&attempts.keys);
             ticket.admit_writers(true);
             // The previous owner may have filled the cache, or built the index that this unit needs.
@@ -117,9 +121,11 @@ impl Task {
             if self.ends_cancelled(client) || is_abandoned(client, &unit) {
                 return Some(());
             }
+
             if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
                 self.warm_cache(&attempts.keys).await?;
             }
+
             if !attempts.is_slow || unit.needs_server {
                 match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
                     Ok(()) => return Some(()),
@@ -131,12 +137,14 @@ impl Task {
                     }
                 }
             }
+
             ticket.admit_writers(false);
             match self.on_worker(client, unit, &ticket, &mut attempts).await? {
                 Continue(again) => unit = again,
                 Break(()) => return Some(()),
             }
         }
+
         self.server().fail(client, &unit, CONTENDED);
         Some(())
     }
@@ -197,6 +205,7 @@ impl Task {
             !unit.writes() && !unit.needs_server && !unit.is_compound() && !unit.flags.has(Flags::SCANS_KEYS);
         let _turn = if only_reads { None } else { self.turn_for(unit.writes()).await };
         self.until_resumed(false).await;
+
         {
             let mut server = self.server();
             if (unit.writes() && server.state.pause.is_some()) || client.borrow().check_cancelled() {
@@ -206,6 +215,7 @@ impl Task {
                 server.fail(client, unit, fail);
                 return Ok(());
             }
+
             let mode = Mode { is_tentative: !unit.needs_server, yields: !is_exclusive, ticket: Some(ticket) };
             let args = borrowed(&unit.unit.args);
             server.state.scripts.lacks_room = unit.lacks_room;
@@ -222,6 +232,7 @@ impl Task {
                 Outcome::Paused => {}
             }
         }
+
         // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and the
         // commit lock.
         while self.server().is_busy_for(client) {
@@ -253,6 +264,7 @@ impl Task {
         if self.ends_cancelled(client) {
             return Some(Break(()));
         }
+
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         let (job, fork, at) = {
             let mut server = self.server();
@@ -270,6 +282,7 @@ impl Task {
             };
             (server.job(client, &mut fork, vec![unit], control.control.clone()), fork, at)
         };
+
         let mut running = pin!(worker.run(move || with_small_commit(job.run(fork))));
         let mut ran = tokio::select! {
             biased;
@@ -277,6 +290,7 @@ impl Task {
             () = async { if let Some(start) = start { start.await } } => running.await?,
         };
         drop(control);
+
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
         if has_changes {
             // The commit may wait for disk space that this snapshot retains.
@@ -288,6 +302,7 @@ impl Task {
         }
         attempts.writes |= has_changes;
         self.until_resumed(false).await;
+
         let is_valid = self.server().validate(client, &mut ran, ticket, at, attempts);
         let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
         let committed = match &ran.responses {
@@ -304,12 +319,14 @@ impl Task {
                 committed
             }
         };
+
         if matches!(committed, Err(CommitError::Conflict))
             && !ran.units[0].needs_server
             && !client.borrow().lacks_memory()
         {
             attempts.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
         }
+
         let is_large = is_large || ran.units[0].bytes > INLINE_COMMIT_BYTES;
         let Ran { mut keys, mut units, mut execution, responses } = ran;
         self.server().keys.absorb(&mut keys);
@@ -318,6 +335,7 @@ impl Task {
             Err(CommitError::Store(error)) => Some(Err(commit_failure(&keys, error))),
             Err(CommitError::Conflict) => None,
         };
+
         let again = match committed {
             None => Continue(units.pop()?),
             Some(committed) => {
@@ -331,6 +349,7 @@ impl Task {
                 Break(())
             }
         };
+
         drop(turn);
         self.server().delete_expired(keys.take_met());
         if is_large {
@@ -384,6 +403,7 @@ impl Server {
         if is_abandoned(client, &ran.units[0]) {
             return false;
         }
+
         let keys = &mut ran.keys;
         let state = &self.state;
         let nested = ran.execution.journal.calls.iter().map(|(spec, _)| spec.flags);
@@ -392,12 +412,14 @@ impl Server {
             attempts.is_exclusive = true;
             return false;
         }
+
         let has_changes = ran.responses.is_ok() && !keys.txn().changes().is_empty();
         let is_stream_complete = keys.effects().stream.is_on || !state.feeds_replicas();
         // Without changes it may still publish, and only a master adds to the stream.
         if state.is_replica() && !keys.effects().stream.said.is_empty() {
             return false;
         }
+
         if !has_changes {
             // The keys must be unchanged since they were read if the client tracks them or blocks on them: a
             // write in between would be missed. The same holds if the unit has committed a part of its writes
@@ -407,6 +429,7 @@ impl Server {
             return !must_be_current
                 || (keys.spaces() == self.keys.spaces() && keys.reads_are_current().unwrap_or(false));
         }
+
         let is_same_server = keys.spaces() == self.keys.spaces()
             && is_stream_complete
             && keys.effects().listened == state.listened()
@@ -416,6 +439,7 @@ impl Server {
         if !is_same_server || attempts.is_exclusive {
             return is_same_server;
         }
+
         if scans && self.keys.txn().backend().seq() != keys.txn().since() {
             attempts.is_exclusive = true;
             return false;

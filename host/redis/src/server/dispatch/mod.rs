@@ -127,6 +127,7 @@ impl Server {
             self.close_http_client(client);
             return None;
         }
+
         client.borrow_mut().hold_pushes();
         let answer = match self.check(client, entry, args) {
             Ok(Admitted::Run(entry, _)) if self.state.is_sync_broken() => {
@@ -152,6 +153,7 @@ impl Server {
             Ok(Admitted::Answered(reply)) => Ok(reply),
             Err(fail) => Ok(self.failed(client, &fail)),
         };
+
         let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
         if !self.is_busy_for(client) {
             self.state.notify_remote(Event::RequestEnded);
@@ -174,6 +176,7 @@ impl Server {
         let entry = entry.map_or_else(|| self.state.table.resolve(args), Ok).inspect_err(|_| {
             self.state.table.named(args).inspect(|entry| self.state.note_rejected(entry));
         })?;
+
         let wait = self
             .may_run(client, entry, args)
             .and_then(|()| self.admit_data(client, entry.command, args))
@@ -181,6 +184,7 @@ impl Server {
         if let Some(reply) = self.while_busy(client, entry, args)? {
             return Ok(Admitted::Answered(reply));
         }
+
         if let Some(queue) = &mut client.borrow_mut().queue
             && !is_of_multi(entry.command)
         {

@@ -177,6 +177,7 @@ impl Server {
             code: Vec::new(),
             channels: Vec::new(),
         };
+
         let mut db = client.borrow().db;
         let Some(multi) = multi else {
             self.state.describe(&mut pending, entry, args, &mut db);
@@ -184,10 +185,12 @@ impl Server {
                 client.borrow().user.as_ref().is_some_and(|user| user.check(entry, args).is_err());
             return pending;
         };
+
         for watched in &multi.watches {
             pending.bytes += ARG_BYTES + watched.condition.key.len();
             pending.keys.push((watched.db, watched.condition.key.clone()));
         }
+
         for args in &multi.commands {
             let args = borrowed(args);
             let user = client.borrow().user.clone();
@@ -199,6 +202,7 @@ impl Server {
                 _ => pending.needs_server = true,
             }
         }
+
         pending.unit.multi = Some(multi);
         pending
     }
@@ -229,6 +233,7 @@ impl Server {
                 code.push(new.clone());
             }
         }
+
         let has_script = units.iter().any(|unit| unit.flags.has(Flags::SCRIPT));
         let needs_all = units.iter().any(|unit| unit.needs_audience);
         let bytes_max = if needs_all { usize::MAX } else { AUDIENCE_BYTES_MAX };
@@ -238,12 +243,14 @@ impl Server {
             let count = state.pubsub.checked_count(*to, channel).ok().map(|own| own + at_peers);
             audience.channels.extend(count.map(|count| (*to, channel.clone(), count)));
         }
+
         // Scripts and SORT check rights while they run.
         let checks_rights = units.iter().any(|unit| unit.is_compound() || !unit.flags.has(Flags::CHEAP));
         let user = client.user.as_ref().filter(|user| checks_rights && !user.is_unrestricted()).map(|user| {
             let rights = crate::acl::User { passwords: Vec::new(), ..(**user).clone() };
             rights.words()
         });
+
         Caller {
             db: client.db,
             spaces: self.keys.spaces(),
@@ -270,6 +277,7 @@ impl State {
         } else {
             pending.keys.extend(command.keys.positions(args).into_iter().flatten().filter_map(key_at));
         }
+
         if command.flags.has(Flags::SCRIPT) {
             // The connection thread reports a script that is unknown or does not compile.
             let Some((code, flags)) =
@@ -287,12 +295,14 @@ impl State {
             }
             return;
         }
+
         pending.needs_server |= self.table.data(entry).is_none();
         // Only the first unit of a batch passes admission again. A write that this server refuses now that it
         // is a replica must therefore not be batched.
         pending.needs_server |= self.is_replica() && self.is_gateway() && command.flags.has(Flags::WRITE);
         pending.needs_transaction |= entry.at_leader.is_none();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
+
         match command.name {
             "select" => {
                 pending.selects = true;

@@ -95,6 +95,7 @@ impl Server {
         if failure.is_some() || !journal.audited.is_empty() {
             state.audit(client, request, journal, failure);
         }
+
         // MONITOR shows a script before its commands, and EXEC after them.
         let peer = (state.monitors > 0 && !is_retry).then(|| client.borrow().peer.clone());
         if let Some(peer) = peer.as_ref()
@@ -110,6 +111,7 @@ impl Server {
         {
             state.show(peer, session.selected.unwrap_or(db), entry.command, args);
         }
+
         let mut wait = session.wait.take();
         if has_failed {
             wait = None;
@@ -125,6 +127,7 @@ impl Server {
                 client.borrow_mut().reply(&wait.otherwise);
             }
         }
+
         let mut own = client.borrow_mut();
         own.request.memory.has_written |= request.multi.is_some()
             || entry.command.flags.has(Flags::SCRIPT)
@@ -134,6 +137,7 @@ impl Server {
         if state.tracking.is_on() && entry.parent.is_none_or(|parent| parent.name != "client") {
             own.forget_caching();
         }
+
         if let Some(blocked) = &mut own.blocked {
             // A blocked command is counted when it is over.
             blocked.spent += spent;
@@ -143,6 +147,7 @@ impl Server {
             }
             own.stop_waiting();
         }
+
         drop(own);
         state.note_run(client, entry, args, spent, has_failed);
     }
@@ -182,11 +187,13 @@ impl Server {
                 client.borrow_mut().answer_encoded(bytes);
             }
         }
+
         let mut client = client.borrow_mut();
         client.note_reply();
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }
+
         // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection
         // tasks runs.
         self.state.note_bytes(&mut client);
@@ -234,16 +241,19 @@ impl State {
         if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {
             self.common.committed.set(self.common.committed.get().max(seq));
         }
+
         if std::mem::take(&mut effects.stream.is_lost) && self.feeds_replicas() {
             self.abandon_stream();
         }
         if !effects.stream.said.is_empty() {
             self.feed(&std::mem::take(&mut effects.stream.said));
         }
+
         self.saver.changes += std::mem::take(&mut effects.stream.changes);
         self.counters.expired += std::mem::take(&mut effects.expired);
         self.counters.evicted += std::mem::take(&mut effects.evicted);
         self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
+
         self.notify_remote(Event::Committed(effects, seq));
         if self.tracking.is_on() {
             self.send_invalidations(
@@ -257,6 +267,7 @@ impl State {
                 },
             );
         }
+
         if effects.notices.is_empty() && effects.touched.is_empty() && effects.swapped.is_empty() {
             return;
         }

@@ -86,6 +86,7 @@ impl Scheduler {
         if !has_snapshots || !server.keys.set_blocking(!is_gateway) {
             return;
         }
+
         server.state.topology = if is_gateway { Topology::Gateway } else { Topology::Standalone };
         server.state.scheduler = Some(Rc::new(Self {
             shared: Rc::downgrade(shared),

@@ -65,12 +65,14 @@ impl State {
             (false, true) => " after the load",
             (false, false) => "",
         };
+
         let excess = &mut self.health.excess;
         let evicted = self.counters.evicted;
         let is_over = limit != 0 && size > limit;
         let has_evicted = std::mem::replace(&mut excess.evicted, evicted) < evicted;
         excess.stuck_ticks = if is_over && !has_evicted { excess.stuck_ticks.saturating_add(1) } else { 0 };
         excess.ticks_left = excess.ticks_left.saturating_sub(1);
+
         let is_lasting = !evicts || !when.is_empty() || excess.stuck_ticks >= SETTLE_TICKS;
         if is_over && (is_lasting || size - limit > limit / LARGE_PARTS) {
             let effect = if evicts { "keys are evicted" } else { "new data is refused" };
@@ -78,6 +80,7 @@ impl State {
                 format!("{size} bytes of data exceed maxmemory {limit}, so {effect}{when}; {COUNTING}");
             excess.ticks_left = SETTLE_TICKS;
         }
+
         if has_evicted && !std::mem::replace(&mut excess.has_logged_eviction, true) {
             tracing::warn!(maxmemory = limit, "the first keys were evicted; {COUNTING}");
         }

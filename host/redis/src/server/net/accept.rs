@@ -47,6 +47,7 @@ pub(in crate::server) async fn accept(shared: Rc<Shared>, listener: Listening, t
                 continue;
             }
         };
+
         // Replies are small and latency-sensitive.
         let _ = stream.set_nodelay(true);
         let keepalive = shared.server.borrow().state.config.tcp_keepalive;
@@ -55,6 +56,7 @@ pub(in crate::server) async fn accept(shared: Rc<Shared>, listener: Listening, t
             // The connection is usable without keepalive.
             let _ = SockRef::from(&stream).set_tcp_keepalive(&probes);
         }
+
         let local = stream.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
         let refusal = {
             let state = &mut shared.server.borrow_mut().state;
@@ -66,6 +68,7 @@ pub(in crate::server) async fn accept(shared: Rc<Shared>, listener: Listening, t
                 })
             })
         };
+
         match refusal {
             // A TLS client could not read plaintext.
             Some(refusal) => drop(tls.is_none().then(|| stream.try_write(refusal))),
@@ -87,6 +90,7 @@ pub(in crate::server) fn start(
         let moved = socket.move_to(&thread.runtime);
         socket = moved.inspect_err(|error| tracing::warn!(%error, "a connection was not accepted")).ok()?;
     }
+
     let state = &mut shared.server.borrow_mut().state;
     state.counters.connections += 1;
     let id = state.next_client();
@@ -98,6 +102,7 @@ pub(in crate::server) fn start(
     client.request.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));
     state.clients.insert(id, client.clone());
+
     match tls.cloned() {
         None => serve(shared.clone(), client.clone(), socket, thread),
         Some(tls) => tokio::task::spawn_local(encrypt(tls, shared.clone(), client.clone(), socket, thread)),
@@ -130,6 +135,7 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, socket: Socket
     };
     handshake.abort();
     drop(handshake);
+
     match stream {
         Ok(stream) => {
             let revocation = Tls::revocation(&stream);

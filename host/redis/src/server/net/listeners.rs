@@ -95,6 +95,7 @@ fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<st
             socket.set_nonblocking(true)?;
             Ok(socket.into())
         };
+
         match open() {
             Ok(listener) => return Ok(listener),
             Err(error) => last = error,

@@ -126,6 +126,7 @@ impl Server {
         let (Some(multi), Some(exec)) = (all[0].entry, exec.and_then(|exec| exec.entry)) else {
             return Err(Apart::Alone);
         };
+
         let commands = || {
             all[..count + 2]
                 .iter()
@@ -138,6 +139,7 @@ impl Server {
         {
             return Err(Apart::Alone);
         }
+
         {
             let out = &mut client.borrow_mut().out;
             out.extend_from_slice(b"+OK\r\n");
@@ -149,6 +151,7 @@ impl Server {
             out.extend_from_slice(b"\r\n");
         }
         pipeline.ran.push((multi, Duration::ZERO));
+
         let now = self.clock.unix_ms();
         let replies_to = pipeline.replies_from + self.state.reply_room().min(BYTES_MAX);
         self.keys.effects().stream.enter();
@@ -158,6 +161,7 @@ impl Server {
         });
         self.keys.effects().stream.leave();
         result?;
+
         let spent = pipeline.ran.iter().rev().take(count).map(|(_, spent)| *spent).sum();
         pipeline.ran.push((exec, spent));
         client.borrow_mut().last_command = &exec.full;
@@ -172,11 +176,13 @@ impl Server {
         if self.keys.next_due() <= self.clock.unix_ms() && !self.leaves_expiry_to_others() {
             return false;
         }
+
         if !pipeline.is_empty() {
             return pipeline.len() < COMMANDS_MAX
                 && self.keys.txn().changes().bytes() <= BYTES_MAX
                 && client.out.len() <= pipeline.replies_from + REPLY_BYTES_MAX;
         }
+
         // No plain command changes any of this.
         let is_ordinary = !self.is_busy()
             && (client.is_master || state.slow_script().is_none())
@@ -226,18 +232,21 @@ impl Server {
             *execution = fresh(self);
             self.keys.set_budget(self.state.budget(client, is_tentative));
         }
+
         self.keys.starts_at(now, false);
         let mut run = |server: &mut Self| server.execute(client, request, &mut execution, is_tentative);
         let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
         self.state.counters.hits += std::mem::take(&mut execution.session.hits);
         self.state.counters.misses += std::mem::take(&mut execution.session.misses);
         let slow_from = self.state.joined.insert(execution).journal.slow_from;
+
         let spent = self.clock.step();
         pipeline.ran.push((request.entry, spent));
         let Ok(reply) = &reply else { return Err(Apart::Failed) };
         if slow_from.is_some_and(|from| spent >= from) {
             self.state.note_slow(client, request.entry.command, request.args, spent);
         }
+
         let client = &mut *client.borrow_mut();
         client.last_command = &request.entry.full;
         client.request.memory.has_written |= request.entry.command.flags.has(Flags::WRITE);
@@ -264,10 +273,12 @@ impl Server {
         if pipeline.is_empty() {
             return true;
         }
+
         let mode = Mode { yields: !client.borrow().is_master, ..Mode::default() };
         if self.has_torn_reads() || self.held_by_others(mode).is_some() {
             return false;
         }
+
         let seq = match self.keys.commit_as_is() {
             Ok(seq) => seq,
             Err(CommitError::Store(error @ Error::OutcomeUnknown(_))) => {
@@ -277,12 +288,14 @@ impl Server {
             Err(_) => return false,
         };
         self.state.committed(&mut self.keys, client, seq);
+
         // Attribute the commit time to the last command.
         let waited = self.clock.step();
         if let Some((entry, spent)) = pipeline.ran.last_mut() {
             *spent += waited;
             self.state.note_slow(client, entry.command, &[entry.full.as_bytes()], waited);
         }
+
         for (entry, spent) in pipeline.ran.drain(..) {
             self.state.count_run(entry, spent, false);
         }

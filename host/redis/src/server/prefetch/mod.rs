@@ -52,6 +52,7 @@ fn gather<'a>(
             break;
         }
         next += 1;
+
         let Some(entry) = request.entry.filter(|entry| entry.is_plain) else { continue };
         let every = |every: Every| {
             requests.words(request, input).skip(every.first).step_by(every.step).take(NAMES_MAX)

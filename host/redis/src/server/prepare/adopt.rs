@@ -100,6 +100,7 @@ impl Server {
                 return false;
             }
         };
+
         let client = client.borrow();
         let command = request.entry.command;
         read.is_adopted.set(self.is_valid(&client, read, session));
@@ -107,6 +108,7 @@ impl Server {
             self.state.prepared_reads.dropped += 1;
             return false;
         }
+
         self.state.prepared_reads.used += 1;
         self.keys.adopt(&read.footprint, is_use(command, client.no_touch));
         session.hits += read.hits;

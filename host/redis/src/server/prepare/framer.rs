@@ -38,6 +38,7 @@ impl Framer {
         let start = self.position - known as u64;
         self.position += new.len() as u64;
         self.tail.extend_from_slice(new);
+
         let mut requests = Requests::default();
         let is_valid = loop {
             if self.tail.get(requests.end) != Some(&b'*') {
@@ -48,6 +49,7 @@ impl Framer {
                 other => break other.is_ok(),
             }
         };
+
         let complete = requests.end;
         let (bytes, taken) = if complete == 0 {
             (new.to_vec(), 0)
@@ -56,10 +58,12 @@ impl Framer {
             self.charge = Charge::default();
             (std::mem::replace(&mut self.tail, rest), known)
         };
+
         let grown = self.tail.capacity() - self.charge.bytes();
         if !is_valid || self.tail.len() > REQUEST_BYTES_MAX || !self.charge.add(credit, grown) {
             *self = Self { position: self.position, ..Self::default() };
         }
+
         let mut input = Input::new(bytes, taken, credit);
         if view.is_some() && input.batch.charge.add(credit, requests.memory()) {
             input.batch.start = start;

@@ -142,6 +142,7 @@ impl Preparer {
             let Some(at) = job.fresh.next().or_else(|| job.loaded.pop_front()) else {
                 return job.end_round();
             };
+
             let Input { bytes, batch, .. } = &mut job.input;
             let db = view.caller.db;
             let request = &batch.requests.list[at];
@@ -154,15 +155,18 @@ impl Preparer {
                 job.fresh = 0..0;
                 continue;
             }
+
             let writes = flags.has(Flags::WRITE.and(Flags::CHEAP));
             if !(writes || is_pure_read(flags))
                 || view.user.as_ref().is_some_and(|user| user.check(entry, args).is_err())
             {
                 continue;
             }
+
             if job.loads == 0 && at >= prefetched {
                 prefetched = prefetch(&batch.requests, bytes, at, &self.keys, db);
             }
+
             Fetch::take_missed();
             let result = if writes {
                 self.write(view, entry, args)
@@ -237,6 +241,7 @@ impl Preparer {
     ) -> (T, Session) {
         self.keys.begin_footprint(self.now_ms);
         self.keys.set_budget(tentative(Budget::new(view.caller.settings.request_bytes_max, None), room));
+
         let catalog = self.table.catalog();
         let caller = &view.caller;
         let mut session = Session::new(caller.settings, caller.protocol);
@@ -245,6 +250,7 @@ impl Preparer {
             user: Some(&NoRights),
             ..Detached::new(catalog, caller, &mut self.runtime, &needs_server)
         });
+
         let keys = &mut self.keys;
         let journal = &mut Journal::default();
         let mut executor = Executor {

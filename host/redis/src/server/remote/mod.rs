@@ -317,6 +317,7 @@ impl Call<'_> {
         if let Some(gateway) = self.state.gateway() {
             return gateway.change(self, change);
         }
+
         let state = &mut *self.state;
         match change {
             Change::Begin | Change::CheckUser(_) | Change::SwitchOff(_) | Change::SaveUsers(_) => {}
@@ -424,6 +425,7 @@ impl State {
         let port = if announced.port == 0 { self.tcp_port } else { announced.port };
         let tls_port = if announced.tls_port == 0 { self.config.tls.port } else { announced.tls_port };
         let blocks = own.blocks || !self.common.waiting.is_empty();
+
         let has_changed = own.run_id != self.run_id
             || (&*own.host, own.port, own.tls_port, own.events, own.blocks)
                 != (host, port, tls_port, events, blocks);

@@ -171,15 +171,18 @@ impl State {
             let is_spared = has_pool && overdrawn.contains(&Some(client.id)) && client.bytes() <= own_max;
             !is_spared && client.close != Some(Close::Now)
         });
+
         if all.iter().map(|client| client.bytes()).sum::<usize>() > max {
             for client in &mut all {
                 client.free_buffers(0);
             }
         }
+
         let mut total: usize = all.iter().map(|client| client.evictable_bytes()).sum();
         let bytes_min = if has_pool { 2 * self.allowance() } else { 0 };
         all.retain(|client| !client.no_evict && client.evictable_bytes() > bytes_min);
         let is_outside = |client: &Client| client.is_fed() || client.request.memory.is_set_aside;
+
         while total > max {
             let outside_bytes: usize =
                 all.iter().filter(|client| is_outside(client)).map(|client| client.evictable_bytes()).sum();
@@ -192,6 +195,7 @@ impl State {
             total -= all[at].evictable_bytes();
             self.ledger.evict(&mut all.swap_remove(at), "maxmemory-clients exceeded");
         }
+
         self.ledger.headroom.set(max.checked_sub(total).unwrap_or(max / 16).min(HEADROOM_BYTES_MAX));
     }
 
@@ -219,6 +223,7 @@ impl State {
                 client.request.memory.has_written = false;
                 client.request.memory.pushed_bytes = 0;
             }
+
             let own = &mut client.request.memory;
             let is_sending = client.request.transfer == Transfer::Sending;
             if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
@@ -231,6 +236,7 @@ impl State {
                 }
                 continue;
             }
+
             own.stalled_ticks = own.stalled_ticks.saturating_add(1);
             if own.is_set_aside {
                 aside_bytes += bytes;
@@ -238,6 +244,7 @@ impl State {
                 stuck.push((bytes, shared.clone()));
             }
         }
+
         let limit = self.config.clients_limit();
         stuck.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, client) in stuck {

@@ -70,6 +70,7 @@ impl State {
         } else {
             watch.resumed_ms.filter(|ms| now_ms < ms + AFTER_PAUSE_MS)
         };
+
         for client in self.clients.values() {
             let client = &mut *client.borrow_mut();
             let has_moved = std::mem::take(&mut client.request.has_moved);
@@ -90,6 +91,7 @@ impl State {
             }
             client.note_held_up(self.clients.len() >= self.config.clients_max);
         }
+
         self.watch_memory();
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }
     }

@@ -68,6 +68,7 @@ impl Server {
             self.go_on(client);
             return;
         };
+
         let flight = Flight::start(client, &[]);
         let client = client.clone();
         scheduler.spawn(|task| async move {
@@ -81,6 +82,7 @@ impl Server {
                 let mut bytes = Vec::new();
                 let (stepped, rest, mut bytes) =
                     worker.run(move || (rest.step(protocol, &mut bytes), rest, bytes)).await?;
+
                 let client = &mut *client.borrow_mut();
                 bytes.shrink_to_fit();
                 client.append(bytes);
@@ -100,11 +102,13 @@ impl Server {
             }
             Rest::Elements { .. } => Ok(is_more),
         });
+
         client.note_reply();
         client.request.memory.collected_bytes = match (&stepped, &*rest) {
             (Ok(true), Rest::Found { written, .. }) => written.capacity(),
             _ => 0,
         };
+
         match stepped {
             Ok(true) => {
                 client.rest = Some(rest);

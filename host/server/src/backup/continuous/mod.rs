@@ -91,6 +91,7 @@ impl Settings {
         if is_gateway {
             return Err(Error::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
         }
+
         let ms = |name| {
             text(name)
                 .map(|text| period(&text).map(millis_of).map_err(|why| Error::new(why, name, "")))
@@ -100,6 +101,7 @@ impl Settings {
             base_interval_ms: ms("nokv-backup-base-interval")?.unwrap_or(u64::MAX),
             retention_ms: ms("nokv-backup-retention")?,
         };
+
         Ok(Some(Self {
             address,
             given_address: text(ADDRESS).unwrap_or_default(),
@@ -132,6 +134,7 @@ impl Settings {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
         let clear = BackupTarget::open(&self.address, None)?;
+
         let Self { address, key_file, .. } = self.clone();
         // A replica gets its data from its master.
         let is_new = !self.is_replica && !is_database(dir);
@@ -155,6 +158,7 @@ impl Settings {
                 };
             }
         })?;
+
         if !is_new {
             return checked.recv_timeout(self.start_wait(&dir.to_string_lossy())).unwrap_or(Ok(()));
         }

@@ -185,6 +185,7 @@ impl Status {
         if has_stored {
             facts.failure = None;
         }
+
         facts.base_failure = writer.base_failure().map(|error| place.fail(error).what);
         facts.loss =
             writer.loss().map(|error| format!("a file is lost, and a new base is not finished: {error}"));
@@ -193,11 +194,13 @@ impl Status {
         facts.oldest_ms = writer.oldest_ms();
         facts.is_continuous = writer.is_continuous();
         facts.base_progress = writer.base_progress();
+
         if let Some((done, bytes)) = facts.base_progress
             && facts.is_log_due()
         {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
         }
+
         facts.prune_failure = writer
             .pruned()
             .as_ref()
@@ -235,6 +238,7 @@ impl<S: Source> Source for WithBackup<S> {
         let help =
             "Age of the last moment that the backup can restore. Before the first, the time since the start.";
         gauge(text, "nokv_backup_age_seconds", help, "", &[(0, facts.age_ms() as f64 / 1000.0)]);
+
         if let Some(oldest_ms) = facts.oldest_ms {
             let help = "Unix time of the oldest moment that the backup can restore.";
             gauge(text, "nokv_backup_oldest_timestamp_seconds", help, "", &[(0, oldest_ms as f64 / 1000.0)]);
@@ -249,6 +253,7 @@ impl<S: Source> Source for WithBackup<S> {
         ] {
             gauge(text, name, help, "", &[(0, f64::from(u8::from(is_failing)))]);
         }
+
         total(
             text,
             "nokv_backup_uploaded_bytes_total",

@@ -57,6 +57,7 @@ impl Worker {
             let refuse = self.refuse.take();
             let mut time = self.next_pause();
             let stands_by = matches!(ended, Ended::Waiting(Wait::ForPromotion));
+
             match ended {
                 Ended::Complete => return true,
                 Ended::Waiting(wait) => {
@@ -71,6 +72,7 @@ impl Worker {
                     }
                 }
             }
+
             drop(refuse);
             if !self.pause_unless_changed(time, &standing) {
                 return stands_by;
@@ -98,6 +100,7 @@ impl Worker {
             Ok(Outcome::Wait(wait)) => return Ended::Waiting(wait),
             Err(error) => error,
         };
+
         match kind_of(&error) {
             None => Ended::Refused(place.fail(&error)),
             _ if is_taken(&error) => {
@@ -152,6 +155,7 @@ impl Worker {
     fn follow(&mut self, place: &BackupTarget, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
         self.refuse = None;
         self.status.connect(&self.settings.address, &writer);
+
         loop {
             let before = writer.written_bytes();
             let stepped = match self.claim.keep(&writer, &self.status.standing()) {
@@ -161,6 +165,7 @@ impl Worker {
                     .step()
                     .and_then(|has_worked| if has_worked { Ok(true) } else { kept.map(|()| false) }),
             };
+
             if writer.written_bytes() > before {
                 self.pause = PAUSE_MIN;
             }
@@ -177,6 +182,7 @@ impl Worker {
                     self.next_pause()
                 }
             };
+
             if !pause(time, &self.running) {
                 writer.catch_up()?;
                 return self.claim.release(writer);

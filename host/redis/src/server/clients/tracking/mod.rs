@@ -248,6 +248,7 @@ impl State {
     pub(crate) fn send_invalidations(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
         let snapshot = timestamp.unwrap_or_default();
         let Changed { by, written, overdue, read, are_all } = changed;
+
         if are_all {
             self.tracking.forget_keys();
             let tracks =
@@ -257,6 +258,8 @@ impl State {
                 self.invalidate(id, &Reply::Nil);
             }
         }
+
+        // Reads and writes are replayed in their order, so that a write invalidates only the reads before it.
         let is_own = |at: usize| overdue.binary_search(&at).is_err();
         let mut read = read.into_iter().peekable();
         for (at, (_, key)) in written.iter().enumerate() {
@@ -276,9 +279,11 @@ impl State {
                 self.tracking.note(id, key.clone(), read_at);
             }
         }
+        // These reads follow the last write.
         for (_, key) in read {
             by.inspect(|id| self.tracking.note(*id, key, snapshot));
         }
+
         self.broadcast(written, by, is_own);
         self.shrink_tracking();
     }
@@ -382,12 +387,14 @@ impl State {
             if places.is_empty() {
                 continue;
             }
+
             let reply = |is_meant: &dyn Fn(usize) -> bool| {
                 let keys = places.iter().filter(|(at, _)| is_meant(*at)).map(|(_, key)| *key);
                 let keys: BTreeSet<&[u8]> = keys.collect();
                 Reply::Array(keys.into_iter().map(Reply::bulk).collect())
             };
             let all = reply(&|_| true);
+
             for id in ids {
                 let is_spared = by == Some(*id)
                     && self
@@ -431,6 +438,7 @@ impl State {
             }
             return;
         }
+
         match self.clients.get(&redirect).filter(|other| other.borrow().close.is_none()) {
             Some(other) => {
                 if other.borrow().protocol == Protocol::V3 {

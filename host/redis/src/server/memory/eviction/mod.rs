@@ -60,11 +60,13 @@ impl Server {
             return Ok(None);
         }
         self.state.scripts.lacks_room = false;
+
         // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait
         // there.
         if self.state.config.eviction.bytes_max == 0 || self.state.is_gateway() {
             return Ok(None);
         }
+
         let is_exec = command.name == "exec";
         let (grows, runs_script) = if is_exec {
             self.queue_grows(client)
@@ -74,6 +76,7 @@ impl Server {
         if !grows && !runs_script {
             return Ok(None);
         }
+
         match self.evict_to_limit(self.state.config.eviction.patience()) {
             Evicted::Enough | Evicted::OutOfTime => {}
             Evicted::Loading if !is_exec && !crate::server::access::may_write(&self.state, command, args) => {
@@ -141,6 +144,7 @@ impl Server {
         if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
             return Evicted::Enough;
         }
+
         let eviction = self.state.config.eviction;
         let most = eviction.bytes_max;
         let started = Instant::now();
@@ -160,6 +164,7 @@ impl Server {
             if self.state.excludes_writers() || self.are_writes_stopped() {
                 return Evicted::Enough;
             }
+
             let evicted = self.without_blocking(|server| {
                 let gone = server.keys.evict(eviction.policy, eviction.samples, target(most), AT_ONCE)?;
                 server.keys.commit().map(|seq| (gone, seq)).map_err(failure)
@@ -182,6 +187,7 @@ impl Server {
                     return Evicted::Enough;
                 }
             }
+
             if time_limit.is_some_and(|time_limit| started.elapsed() >= time_limit) {
                 return Evicted::OutOfTime;
             }

@@ -87,6 +87,7 @@ impl Lane {
         let credit = Credit::of(&server.state);
         let (to_server, from_threads) = unbounded_channel();
         shared.spawn(doorbell::answer(from_threads));
+
         let lane = |_| {
             let (to_thread, from_server) = unbounded_channel();
             let (sender, opened) = unbounded_channel();
@@ -106,6 +107,7 @@ impl Lane {
             };
             (Self { doorbell, opened: sender }, end)
         };
+
         (0..count).map(lane).collect()
     }
 
@@ -166,6 +168,7 @@ impl Threads {
                 // A load may be waiting for a disk that hangs.
                 runtime.shutdown_background();
             };
+
             let builder = std::thread::Builder::new().name("nokv-redis-io".to_owned());
             all.stops.push((stop, builder.stack_size(WORKER_STACK_BYTES).spawn(run)?));
             all.threads.push(Thread { lane, runtime: started.recv().map_err(io::Error::other)?? });

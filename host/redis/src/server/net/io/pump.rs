@@ -65,6 +65,7 @@ impl Pump {
         let stream = RefCell::new(stream);
         let demand = Cell::new(None);
         let mut outbox = Outbox::default();
+
         let mut receiving = pin!(async {
             let mut framer = Framer::default();
             loop {
@@ -88,6 +89,7 @@ impl Pump {
                 self.doorbell.ring(pipe.lock().deliver((len > 0).then_some(input), end));
             }
         });
+
         poll_fn(|cx| {
             let (is_open, new) = pipe.lock().take_work(cx.waker(), &mut outbox.buffers);
             if !is_open {

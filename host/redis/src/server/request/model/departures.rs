@@ -69,6 +69,7 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
         }));
     }
     world.run_until_idle(&mut peers);
+
     let pages = [0, 15, 17, 41, 200][world.below(5)];
     let is_shared = world.below(2) == 0;
     let own = peers.len();
@@ -81,6 +82,7 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
     let case =
         format!("seed {seed}: {obstacle:?}, {request:?}, {habit:?}, {pages} pages, shared: {is_shared}");
     let closes_at = if habit == Habit::ClosesAtOnce { 0 } else { 1 + world.rng.below(5) };
+
     for tick in 0..8 {
         if is_shared && tick <= closes_at {
             peers[own].request.extend(b"PING\n");
@@ -96,10 +98,12 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
             peers[own].close_sending_side();
         }
     }
+
     peers.drain(..own);
     world.holds_workers = false;
     world.ask("CLIENT UNPAUSE\n");
     world.run_until_idle(&mut peers);
+
     let is_cancelled = habit == Habit::TimesOut || (request.starts_with("BL") && habit != Habit::Stays);
     let is_taken = world.ask("LLEN q\n") == ":0";
     let replies = String::from_utf8_lossy(&peers[0].received);

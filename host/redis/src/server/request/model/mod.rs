@@ -221,6 +221,7 @@ fn draw(world: &mut World, n: usize) -> (Peer, Manner) {
     if kind < 6 {
         assert_eq!(world.ask(array(&["RPUSH", key, value])), ":1");
     }
+
     let (request, expected) = match kind {
         0 | 1 => (format!("LPOP {key}\n"), bulk(value)),
         2 => (format!("BLPOP {key} 0\n"), array(&[key, value])),
@@ -240,6 +241,7 @@ fn draw(world: &mut World, n: usize) -> (Peer, Manner) {
         10 => (array(&["EVAL", "redis.call('PUBLISH', 'news', ARGV[1])", "0", value]), "$-1\r\n".to_owned()),
         _ => ("SUBSCRIBE news\n".to_owned(), String::new()),
     };
+
     let manner = match world.below(8) {
         _ if kind == 11 => Manner::Stuck,
         0 => Manner::Stuck,
@@ -287,6 +289,7 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
     let (mut peers, mut manners): (Vec<_>, Vec<_>) = (0..CLIENTS).map(|n| draw(world, n)).unzip();
     let pool = world.shared.server.borrow().state.pool.clone();
     let pause_at = world.rng.below(20);
+
     for tick in 0.. {
         peers.iter_mut().zip(&mut manners).for_each(|(peer, manner)| act(peer, manner));
         let (request, reply) = match tick.cmp(&pause_at) {
@@ -297,6 +300,7 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
         ensure(world.ask(request) == reply, || format!("{request:?} has to wait at tick {tick}"))?;
         world.run_until_idle(&mut peers);
         world.tick(tick);
+
         let bytes = pool.bytes();
         // Beyond its half of the limit, it has two overdrafts, and the arguments in flight count twice.
         ensure(bytes <= LIMIT + 2 * VALUE_BYTES_MAX, || format!("the pool has {bytes} bytes"))?;
@@ -318,6 +322,7 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
             break;
         }
     }
+
     drop(peers);
     for n in (0..CLIENTS).filter(|n| manners[*n] == Manner::Gone) {
         ensure(world.ask(format!("LLEN {n}\n")) == ":1", || {
@@ -420,6 +425,7 @@ fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
         world.run_until_idle(&mut peers);
         assert_eq!(world.ask(array(&["LPUSH", "q", &job])), ":1");
         assert_eq!(peers[1].client.borrow().held_up_by(false), Some(Cause::Memory));
+
         peers.push(world.connect("LPUSH q small\n".into(), Vec::new()));
         let id = peers[1].client.borrow().id;
         assert_eq!(world.ask(format!("CLIENT UNBLOCK {id}\n")), ":1");
@@ -428,6 +434,7 @@ fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
             world.run_until_idle(&mut peers);
         }
         assert_eq!((&peers[1].received[..], &peers[3].received[..]), (&b"*-1\r\n"[..], &b":2\r\n"[..]));
+
         peers[0].credit = usize::MAX;
         world.run_until_idle(&mut peers);
         assert!(peers[2].received == array(&["q", &job]).as_bytes());
@@ -513,12 +520,14 @@ fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
                 peers[0].credit = peers[0].request.len() - peers[0].sent;
                 world.run_until_idle(&mut peers);
             }
+
             peers[0].close_sending_side();
             world.run_until_idle(&mut peers);
             if is_killed {
                 let id = peers[0].client.borrow().id;
                 assert_eq!(world.ask(format!("CLIENT KILL ID {id}\n")), ":1");
             }
+
             peers[0].credit = usize::MAX;
             world.run_until_idle(&mut peers);
             assert_eq!(
