@@ -95,16 +95,19 @@ pub fn run(
     #[cfg(feature = "redis")]
     let args = commands::redis::settings::take(&command, args);
     let mut args = args;
+
     let sources = match node_file::apply(&command, &typed, &mut args) {
         Ok(sources) => sources,
         Err(failure) => return name.report_failure(&failure, err),
     };
+
     let earlier_configs = args::config_files::earlier(&args);
     let mut cli = match command.try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches))
     {
         Ok(cli) => cli.with_earlier_configs(earlier_configs, err),
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
+
     let is_server = hangup::is_server(&cli.command);
     let out: &mut dyn Write = if is_server { &mut hangup::Output::new(out) } else { out };
     let result = cluster::addresses(&cli).and_then(|addresses| {
@@ -112,6 +115,7 @@ pub fn run(
         if let Some(args) = cluster::certs::requested(&cli.command) {
             return Session::new(backend, out, err, cli.json, draw).certs(args);
         }
+
         if is_server {
             hangup::survive()?;
         }
@@ -120,6 +124,7 @@ pub fn run(
         {
             cli.credentials.install()?;
         }
+
         name.complete(&mut cli, addresses.is_some());
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, out, err, draw),

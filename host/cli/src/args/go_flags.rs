@@ -42,6 +42,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
         find(sub, name)
             .or_else(|| command.get_arguments().find(|arg| long_names(arg).any(|long| long == name)))
     };
+
     while let Some(arg) = args.next() {
         let text = arg.to_str().and_then(|text| text.strip_prefix("--").or_else(|| text.strip_prefix('-')));
         let text = text.unwrap_or_default();
@@ -54,6 +55,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             }
             continue;
         };
+
         let long = format!("--{name}");
         match (flag.get_action().takes_values(), value) {
             (false, Some("0" | "f" | "F" | "false" | "False" | "FALSE")) => {}
@@ -69,6 +71,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             }
         }
     }
+
     taken.extend(args);
     taken
 }

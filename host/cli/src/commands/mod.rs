@@ -24,6 +24,7 @@ impl<B: Backend> Session<'_, B> {
             let next = "pass the log directory instead: nokv wal COMMAND DIR";
             return Err(Failure::new("nokv wal does not use --workdir or --config", "command line", next));
         }
+
         // These commands interpret `--config` themselves.
         match &cli.command {
             Command::Config(command) => return self.topology(cli, command),
@@ -33,6 +34,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Flash(command) => return self.flash(cli, command),
             _ => {}
         }
+
         let from_config = self.load_config(cli)?;
         let workdir = cli.workdir.clone().or(from_config).map(|dir| match &cli.command {
             Command::Serve(_) | Command::Cluster(_) => dir,
@@ -42,11 +44,13 @@ impl<B: Backend> Session<'_, B> {
             _ => db::locate(&dir),
         });
         let workdir = workdir.as_deref();
+
         if let Some(dir) = workdir
             && let Some(hint) = cluster::hints::of(&cli.command)
         {
             cluster::hints::refuse_local_cluster(dir, hint)?;
         }
+
         match &cli.command {
             Command::Options(args) => self.options(workdir, args),
             Command::Completions(args) => {

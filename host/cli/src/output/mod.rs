@@ -74,6 +74,7 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
             columns.push(name);
         }
     }
+
     let cell = |item: &Json, name: &str, width: usize| match item.get(name) {
         None => String::new(),
         Some(Json::Number(n)) if is_bytes(name) && n.is_u64() => {
@@ -81,6 +82,7 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
         }
         Some(value) => short(&scalar(name, value), width),
     };
+
     let room = WIDTH - indent;
     let width = |name: &str, most: usize| {
         items.iter().map(|item| cell(item, name, most).len()).max().unwrap_or(0).max(name.len())
@@ -90,6 +92,7 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
     };
     let key_width = width(key, room);
     let most = room.saturating_sub(key_width + 2).max(key.len());
+
     let mut part: Vec<(&str, usize)> = Vec::new();
     let mut parts: Vec<Vec<(&str, usize)>> = Vec::new();
     let mut used = 0;
@@ -105,6 +108,7 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
         }
     }
     parts.push(part);
+
     for part in parts {
         let mut line = |cell: &dyn Fn(&str, usize) -> String| {
             let cells: String =
@@ -185,6 +189,7 @@ pub fn wal_record(
         }
         return writeln!(out, "}}");
     }
+
     write!(
         out,
         "segment {segment}  offset {offset}  log index {log_index}  {}  ",
@@ -205,6 +210,7 @@ pub fn wal_record(
         }
         return writeln!(out);
     }
+
     tsv::write_escaped(out, &data[..data.len().min(PREVIEW_BYTES)])?;
     writeln!(out, "{}", if data.len() > PREVIEW_BYTES { "..." } else { "" })
 }
@@ -251,10 +257,12 @@ pub fn repair(out: &mut dyn Write, report: &RepairReport, json: bool) -> io::Res
         let value = serde_json::json!({"applied": report.applied, "steps": steps, "notes": report.notes});
         return json_line(out, &value);
     }
+
     for step in &report.steps {
         let lost = if step.lost.is_empty() { "nothing" } else { &step.lost };
         writeln!(out, "{}: {}; lost: {lost}", step.file, step.what)?;
     }
+
     match (report.steps.is_empty(), report.applied) {
         (true, _) if !report.notes.is_empty() => {
             writeln!(

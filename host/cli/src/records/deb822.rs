@@ -69,6 +69,7 @@ impl<R: BufRead> Reader<R> {
         let mut in_key = false;
         let mut in_field = false;
         let mut spaces_at = None;
+
         for (line, number) in self.stanza.split_inclusive(|b| *b == b'\n').zip(first..) {
             match line.first() {
                 Some(b'#') | None => continue,
@@ -83,6 +84,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 Some(_) => {}
             }
+
             let colon = line.iter().position(|b| *b == b':');
             let Some((name, text)) = colon.map(|at| (&line[..at], &line[at + 1..])) else {
                 let next = "write fields as \"Name: text\", and start continuation lines with a space";
@@ -92,6 +94,7 @@ impl<R: BufRead> Reader<R> {
                 let next = "write fields as \"Name: text\", and start continuation lines with a space";
                 return Err(ReadError::new(number, "this is not a field", next));
             }
+
             in_field = true;
             in_key = name.eq_ignore_ascii_case(self.field.as_bytes());
             if in_key {
@@ -110,6 +113,7 @@ impl<R: BufRead> Reader<R> {
                 self.key.extend_from_slice(text);
             }
         }
+
         let trimmed = self.key.trim_ascii();
         if trimmed.is_empty() {
             let what = if found {
@@ -121,6 +125,7 @@ impl<R: BufRead> Reader<R> {
             let next = "use a --key field that every stanza has, or fix the stanza";
             return Err(ReadError::new(first, what, next));
         }
+
         let start = self.key.len() - self.key.trim_ascii_start().len();
         let len = trimmed.len();
         self.key.drain(..start);

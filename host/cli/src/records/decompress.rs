@@ -162,12 +162,14 @@ impl<R: BufRead> Read for Zstd<R> {
         if buf.is_empty() {
             return Ok(0);
         }
+
         loop {
             if !self.is_open {
                 let Some(magic) = next_frame(&mut self.compressed)? else { return Ok(0) };
                 self.frame.init((&magic[..]).chain(&mut self.compressed)).map_err(invalid)?;
                 self.is_open = true;
             }
+
             while self.frame.can_collect() == 0 && !self.frame.is_finished() {
                 let one = BlockDecodingStrategy::UptoBlocks(1);
                 self.frame.decode_blocks(&mut self.compressed, one).map_err(invalid)?;
@@ -176,6 +178,7 @@ impl<R: BufRead> Read for Zstd<R> {
             if read > 0 {
                 return Ok(read);
             }
+
             let stored = self.frame.get_checksum_from_data();
             if stored.is_some() && stored != self.frame.get_calculated_checksum() {
                 return Err(invalid("the checksum does not match"));
@@ -251,6 +254,7 @@ impl<R: BufRead> Read for Lz4<R> {
         if buf.is_empty() {
             return Ok(0);
         }
+
         loop {
             if let Some(mut compressed) = self.compressed.take() {
                 compressed.magic = next_frame(&mut compressed.compressed)?;
@@ -262,11 +266,13 @@ impl<R: BufRead> Read for Lz4<R> {
                 }
                 self.frame = Some(Lz4Frame::new(compressed));
             }
+
             let Some(frame) = &mut self.frame else { return Ok(0) };
             let read = frame.read(buf)?;
             if read > 0 {
                 return Ok(read);
             }
+
             let compressed = self.frame.take().map(Lz4Frame::into_inner);
             if compressed.as_ref().is_some_and(|compressed| !compressed.is_whole()) {
                 return Err(ErrorKind::UnexpectedEof.into());

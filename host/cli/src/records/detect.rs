@@ -14,6 +14,7 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     if text.trim_ascii().is_empty() {
         return None;
     }
+
     let line = after_comments.next().unwrap_or_default();
     // A first record of TSV may start with "#" too.
     let first_of_tsv = text.split(|b| *b == b'\n').find(|line| !tsv::is_skipped(line));
@@ -29,6 +30,7 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
         }
         _ => {}
     }
+
     let mut lines = text.split(|b| *b == b'\n').filter(|line| !tsv::is_skipped(line));
     if let Some(field) = field {
         let is_field = |line: &[u8]| {
@@ -40,6 +42,7 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
         }
         return csv::find_separator(head, Some(field)).map(|_| InputFormat::Csv);
     }
+
     if lines.all(|line| line.iter().filter(|b| **b == b'\t').count() == 1) {
         return Some(InputFormat::Tsv);
     }

@@ -80,6 +80,7 @@ impl<R: BufRead> Reader<R> {
                     )),
                 };
             };
+
             self.state = match (byte, self.state) {
                 (b' ' | b'\t' | b'\r' | b'\n', state) => state,
                 (b'[', State::Start) => State::Opened,
@@ -101,6 +102,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 _ => return Err(ReadError::new(self.line, "this is not a JSON object", NEXT)),
             };
+
             blank.add(1, self.line)?;
             self.line += u64::from(byte == b'\n');
             self.input.consume(1);
@@ -111,6 +113,7 @@ impl<R: BufRead> Reader<R> {
     fn collect(&mut self) -> Result<(), ReadError> {
         self.text.clear();
         self.text.shrink_to(1 << 20);
+
         // White space counts against the limit, although it is not kept.
         let first = self.line;
         let mut depth = 0u64;
@@ -118,6 +121,7 @@ impl<R: BufRead> Reader<R> {
         let mut in_string = false;
         let mut escaped = false;
         let mut gap = false;
+
         loop {
             let there = fill(&mut self.input, self.line)?;
             if there.is_empty() {
@@ -129,6 +133,7 @@ impl<R: BufRead> Reader<R> {
             }
             let there = &there[..usize::try_from(left).map_or(there.len(), |left| left.min(there.len()))];
             limits::reserve(&mut self.text, there.len(), self.bytes_max, first)?;
+
             let mut taken = 0;
             for byte in there {
                 taken += 1;
@@ -158,6 +163,7 @@ impl<R: BufRead> Reader<R> {
                     break;
                 }
             }
+
             self.input.consume(taken);
             left -= taken as u64;
             if depth == 0 {

@@ -136,11 +136,13 @@ pub(super) fn read_object(
         return read_keyed(text, field, key)
             .map_err(|e| ReadError::new(line, describe(&e), "fix the line, or use another --key"));
     }
+
     let next = "write {\"key\": ..., \"value\": ...} with strings (key_hex and value_hex for other bytes), \
                 or pass the key field with --key to store whole lines";
     let mut parser = serde_json::Deserializer::from_slice(text);
     let pair = parser.deserialize_map(Pair::default()).and_then(|pair| parser.end().map(|()| pair));
     let pair = pair.map_err(|e| ReadError::new(line, describe(&e), next))?;
+
     for (name, text, hex, to) in
         [("key", pair.key, pair.key_hex, key), ("value", pair.value, pair.value_hex, value)]
     {
@@ -260,6 +262,7 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
         let mut found = None;
         let mut below = None;
         let mut others = Vec::new();
+
         while let Some(Text(name)) = map.next_key()? {
             let rest = self.0.strip_prefix(&*name).and_then(|rest| rest.strip_prefix('.'));
             if name == self.0 {
@@ -277,6 +280,7 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
                 }
             }
         }
+
         let missing = || {
             let names = super::list_names(others.iter().map(|name| name.as_bytes()));
             let but = if names.is_empty() { "" } else { ", but " };

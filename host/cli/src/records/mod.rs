@@ -142,6 +142,7 @@ impl<R: BufRead> Lines<R> {
         self.number += 1;
         let start = to.len();
         let line = self.number;
+
         loop {
             let available = fill(&mut self.input, line)?;
             let end = available.iter().position(|b| *b == b'\n').map(|at| at + 1);
@@ -153,12 +154,14 @@ impl<R: BufRead> Lines<R> {
                 break;
             }
         }
+
         let any = to.len() > start;
         if to[start..].iter().all(u8::is_ascii_whitespace) {
             self.blank.add((to.len() - start) as u64, line)?;
         } else {
             self.blank.end();
         }
+
         let feed = to.pop_if(|b| *b == b'\n');
         while to.len() > start && to.pop_if(|b| *b == b'\r').is_some() {}
         to.extend(feed);

@@ -63,6 +63,7 @@ impl Source {
             let next = "check that the input is complete and readable";
             Failure::new(format!("the input cannot be read ({error})"), name.clone(), next)
         };
+
         // Read a whole buffer, because format detection needs more than the first line.
         let mut start = Vec::new();
         let mut piece = vec![0; BUFFER_BYTES];
@@ -74,6 +75,7 @@ impl Source {
                 Err(error) => return Err(unreadable(error)),
             }
         }
+
         let magic = start[..start.len().min(MAGIC_BYTES)].to_vec();
         let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(start).chain(input));
         let (decompressed, is_compressed) =
@@ -88,6 +90,7 @@ impl Source {
             };
             Failure::new(what, name.clone(), next)
         })?;
+
         if is_compressed {
             let bytes_free =
                 if head.is_rdb() || head.is_commands() { RDB_BYTES_FREE } else { TEXT_BYTES_FREE };

@@ -82,6 +82,7 @@ impl Writer {
                 Cow::Owned(String::from_utf8(escaped).map_err(io::Error::other)?)
             }
         };
+
         let mut formulas = looks_like_formula(&text, is_continued)
             .then_some(0)
             .into_iter()
@@ -89,12 +90,14 @@ impl Writer {
             .peekable();
         let is_formula = formulas.peek().is_some();
         self.changed += u64::from(is_formula || matches!(text, Cow::Owned(_)));
+
         // Also quote the delimiters of other locales. An empty cell is quoted so that its row does not look
         // blank.
         let is_plain = !text.is_empty() && text.trim() == text;
         if is_plain && !is_formula && !text.contains([',', ';', '|', '"', '\t', '\n', '\r']) {
             return out.write_all(text.as_bytes());
         }
+
         out.write_all(b"\"")?;
         let mut written = 0;
         for start in formulas {

@@ -85,6 +85,7 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
         let input = io::Cursor::new(bytes.clone()).chain(input);
         return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));
     }
+
     let (text, order) = match after_mark(&bytes) {
         Ok((text, order)) => (text, order.or_else(|| find_utf16(&bytes))),
         Err(cause) => return Ok(Err(cause)),
@@ -95,6 +96,7 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
         input = Box::new(Decoder::new(io::Cursor::new(bytes).chain(input), order));
         (bytes, is_whole) = take_head(&mut input)?;
     }
+
     let ends_with_cr = !bytes.contains(&b'\n') && bytes.iter().rev().skip(1).any(|b| *b == b'\r');
     let text = io::Cursor::new(bytes.clone()).chain(input);
     let text: Box<dyn BufRead> = if ends_with_cr {

@@ -75,6 +75,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
                 break;
             }
         }
+
         let number = self.lines.number;
         let line = &self.line[..];
         let Some(tab) = line.iter().position(|b| *b == b'\t') else {
@@ -88,6 +89,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
                         or write a TAB inside a key or value as \\t";
             return Err(ReadError::new(number, "there is more than one TAB", next));
         }
+
         if self.escapes.is_none() && is_quoted(key) && is_quoted(value) {
             let next = "add --escapes yes or --escapes no if the quotes belong to key and value; \
                         a table with names in its first line is read with --key";
@@ -97,6 +99,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
                 next,
             ));
         }
+
         for (text, to) in [(key, &mut self.key), (value, &mut self.value)] {
             to.clear();
             to.shrink_to(1 << 20);
@@ -119,6 +122,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
                 ReadError::new(number, what, next)
             })?;
         }
+
         check_limits(&self.key, &self.value, number)?;
         Ok(Some(Record { key: &self.key, value: &self.value, line: number }))
     }
@@ -270,6 +274,7 @@ pub fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
         }
         None => bytes,
     };
+
     // Escaping doubles a leading backslash, which makes the text look like a UNC path.
     let is_like_server = bytes.first() == Some(&b'\\');
     for chunk in bytes.utf8_chunks() {

@@ -52,6 +52,7 @@ pub(crate) fn run(
             next,
         ));
     }
+
     check_addresses(addresses)?;
     if let Command::Cluster(ClusterArgs { command: Some(command), .. }) = &cli.command {
         let mut session = Session::new(&Files, out, err, cli.json, draw);
@@ -60,6 +61,7 @@ pub(crate) fn run(
     if let Command::Top(args) = &cli.command {
         return Session::new(&Files, out, err, cli.json, draw).top_of_cluster(&split_list(addresses), args);
     }
+
     let clusters = match &cli.command {
         #[cfg(feature = "redis")]
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
@@ -69,6 +71,7 @@ pub(crate) fn run(
         Command::Import(_) => Clusters::new(false).purpose(nokv_proto::v1::Purpose::Import),
         _ => Clusters::new(false).at(cli.command.read_time()),
     };
+
     let mut session = Session {
         #[cfg(feature = "redis")]
         is_gateway: true,
@@ -132,10 +135,12 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
         .collect();
     let refused =
         |error: ClusterError| Failure::new(error.to_string(), location, "see the logs of the nodes");
+
     let end = Instant::now() + START_TIMEOUT;
     let mut are_new = true;
     let mut silent = stores.clone();
     let mut events = Vec::new();
+
     while let Some(store) = silent.pop() {
         match client.wait(client.cluster().status(&store.address)) {
             Ok(status) => are_new &= status.empty,
@@ -145,10 +150,12 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
                 std::thread::sleep(Duration::from_millis(5));
             }
         }
+
         if signals.pending().next().is_some() {
             return Err(Failure::new("interrupted before the nodes answered", location, "")
                 .with_exit(Exit::Interrupted));
         }
+
         events.extend(local.watch().map_err(|error| Failure::new(error.to_string(), location, ""))?);
         let all_others_answer = !silent.is_empty() && silent.len() <= local.ended();
         if local.ended() * 2 > stores.len() || all_others_answer && are_new {
@@ -158,6 +165,7 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
             break;
         }
     }
+
     events.iter().for_each(|line| tracing::warn!(target: LOG_TARGET, "{line}"));
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
@@ -172,6 +180,7 @@ impl<B: Backend> Session<'_, B> {
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);
         }
+
         refuse_other_data(dir)?;
         args.service.start_log()?;
         let mut signals = signals::catch()?;
@@ -182,6 +191,7 @@ impl<B: Backend> Session<'_, B> {
             let next = if is_own { "" } else { "check that the directory is writable" };
             Failure::new(error.to_string(), location(), next)
         };
+
         let program = std::env::current_exe().map_err(system)?;
         let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
         #[cfg(feature = "redis")]
@@ -190,10 +200,12 @@ impl<B: Backend> Session<'_, B> {
         let mut local =
             Local::start_within(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
                 .map_err(system)?;
+
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
             .map_err(|error| Failure::new(error.to_string(), location(), ""))?;
         form(&client, &mut local, &mut signals, &location())?;
+
         let first = addresses.first().cloned().unwrap_or_default();
         let nodes = addresses.len();
         let mut text = format!("nokv cluster: {nodes} nodes in {}; Ctrl-C stops them\n", dir.display());
@@ -207,6 +219,7 @@ impl<B: Backend> Session<'_, B> {
         // Scripts read the address from this line, so it keeps the flag's older name.
         text += &format!("  nokv get --pd-addr {first} hello\n");
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
+
         #[cfg(feature = "redis")]
         let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
         #[cfg(feature = "redis")]
@@ -216,13 +229,16 @@ impl<B: Backend> Session<'_, B> {
         };
         #[cfg(not(feature = "redis"))]
         let counters: page::Counters = Box::new(|| None);
+
         let page =
             page.map(|listener| page::serve_cluster(listener, dir, &addresses, counters)).transpose()?;
         if let Some(server) = &page {
             text += &format!("  http://{} shows it in a browser\n", server.local_addr());
         }
+
         let written = self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush());
         written.map_err(|error| Failure::output(&error))?;
+
         let end = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let watcher = scope.spawn(|| watch(&mut local, &end));
@@ -235,6 +251,7 @@ impl<B: Backend> Session<'_, B> {
                 let _ = signals.forever().next();
                 Ok(())
             };
+
             drop(page);
             end.store(true, Ordering::Release);
             let watched = watcher.join();

@@ -61,6 +61,7 @@ impl<B: Backend> Session<'_, B> {
     ) -> Result<()> {
         let started = Instant::now();
         args.service.start_log()?;
+
         let no_space = |error: &dyn std::fmt::Display| {
             let what = format!("the temporary copy of the data cannot be written: {error}");
             Failure::new(what, &name, format!("{NOTHING_STORED}; set TMPDIR to a directory with more space"))

@@ -54,6 +54,7 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
     let input_bytes = source.bytes_read();
     let max = args.max_record_bytes;
     let Source { reader: input, head, name, .. } = source;
+
     let field = args.key.as_deref();
     let detect = || detect::format_of(&head, field).or_else(|| detect::nearest_format(&head, field));
     let format = args.format.or_else(detect).ok_or_else(|| {
@@ -67,10 +68,12 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         };
         Failure::new("cannot detect the input format", name.clone(), next)
     })?;
+
     if args.escapes.is_some() && (format != args::InputFormat::Tsv || field.is_some()) {
         let next = "omit the flag: it applies only to tsv without --key";
         return Err(Failure::new("this format has no escapes", "--escapes", next));
     }
+
     let mut reader: Box<dyn RecordReader> = match (format, field) {
         (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field).limited(max)),
         (args::InputFormat::Json, field) => Box::new(json::Reader::new(input, field).limited(max)),
@@ -106,6 +109,7 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
             return Err(Failure::new("deb822 needs a key", "--key", next));
         }
     };
+
     let first = match reader.next() {
         Ok(first) => first.map(|record| OwnedRecord {
             key: record.key.to_vec(),
@@ -197,6 +201,7 @@ pub fn run(
         Ok(read_error) => read_error,
         Err(failure) => return Err(writer.stopped(failure, name)),
     };
+
     let report = Report { seconds: start.elapsed().as_secs_f64(), ..writer.report };
     match read_error {
         None => Ok(report),

@@ -96,12 +96,14 @@ impl<B: Backend> Session<'_, B> {
             // Most likely a shell variable that was not set.
             return Err(Failure::new("an empty prefix would delete every key", "--prefix", "pass a prefix"));
         }
+
         let store = self.open_records(dir, Access::Write)?;
         let mut progress = Meter::new("del", Unit::Records);
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut deleted = 0;
         let range = IterOptions { prefix: Some(prefix), key_only: true, ..IterOptions::default() };
+
         store.scan_range(range, &mut |key, _| {
             batch.push(key.to_vec());
             bytes += key.len();
@@ -113,6 +115,7 @@ impl<B: Backend> Session<'_, B> {
             }
             Ok(Walk::On)
         })?;
+
         store.remove_many(&batch)?;
         store.sync()?;
         drop(progress);
@@ -130,16 +133,19 @@ impl<B: Backend> Session<'_, B> {
             reverse: args.reverse,
             ..IterOptions::default()
         };
+
         if range.upper.is_some() && range.lower > range.upper {
             let next = "--start is the lower bound, also with --reverse";
             return Err(Failure::new("--start is greater than --end", "command line", next));
         }
+
         let writer: &mut dyn RecordWriter = match (args.count, args.keys_only, self.json) {
             (true, ..) => &mut Discard,
             (_, true, json) => &mut KeyWriter(json.then(jsonl::Writer::default)),
             (.., true) => &mut jsonl::Writer::default(),
             (.., false) => &mut tsv::Writer,
         };
+
         let store = self.open_records(dir, Access::Read)?;
         // A progress bar would garble records that are printed to the same terminal.
         let progress = (self.draw || args.count).then(|| Meter::new("scan", Unit::Records));
@@ -184,6 +190,7 @@ impl<B: Backend> Session<'_, B> {
         let is_all = range.prefix.is_none() && range.lower.is_none() && range.upper.is_none();
         let total = limit.or_else(|| if is_all { store.entries_about() } else { None });
         let mut printed = 0;
+
         if limit != Some(0) && (range.upper.is_none() || range.lower < range.upper) {
             store.scan_range(range, &mut |key, value| {
                 writer.write(self.out, key, value).map_err(|e| Failure::output(&e))?;
@@ -196,6 +203,7 @@ impl<B: Backend> Session<'_, B> {
                 Ok(if limit == Some(printed) { Walk::Stop } else { Walk::On })
             })?;
         }
+
         store.close().map(|()| printed)
     }
 

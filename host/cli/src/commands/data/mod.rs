@@ -42,6 +42,7 @@ impl<B: Backend> Session<'_, B> {
             self.note(note)?;
         }
         let mut reader = import::reader(args, source)?;
+
         args.service.start_log()?;
         let store = self.open_records(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
@@ -50,6 +51,7 @@ impl<B: Backend> Session<'_, B> {
         let result = import::run(&store, &mut *reader, &name, &progress, &mut tick);
         drop(progress);
         drop(server);
+
         let report = match result {
             Ok(report) => report,
             Err(failure) => {
@@ -59,6 +61,7 @@ impl<B: Backend> Session<'_, B> {
             }
         };
         store.close()?;
+
         if self.json {
             return self.answer(&serde_json::json!({
                 "records": report.records,
@@ -67,6 +70,7 @@ impl<B: Backend> Session<'_, B> {
                 "seconds": report.seconds,
             }));
         }
+
         let import::Report { records, repeated, bytes, seconds } = report;
         let rate = if seconds > 0.0 { records as f64 / seconds } else { 0.0 };
         let size = output::bytes(bytes);

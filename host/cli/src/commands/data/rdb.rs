@@ -142,6 +142,7 @@ impl<B: Backend> Session<'_, B> {
                 "redirect the output to a file",
             ));
         }
+
         let store = self.open_records(dir, Access::Read)?;
         let mut left_out = store.other_families();
         left_out.retain(|family| !REDIS_FAMILIES.contains(&family.as_str()));
@@ -161,6 +162,7 @@ impl<B: Backend> Session<'_, B> {
             source.target = target.map_or_else(Target::default, |(_, target)| target);
             dump::write(&source, &mut BufWriter::new(&mut *self.out), &AtomicBool::new(false))
         });
+
         drop(keys);
         store.close()?;
         let name = dir.display().to_string();
@@ -204,11 +206,13 @@ impl<B: Backend> Session<'_, B> {
                 "seconds": seconds,
             }));
         }
+
         let rate = if seconds > 0.0 { keys as f64 / seconds } else { 0.0 };
         let count = output::plural(keys, "key");
         let size = output::bytes(bytes);
         writeln!(self.out, "{count}, {size}, in {seconds:.1} s ({rate:.0} keys/s)")
             .map_err(|error| Failure::output(&error))?;
+
         if functions > 0 {
             self.note(&format!("function libraries: {functions}"))?;
         }
@@ -238,13 +242,16 @@ fn store_keys(
         let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
         return connector.import(&mut input, &reopen, now, loaded);
     }
+
     let packs = is_new(&*backend)?;
     let mut keys = Keyspace::open(backend, now)?;
     nokv_redis::store::position::forget(keys.txn().backend()).map_err(Fail::from)?;
     if packs {
         keys.format_new()?;
     }
+
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
+
     // Mark the database as initialized, so that a server does not load its own RDB file.
     let mut mark = || -> std::result::Result<(), Fail> {
         note_started(&mut keys)?;
@@ -254,6 +261,7 @@ fn store_keys(
         })
     };
     let marked = mark();
+
     // If the close fails, the next server recounts the keys.
     let _ = keys.close(now);
     store.sync().map_err(refused)?;

@@ -66,6 +66,7 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
     let mut backups = Vec::new();
     let mut periods = Vec::new();
     let mut hosts = Vec::new();
+
     let restorable = std::collections::BTreeSet::from_iter(catalog.plan.base_times());
     for ((base, bytes), host) in catalog.plan.bases.iter().zip(&catalog.base_bytes).zip(&catalog.base_hosts) {
         let size = if base.is_damaged { "damaged".to_owned() } else { output::bytes(*bytes) };
@@ -77,10 +78,12 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
         }
         backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": !is_restorable, "host": host}));
     }
+
     for (host, at) in &catalog.hosts {
         lines.push(format!("written by {} since {}", host.escape_debug(), exact_date(*at)));
         hosts.push(json!({"host": host, "since": exact_date(*at), "since_unix_ms": at}));
     }
+
     let mut end = None;
     for (from, to) in catalog.plan.periods().into_iter().map(std::ops::RangeInclusive::into_inner) {
         let gap_ms = end.replace(to).and_then(|end| from.checked_sub(end));
@@ -100,6 +103,7 @@ impl<B: Backend> Session<'_, B> {
     pub(crate) fn back_up(&mut self, dir: &Path, args: &Backup) -> Result<()> {
         require_outside(&args.to, dir)?;
         let place = BackupTarget::open(&args.to, args.key.encryption_key.as_deref())?;
+
         let store = self.open(dir, Access::Write)?;
         if store.is_cluster_node() {
             store.close()?;
@@ -109,6 +113,7 @@ impl<B: Backend> Session<'_, B> {
             store.close()?;
             return Err(failure);
         }
+
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
@@ -119,6 +124,7 @@ impl<B: Backend> Session<'_, B> {
         let pruned = writer.pruned().clone();
         drop(writer);
         store.close()?;
+
         let mut text = format!("backup at {}: uploaded {}", exact_date(at), output::bytes(sent));
         let mut json =
             json!({"to": args.to, "unix_ms": at, "date": exact_date(at), "transferred_bytes": sent});
@@ -139,14 +145,17 @@ impl<B: Backend> Session<'_, B> {
             archive.catalog()
         }
         .map_err(fail)?;
+
         if catalog.latest.is_none() {
             return Err(no_backup(&place));
         }
+
         let (mut lines, mut json) = describe(&catalog);
         let is_whole = args.verify && catalog.damage.is_empty();
         lines.extend(is_whole.then(|| "all files are whole".to_owned()));
         json["verified"] = is_whole.into();
         let mut text = lines.join("\n");
+
         if let Some(retention) = args.retention {
             self.note(&retention_note(millis_of(retention)))?;
             add_pruned(
@@ -156,6 +165,7 @@ impl<B: Backend> Session<'_, B> {
                 true,
             );
         }
+
         self.done(text, json)?;
         if catalog.has_unfinished_base {
             self.note(UNFINISHED)?;
@@ -175,17 +185,20 @@ impl<B: Backend> Session<'_, B> {
             let what = "this command restores an embedded database";
             return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
         }
+
         let configured = self.load_config(cli)?;
         let dir = cli.workdir.clone().or(configured).ok_or_else(crate::session::unnamed)?;
         if is_url(&dir) {
             return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
         }
         let dir = crate::store::db::text_of(&dir)?;
+
         let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
         let fail = |error: Error| Failure::from(place.fail(&error));
         if args.at.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);
         }
+
         let catalog = place.archive.listing().map_err(fail)?;
         let latest = catalog.latest.ok_or_else(|| no_backup(&place))?;
         let at = match args.at.unwrap_or(Moment::Latest) {
@@ -199,6 +212,7 @@ impl<B: Backend> Session<'_, B> {
         if catalog.has_unfinished_base && at >= latest {
             self.note(UNFINISHED)?;
         }
+
         let options: &mut Options = self.config.get_or_insert_default();
         #[cfg(feature = "redis")]
         nokv_server::memory::fit_to_cgroup(options);
@@ -211,6 +225,7 @@ impl<B: Backend> Session<'_, B> {
                 return Err(Failure::new(error.to_string(), "--workdir", ""));
             }
             Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
+            // The listing may not show the damage, so the full catalog decides which error to report.
             failed => {
                 let catalog = place.archive.catalog().map_err(fail)?;
                 return Err(match failed {
@@ -219,8 +234,10 @@ impl<B: Backend> Session<'_, B> {
                 });
             }
         };
+
         // Only empty directories are left there, and they do no harm.
         let _ = std::fs::remove_dir_all(Path::new(dir).join(STAGING_DIR));
+
         let base = date(restored.base_unix_ms);
         let count = output::plural(restored.changes, "later change");
         let moment = json!({"unix_ms": at, "date": exact_date(at), "changes": restored.changes});

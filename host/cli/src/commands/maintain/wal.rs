@@ -65,6 +65,7 @@ impl<B: Backend> Session<'_, B> {
         let end = self.backend.wal_dump(&log.dir, &log.ext, &mut |record| {
             output::wal_record(self.out, record, self.json, &mut hex).map_err(|e| Failure::output(&e))
         })?;
+
         let dir = log.dir.display();
         match end {
             WalEnd::Clean => Ok(()),
@@ -100,6 +101,7 @@ impl<B: Backend> Session<'_, B> {
         };
         let fail = |e: Error| log_failure(dir, &e);
         let log = Log::open(StdFs::new(), dir, options).map_err(fail)?;
+
         if let OpenReport { cut_at: Some(at), cut_what, records_cut, .. } = log.report() {
             let what = cut_what.unwrap_or("a record");
             self.note(&format!(
@@ -109,6 +111,7 @@ impl<B: Backend> Session<'_, B> {
                 at.offset
             ))?;
         }
+
         let mut appender = Appender {
             index: args.index.unwrap_or_else(|| following(&log)),
             ..Appender::new(&log, args.sync)
@@ -117,6 +120,7 @@ impl<B: Backend> Session<'_, B> {
             Some(records) => records.iter().try_for_each(|r| appender.append(r).map_err(fail)),
             None => each_line(&mut io::stdin().lock(), |line| appender.append(line).map_err(fail)),
         };
+
         // Close and sync even after an error, so that the records appended so far are durable.
         let records = appender.records;
         let first = appender.first;
@@ -127,6 +131,7 @@ impl<B: Backend> Session<'_, B> {
             failure.what = format!("{}; {} {were} appended before", failure.what, plural(records, "record"));
             failure
         })?;
+
         let place = |p: Option<Position>| p.map_or(Json::Null, |p| p.to_string().into());
         let answer = json!({"records": records, "first": place(first), "last": place(last)});
         output::answer(self.out, &answer, self.json).map_err(|e| Failure::output(&e))
@@ -159,6 +164,7 @@ impl<B: Backend> Session<'_, B> {
         let after = args.after.map(|(segment, offset)| Position { segment, offset });
         let mut tail = FileTail::new(listed(&args.log)?, dir, &args.log.ext, after).map_err(fail)?;
         let mut hex = String::new();
+
         loop {
             while let Some(record) = tail.poll().map_err(fail)? {
                 let record = WalRecord {
@@ -170,6 +176,7 @@ impl<B: Backend> Session<'_, B> {
                 output::wal_record(self.out, &record, self.json, &mut hex)
                     .map_err(|e| Failure::output(&e))?;
             }
+
             if !args.follow {
                 let Position { segment, offset } = tail.position();
                 return match segment {
@@ -181,6 +188,7 @@ impl<B: Backend> Session<'_, B> {
                     _ => self.note(&format!("no new data: {dir} segment {segment} offset {offset}")),
                 };
             }
+
             self.out.flush().map_err(|e| Failure::output(&e))?;
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -334,6 +342,7 @@ fn report_of(verified: &Verified) -> Json {
             "damage": damage,
         })
     };
+
     let end = match &verified.end {
         EndState::Clean => json!("clean"),
         EndState::TornTail { segment, offset, .. } => json!(format!("torn at {segment}:{offset}")),
@@ -342,6 +351,7 @@ fn report_of(verified: &Verified) -> Json {
             json!(format!("damaged at {segment}:{offset}: expected {what}; {behind} behind it"))
         }
     };
+
     json!({
         "records": verified.segments.iter().map(|s| s.info.entries).sum::<u64>(),
         "end": end,

@@ -67,14 +67,17 @@ impl<B: Backend> Session<'_, B> {
                 (stats, Json::Null, format!("{} (files only: counters are 0)", dir.display()))
             }
         };
+
         if args.no_region_metrics
             && let Some(fields) = stats.as_object_mut()
         {
             fields.shift_remove("region");
         }
+
         if self.json {
             return self.answer(&stats);
         }
+
         let mut lines = vec![crate::output::units::clip(source.as_bytes(), screen::WIDTH), String::new()];
         lines.extend(screen::lines(&stats, now()));
         if health.is_object() {

@@ -13,6 +13,7 @@ pub(super) fn key_cell(key: &[u8], width: usize) -> String {
         Ok(text) if !text.is_ascii() => text,
         _ => return clip(key, width),
     };
+
     let mut cell = String::new();
     let mut marks_left = 0;
     for character in text.chars() {

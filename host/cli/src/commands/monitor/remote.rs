@@ -40,9 +40,11 @@ impl Endpoint {
                 "write http://HOST:PORT or just PORT, as the process printed it",
             )
         };
+
         if text.starts_with("https:") {
             return Err(wrong("metrics are only served over plain HTTP"));
         }
+
         let digits = text.strip_prefix(':').unwrap_or(text);
         let full = match text {
             _ if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
@@ -52,6 +54,7 @@ impl Endpoint {
             _ => format!("http://{text}"),
         };
         let uri: Uri = full.parse().map_err(|_| wrong("this is not a URL"))?;
+
         if uri.scheme_str() != Some("http") {
             return Err(wrong("this is not an http URL"));
         }
@@ -64,6 +67,7 @@ impl Endpoint {
             None if authority.as_str() == authority.host() => 80,
             None => return Err(wrong("the port is not a number up to 65535")),
         };
+
         let path = match uri.path() {
             "" | "/" => "/debug/vars",
             path => path,
@@ -102,6 +106,7 @@ impl Endpoint {
                 "check that the process runs and serves metrics (--metrics-addr or nokv::metrics::serve)";
             Failure::new(what, self.to_string(), next)
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .enable_time()
@@ -113,11 +118,13 @@ impl Endpoint {
             Ok(Err(what)) => return Err(fail(what)),
             Ok(Ok(answer)) => answer,
         };
+
         if status != StatusCode::OK {
             let said = String::from_utf8_lossy(&body);
             let said = crate::output::units::clip(said.lines().next().unwrap_or("").as_bytes(), 120);
             return Err(fail(format!("the answer was {status}: {said}")));
         }
+
         let vars: Json = serde_json::from_slice(&body)
             .map_err(|error| fail(format!("the answer is not JSON ({error})")))?;
         if vars.get(STATS_KEY).is_some_and(Json::is_object) {

@@ -128,6 +128,7 @@ impl Screen {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
         }
+
         self.title(path);
         let mut cells = Vec::new();
         let mut texts = Vec::new();
@@ -147,6 +148,7 @@ impl Screen {
                 }
             }
         }
+
         // Down the left column, then down the right one.
         let half = cells.len().div_ceil(2);
         for (row, left) in cells.iter().take(half).enumerate() {
@@ -228,6 +230,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
             names.push(name);
         }
     }
+
     let is_hex_key = |name: &str, row: &Map<String, Json>| name == "key" && row.contains_key("key_hex");
     let is_shown = |name: &str| {
         KEPT.contains(&name)
@@ -241,6 +244,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
         // A column of names alone is useless, so keep the second column too.
         shown.extend(names.get(1));
     }
+
     let mut columns = Vec::new();
     for name in shown {
         let values = || values_of(rows, name);

@@ -194,6 +194,7 @@ impl<B: Backend> Session<'_, B> {
         if plan.has_no_data_source {
             crate::store::db::refuse_backup(&plan.config.dir)?;
         }
+
         if process::should_daemonize(plan.config.daemonize) {
             let said = process::start_background()?;
             return self.out.write_all(&said).map_err(|error| Failure::output(&error));
@@ -207,11 +208,13 @@ impl<B: Backend> Session<'_, B> {
         self.config = Some(listening.options.clone());
         let store = self.open_records(&dir, Access::Serve)?;
         let server = Server::new(listening, store.database(), store.caches())?;
+
         let metrics =
             self.serve_with(&args.service, |addr, options| match server.serve_metrics(addr, options) {
                 Some(served) => Ok(served?),
                 None => store.serve(addr, options),
             })?;
+
         let (backend, connector) = store.redis_with_connector()?;
         if let Some(warning) = server.warning(&*backend) {
             // Always print the warning to standard error, regardless of the log settings.
@@ -231,6 +234,7 @@ impl<B: Backend> Session<'_, B> {
         writeln!(self.out, "nokv {version} serves {} at {}: {how}", dir.display(), server.listener.address())
             .and_then(|()| self.out.flush())
             .map_err(|error| Failure::output(&error))?;
+
         let pid_file = process::PidFile::write(pid_file.as_deref());
         process::notify_ready();
 

@@ -33,6 +33,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
         let next = "pass --daemonize no, and use a service manager or a shell to start it";
         Failure::new(format!("the server cannot start in the background: {error}"), "daemonize yes", next)
     };
+
     let program = std::env::current_exe().map_err(wrong)?;
     let mut child = Command::new(program)
         .args(crate::process::arguments::original().skip(1))
@@ -41,6 +42,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
         .stdout(Stdio::piped())
         .spawn()
         .map_err(wrong)?;
+
     // The child closes its standard output when it is ready or exits.
     let mut said = Vec::new();
     if let Some(mut out) = child.stdout.take() {

@@ -28,6 +28,7 @@ fn is_setting(name: &str) -> bool {
 pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter().peekable();
     let mut own = flags(command);
+
     // Copy the arguments up to the subcommand.
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     while let Some(arg) = args.next() {
@@ -45,16 +46,19 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             return out;
         }
     }
+
     own.extend(command.find_subcommand("redis").map(flags).unwrap_or_default());
     // `--port` is declared as a flag only for the help. Treat it as a setting, which may be repeated.
     own.retain(|(name, _)| name != "port");
     own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
+
     while let Some(arg) = args.next() {
         let text = arg.to_str().unwrap_or_default();
         let Some(name) = text.strip_prefix("--") else {
             out.push(arg);
             continue;
         };
+
         let own = own.iter().find(|(own, _)| own == name.split('=').next().unwrap_or_default());
         if let Some((_, takes_value)) = own {
             let has_value = *takes_value && !name.contains('=');
@@ -62,6 +66,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             out.extend(if has_value { args.next() } else { None });
             continue;
         }
+
         // `--port 7000`, `--port=7000`, and `"--port 7000"` as one argument.
         let (name, first) = match name.split_once(['=', ' ']) {
             Some((name, value)) => (name.to_owned(), Some(OsString::from(value))),
@@ -71,6 +76,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             out.push(arg);
             continue;
         }
+
         // `--requirepass="a b"` has one value, unless the value carries its own quotes.
         let is_one_value = text.strip_prefix(&format!("--{name}=")).is_some_and(|value| {
             value.trim() == value
@@ -78,6 +84,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
                 && settings::find(&name).is_some_and(|setting| !setting.is_list)
         });
         let is_joined = text.contains(' ') && !is_one_value;
+
         let mut values: Vec<OsString> = first.into_iter().collect();
         if values.is_empty() && !(name == "save" && args.peek().is_some_and(|next| is_named(next))) {
             // The first argument is always a value, even if it starts with `--`.
@@ -89,6 +96,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
         if values.is_empty() && name == "save" {
             values.push(OsString::new());
         }
+
         // `--user "bob on +get"`, as a script may have it.
         let is_joined = is_joined || (name == "user" && values.len() == 1);
         let mut line = name;
@@ -118,11 +126,13 @@ pub(crate) fn tip(arg: &str) -> Option<String> {
             _ => Some(format!("pass a configuration file as '--config {arg}'")),
         };
     };
+
     match typed {
         "password" => return Some("use '--requirepass PASSWORD'".to_owned()),
         "host" => return Some("use '--addr HOST:PORT'".to_owned()),
         _ => {}
     }
+
     // The length of the part between the common prefix and the common suffix.
     let distance = |name: &str| {
         let prefix = name.bytes().zip(typed.bytes()).take_while(|(a, b)| a == b).count();

@@ -132,6 +132,7 @@ impl<B: Backend> Session<'_, B> {
         self.config.get_or_insert_with(shown);
         let store = self.open_records(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
+
         let start = Instant::now();
         let progress = Progress::on_stderr("workload", Unit::Records);
         let done = run(&store, args, &progress, &interrupt)?;
@@ -139,12 +140,14 @@ impl<B: Backend> Session<'_, B> {
         store.sync()?;
         let seconds = start.elapsed().as_secs_f64();
         self.report(&done, seconds)?;
+
         if args.hold && !interrupt.is_interrupted() {
             self.note(
                 "the workload is done and the database stays open: standard input: close it (Ctrl-D) to exit",
             )?;
             wait_for_end_of_input(&interrupt);
         }
+
         drop(server);
         store.close()?;
         if !interrupt.is_interrupted() {
@@ -188,6 +191,7 @@ fn run(store: &impl Store, args: &WorkloadArgs, progress: &Progress, interrupt: 
     let mut draw = Draw(args.seed);
     let mut done = Done::default();
     let mut value = vec![0; args.value_bytes as usize];
+
     for op in 0..args.ops {
         if interrupt.is_interrupted() {
             break;
@@ -195,10 +199,12 @@ fn run(store: &impl Store, args: &WorkloadArgs, progress: &Progress, interrupt: 
         if op % OPS_PER_TICK == 0 {
             progress.at(op, Some(args.ops));
         }
+
         done.operations += 1;
         let hot = draw.next().is_multiple_of(2);
         let key = draw.below(if hot { args.keys / HOT_ONE_IN } else { args.keys });
         let key = format!("{PREFIX}{key:012}");
+
         let kind = u32::try_from(draw.below(args.mix.total().into())).unwrap_or(0);
         let Mix { read, write, delete, .. } = args.mix;
         if kind < read {

@@ -73,6 +73,7 @@ where
     ) -> fmt::Result {
         let assigned = Some(ASSIGNED_ID.load(Ordering::Relaxed)).filter(|id| *id != 0);
         let node = self.node.and_then(|id| if id == 0 { assigned } else { Some(id) });
+
         if self.format == Format::Text {
             let mut line = String::new();
             tracing_subscriber::fmt::format().format_event(context, Writer::new(&mut line), event)?;
@@ -81,6 +82,7 @@ where
                 None => out.write_str(&line),
             };
         }
+
         // The key is "severity" because compaction events have a field named "level".
         let mut fields = Fields(json!({
             "time": humantime::format_rfc3339_micros(std::time::SystemTime::now()).to_string(),

@@ -192,12 +192,14 @@ impl<R: BufRead> Reader<R> {
         self.quotes = Quotes::default();
         self.cells = 0;
         self.text.shrink_to(1 << 20);
+
         loop {
             let is_marked = !self.marked.is_empty();
             let there = if is_marked { self.marked.as_slices().0 } else { fill(&mut self.input, self.line)? };
             self.is_unterminated = there.is_empty();
             let (result, taken, written, cells) =
                 self.parser.read_record(there, &mut self.text[filled..], &mut self.ends[self.cells..]);
+
             self.line += count(&there[..taken], b'\n');
             self.quotes.take(&there[..taken], self.separator);
             if is_marked {
@@ -207,6 +209,7 @@ impl<R: BufRead> Reader<R> {
             }
             filled += written;
             self.cells += cells;
+
             match result {
                 ReadRecordResult::InputEmpty => {}
                 ReadRecordResult::OutputFull => {
@@ -270,6 +273,7 @@ impl<R: BufRead> Reader<R> {
         let mut most = (0, 1, String::new());
         // The most cells of a row above that is no comment.
         let mut widest = 0;
+
         for _ in 0..ROWS_ABOVE_MAX {
             let Some(line) = self.row(None)? else { break };
             let found = match &self.field {
@@ -283,6 +287,7 @@ impl<R: BufRead> Reader<R> {
                 self.is_padded = self.has_padding();
                 return self.name_columns(line, key, value);
             }
+
             if filled > most.0 {
                 most = (filled, line, list_names((0..self.cells).map(|at| self.cell(at).trim_ascii())));
             }
@@ -290,6 +295,7 @@ impl<R: BufRead> Reader<R> {
                 widest = widest.max(filled);
             }
         }
+
         let (filled, line, names) = most;
         let what = match &self.field {
             _ if filled == 0 => "there is no header row".to_owned(),
@@ -327,6 +333,7 @@ impl<R: BufRead> Reader<R> {
         value.clear();
         value.shrink_to(1 << 20);
         value.push(b'{');
+
         for (at, name) in columns.names.iter().enumerate() {
             let Ok(cell) = std::str::from_utf8(self.content(at)) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
@@ -336,6 +343,7 @@ impl<R: BufRead> Reader<R> {
             if name.is_empty() && cell.is_empty() {
                 continue;
             }
+
             if value.len() > 1 {
                 value.push(b',');
             }
@@ -345,6 +353,7 @@ impl<R: BufRead> Reader<R> {
             }
             push_string(&mut value, cell, self.bytes_max, line)?;
         }
+
         limits::reserve(&mut value, 1, self.bytes_max, line)?;
         value.push(b'}');
         self.value = value;
@@ -365,6 +374,7 @@ impl<R: BufRead> Reader<R> {
                 "remove the spaces before opening quotes",
             ));
         }
+        // Surplus cells are accepted if they are empty.
         if (names..cells).any(|at| !self.content(at).is_empty()) {
             let what = format!("the row has {cells} cells, and there are {names} columns");
             let next = if self.quotes.has_indented {
@@ -374,9 +384,12 @@ impl<R: BufRead> Reader<R> {
             };
             return Err(ReadError::new(line, what, next));
         }
+
         if cells >= names {
             return Ok(());
         }
+
+        // A short row may only omit empty cells, so refuse one that looks like a note or a truncated file.
         let first = self.cell(0).trim_ascii();
         let is_word = first.iter().any(|b| b.is_ascii_alphanumeric() || !b.is_ascii())
             && !first.iter().any(|b| *b == b' ' || SEPARATORS.contains(b));
@@ -385,10 +398,12 @@ impl<R: BufRead> Reader<R> {
             let next = "remove the line if it is a note, or add the separators of the other cells";
             return Err(ReadError::new(line, what, next));
         }
+
         if self.is_unterminated && !self.has_short_rows {
             let next = "check that the file is complete, then end its last line";
             return Err(ReadError::new(line, "the last row is short and has no line end", next));
         }
+
         self.has_short_rows = true;
         Ok(())
     }
@@ -402,6 +417,7 @@ impl<R: BufRead> Reader<R> {
 
     fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
         self.check_row(columns.names.len(), line)?;
+
         let cell = cell_of(&self.text, &self.ends[..self.cells], columns.key);
         let key = self.quotes.trim(columns.key, cell);
         if key.is_empty() {
@@ -412,6 +428,7 @@ impl<R: BufRead> Reader<R> {
             let next = "remove the blank, or put the key into quotes if the blank is part of it";
             return Err(ReadError::new(line, "the key starts or ends with a blank", next));
         }
+
         self.key.clear();
         self.key.extend_from_slice(key);
         match columns.value {

@@ -169,6 +169,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
         ),
         _ => next.to_owned(),
     };
+
     match error {
         Error::Io { file, source, .. } if source.kind == IoErrorKind::NoSpace => {
             Failure::new("the disk is full", file.clone(), "free some space, then run the same command again")

@@ -125,6 +125,7 @@ impl Backend for Files {
         {
             return Err(failure(dir, &locked));
         }
+
         let db = if matches!(access, Access::Read | Access::Look) {
             open_read_only(dir)
         } else {
@@ -177,11 +178,13 @@ impl Backend for Files {
         if let Some(locked) = in_use(dir) {
             return Err(failure(dir, &locked));
         }
+
         let opened = match probe(&StdFs::new(), dir) {
             Ok(false) => return Err(no_database(dir)),
             Ok(true) => open_read_only(dir),
             Err(error) => not_a_database(dir).map_or(Ok(Err(error)), Err)?,
         };
+
         #[cfg_attr(not(feature = "redis"), expect(unused_mut, reason = "only the Redis check fills it"))]
         let mut of_redis = CheckReport { damage: Vec::new(), summary: json!({}), notes: Vec::new() };
         let report = opened.and_then(|db| {
@@ -206,6 +209,7 @@ impl Backend for Files {
             db.close()?;
             Ok(report)
         });
+
         let problems = match report {
             Ok(report) => {
                 summary["tables"] = report.tables.into();
@@ -227,6 +231,7 @@ impl Backend for Files {
             }
             Err(error) => return Err(failure(dir, &error)),
         };
+
         notes.extend(of_redis.notes);
         let damage = problems.iter().map(|e| finding(dir, e)).chain(of_redis.damage).collect();
         Ok(CheckReport { damage, summary, notes })
@@ -240,6 +245,7 @@ impl Backend for Files {
             Err(_) => not_a_database(dir).map_or(Ok(()), Err)?,
             Ok(true) => {}
         }
+
         let plan = repair::plan(&fs, dir).map_err(|e| failure(dir, &e))?;
         let applied = apply && !plan.is_empty();
         let notes = if plan.is_empty() {
@@ -249,6 +255,7 @@ impl Backend for Files {
         } else {
             plan.cut.iter().map(|cut| cut_note(dir, cut, true)).collect()
         };
+
         if applied {
             repair::apply(&fs, dir, &plan).map_err(|e| failure(dir, &e))?;
         }
@@ -259,6 +266,7 @@ impl Backend for Files {
         };
         #[cfg_attr(not(feature = "redis"), expect(unused_mut, reason = "only the Redis repair adds to it"))]
         let mut report = RepairReport { steps: plan.steps.iter().map(step).collect(), applied, notes };
+
         #[cfg(feature = "redis")]
         if applied || plan.is_empty() {
             redis_data::add_repair(dir, apply, &mut report).map_err(|e| failure(dir, &e))?;
@@ -276,6 +284,7 @@ impl Backend for Files {
         let fs = StdFs::new();
         fs.list(dir).map_err(|e| failure(dir, &Error::io("list", dir, e)))?;
         let mut dump = wal::dump(fs, dir, extension).map_err(|e| failure(dir, &e))?;
+
         while let Some(record) = dump.next().map_err(|e| failure(dir, &e))? {
             visit(&WalRecord {
                 segment: record.position.segment,
@@ -284,6 +293,7 @@ impl Backend for Files {
                 data: record.payload,
             })?;
         }
+
         Ok(match dump.end_state() {
             EndState::Clean if dump.segments().is_empty() => WalEnd::Empty,
             EndState::Clean => WalEnd::Clean,

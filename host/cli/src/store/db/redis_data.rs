@@ -88,6 +88,7 @@ pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> n
     }
     db.close()?;
     drop(db);
+
     if apply && (is_pending || !listed.findings.is_empty()) {
         let mut options = Options { create_if_missing: false, keep_expired: true, ..Options::new(dir) };
         options.value_log_gc_interval = std::time::Duration::ZERO;
@@ -101,6 +102,7 @@ pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> n
             saved.map(|path| format!("{path} has these findings, and the rows of deleted Redis keys")),
         );
     }
+
     report.notes.extend(listed.note());
     report.steps.extend(listed.findings.iter().map(|finding| {
         let (action, lost) = finding.repair();

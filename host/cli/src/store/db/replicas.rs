@@ -16,6 +16,7 @@ pub(crate) fn replicas(db: &Db) -> Result<Option<Vec<RegionMeta>>, Error> {
     if stored.identity.is_none() {
         return Ok(None);
     }
+
     let mut regions: Vec<_> = stored
         .peers
         .into_iter()
@@ -24,6 +25,7 @@ pub(crate) fn replicas(db: &Db) -> Result<Option<Vec<RegionMeta>>, Error> {
     if regions.iter().all(|(region, _)| region.id == REGION) {
         regions = map::regions(db)?.into_iter().map(|region| (region, true)).collect();
     }
+
     regions.sort_by_key(|(region, _)| region.id);
     let shown = regions.into_iter().filter_map(|(region, runs)| {
         let meta = region_meta(&region, 0)?;

@@ -38,6 +38,7 @@ pub(crate) fn open_survivors(dirs: &[impl AsRef<Path>]) -> Result<Survivors> {
             return Err(Failure::new(what, name, next));
         }
     }
+
     meter::during("replaying logs", || Survivors::open(dirs)).map_err(|error| match error {
         BackupError::Files(Error::Io { op, source, .. })
             if source.kind == IoErrorKind::NoSpace || op == CREATE_SCRATCH_FILE =>

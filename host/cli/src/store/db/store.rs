@@ -220,11 +220,13 @@ impl Store for FileStore {
         // In a read-only open, counters would describe this command instead of the database's owner, so omit
         // them.
         let mut stats = if self.db.options().read_only { stats.of_files() } else { stats };
+
         if self.is_cluster_node() {
             // A node's log is meant to consist of Raft records.
             stats.wal.typed_record_warning = false;
             stats.wal.typed_record_reason.clear();
         }
+
         // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other figures
         // still help.
         #[cfg(feature = "cluster")]
@@ -236,6 +238,7 @@ impl Store for FileStore {
             stats.region.running = running as i64;
             stats.region.new = stats.region.total - stats.region.running;
         }
+
         let mut stats = serde_json::to_value(stats)
             .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))?;
         self.add_format(&mut stats).map_err(|e| self.fail(&e))?;
@@ -293,6 +296,7 @@ impl Store for FileStore {
             .iter()
             .map(|(id, f)| json!({"number": id.0, "name": f.name, "dropped_at_seq": f.dropped_at.map(|s| s.0)}))
             .collect();
+
         let tables: Vec<Json> = state
             .tables()
             .map(|(level, ingest, meta)| {
@@ -310,11 +314,13 @@ impl Store for FileStore {
                 })
             })
             .collect();
+
         let heads: Vec<Json> = state
             .vlog_heads
             .iter()
             .map(|(bucket, segment)| json!({"bucket": bucket, "segment": segment}))
             .collect();
+
         Ok(json!({
             "database_id": format!("{:016x}", state.db_id),
             "log_floor_segment": state.wal_floor,
@@ -331,6 +337,7 @@ impl Store for FileStore {
         let live = self.db.engine().value_log_live();
         // Entries that a node has not flushed may refer to any value.
         let is_unknown = is_running_node(&self.dir);
+
         let segments: Vec<Json> = self
             .db
             .engine()

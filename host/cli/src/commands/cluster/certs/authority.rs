@@ -157,6 +157,7 @@ impl<'a> Authority<'a> {
                 (vec![create_ca(directory, name, &key, lifetime)?], key, "created")
             }
         };
+
         let is_known = |list: &RevocationList| certificates.iter().any(|ca| list.is_issued_by(ca));
         let lists = RevocationList::all_from_pem(&directory.text(name)?)
             .filter(|lists| lists.iter().all(is_known))
@@ -166,11 +167,13 @@ impl<'a> Authority<'a> {
                     "restore the file from a copy",
                 )
             })?;
+
         // While a CA is being replaced, the file holds more than one.
         let own =
             certificates.into_iter().find(|certificate| certificate.public_key() == key.public_key_raw());
         let certificate =
             own.ok_or_else(|| refuse(&format!("the certificate does not match {name}.key"), start_over))?;
+
         let expires = certificate.expires();
         if expires <= from_now(Duration::ZERO) {
             return Err(refuse("the CA has expired", start_over));
@@ -178,6 +181,7 @@ impl<'a> Authority<'a> {
         if !certificate.is_ca() {
             return Err(refuse("the certificate is not marked as a CA", start_over));
         }
+
         let issuer = issuer(&certificate, key).map_err(cannot_issue)?;
         let entry = Entry { name: name.to_owned(), role: Role::Ca, action, expires, hosts: Vec::new() };
         let own_lists = lists.iter().filter(|list| list.is_issued_by(&certificate));
@@ -248,6 +252,7 @@ impl<'a> Authority<'a> {
         if revoked.len() == self.revoked.len() {
             return Ok(());
         }
+
         let entry = |(serial, at): (&Vec<u8>, &u64)| RevokedCertParams {
             serial_number: serial.clone().into(),
             revocation_time: time(*at),
@@ -267,11 +272,13 @@ impl<'a> Authority<'a> {
                 .map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified),
         };
         let list = parameters.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(cannot_issue)?;
+
         // rcgen writes every serial number as a positive one.
         let written = RevocationList::all_from_pem(&list).unwrap_or_default();
         if !written.iter().flat_map(RevocationList::entries).map(|(serial, _)| serial).eq(revoked.keys()) {
             return Err(cannot_issue("a serial number cannot be reproduced: revoke it with openssl ca"));
         }
+
         let rest = RevocationList::remove_from_pem(&self.directory.text(self.name)?, &self.certificate);
         self.directory.write_certificate(self.name, &format!("{list}{}", rest.trim_start()))
     }
@@ -295,13 +302,17 @@ impl<'a> Authority<'a> {
                 "delete it to get a new one, or choose another name",
             ));
         }
+
         let key = self.directory.key(name)?.map_or_else(|| self.directory.create_key(name), Ok)?;
+
+        // A reissued certificate keeps the hosts of the old one.
         let mut all = old.as_ref().map_or_else(Vec::new, Certificate::hosts);
         for host in NODE_HOSTS.into_iter().chain(hosts.iter().map(String::as_str)) {
             if role == Role::Node && !all.iter().any(|known| known == host) {
                 all.push(host.to_owned());
             }
         }
+
         let is_good = |old: &Certificate| {
             old.public_key() == key.public_key_raw()
                 && old.hosts() == all

@@ -83,6 +83,7 @@ fn host(text: &str) -> Result<String, &'static str> {
             Ok(ip.to_string())
         };
     }
+
     let host = host.strip_suffix('.').unwrap_or(host);
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -46,6 +46,8 @@ pub(super) fn revoke(
             selected.push(certificate);
         }
     }
+
+    // A renewal keeps the key, so other certificates for the same keys are revoked too.
     let keys: Vec<Vec<u8>> = selected.iter().map(|certificate| certificate.public_key().to_vec()).collect();
     let has_key =
         |certificate: &Certificate| keys.iter().any(|key| key.as_slice() == certificate.public_key());
@@ -57,6 +59,7 @@ pub(super) fn revoke(
         }
         selected.extend(same);
     }
+
     let mut changed = Vec::new();
     for authority in authorities {
         let own: Vec<&Certificate> = selected.iter().filter(|one| authority.has_issued(one)).collect();

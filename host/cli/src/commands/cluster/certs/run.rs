@@ -25,6 +25,7 @@ impl<B: Backend> Session<'_, B> {
             let next = "pass the directory that has ca.pem and ca.key";
             return Err(Failure::new(what, args.dir.display().to_string(), next));
         }
+
         let directory = Directory::open(&args.dir)?;
         let (cluster, ca) = Authority::open(&directory, CA, args.valid)?;
         let mut wanted = named(args, ca.action == "created");
@@ -36,11 +37,13 @@ impl<B: Backend> Session<'_, B> {
             entries.push(ca);
             redis = Some(authority);
         }
+
         let authorities: Vec<&Authority<'_>> = std::iter::once(&cluster).chain(&redis).collect();
         if !args.revoke.is_empty() {
             let changed = revoke(&directory, &authorities, &args.revoke)?;
             return self.report_revoked(&directory, &args.revoke, &changed);
         }
+
         if wanted.is_empty() {
             wanted = implied(&authorities, args.renew)?;
         }
@@ -51,6 +54,7 @@ impl<B: Backend> Session<'_, B> {
             };
             entries.push(authority.provide(&name, role, &args.hosts, args.valid, args.renew)?);
         }
+
         if self.json {
             let entries: Vec<Json> = entries.iter().map(|entry| json_of(&directory, entry)).collect();
             return self.answer(&json!({ "certificates": entries }));
@@ -145,6 +149,7 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     for (cert, key) in entries.iter().filter(|entry| entry.action == REKEYED).map(|entry| pair(&entry.name)) {
         writeln!(out, "{cert} does not work with its previous key: copy the new {key} together with it.")?;
     }
+
     let (ca, ca_key) = pair(CA);
     let first = |role| entries.iter().find(|entry| entry.role == role).map(|entry| pair(&entry.name));
     let app = first(Role::App);
@@ -170,6 +175,7 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     if let Some((cert, key)) = &app {
         writeln!(out, "redis-cli:     --tls --cacert {ca} --cert {cert} --key {key}")?;
     }
+
     if app.is_some() {
         writeln!(
             out,

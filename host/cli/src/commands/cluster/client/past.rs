@@ -34,6 +34,7 @@ impl Past {
             Moment::UnixMs(ms) => last_timestamp_of(offset.to_cluster(ms)),
             Moment::Timestamp(at) => at,
         };
+
         while at > now {
             let ahead_ms = unix_ms(at) - unix_ms(now);
             if ahead_ms > AHEAD_MS_MAX {
@@ -45,6 +46,7 @@ impl Past {
             now = client.wait(cluster.timestamps(1)).map_err(fail)?;
         }
         let past = Self { at, unix_ms: offset.to_wall(unix_ms(at)), _pin: cluster.pin_snapshot(at) };
+
         // Only the region of the restore marker knows whether the time precedes a restore.
         match client.wait(cluster.get_many_at(at, &[RESTORE_MARK])) {
             // A token for a key range may not read the marker.

@@ -170,10 +170,12 @@ impl Backend for Clusters {
         let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
         let client = Client::new(&list, options)
             .map_err(|error| Failure::new(error.to_string(), "--cluster", "use HOST:PORT of a node"))?;
+
         let waiting = Waiting::with_cause(addresses.clone(), missing_init);
         if !self.is_server {
             wait_for_listener(&list, self.refused_for, &waiting)?;
         }
+
         let slow = waiting.begin();
         if let Some(purpose) = self.purpose {
             client
@@ -190,6 +192,7 @@ impl Backend for Clusters {
         }
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
+
         let store =
             ClusterStore { client, addresses: addresses.clone(), waiting, past, counters: Arc::default() };
         if self.is_server {
@@ -360,9 +363,11 @@ impl Store for ClusterStore {
         let lower = range.lower.unwrap_or_default();
         let span = space::family_span(range.cf, &prefix, &lower, range.upper.as_deref())
             .map_err(|error| self.fail(error))?;
+
         let cluster = self.client.cluster();
         let at = self.past.as_ref().map_or_else(|| self.wait(cluster.timestamps(1)), |past| Ok(past.at))?;
         let _pin = cluster.pin_snapshot(at);
+
         let mut rest = Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span });
         while let Some(span) = rest {
             let page = self.wait(cluster.scan(at, &span, 0))?;

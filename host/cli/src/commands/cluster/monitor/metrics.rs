@@ -113,10 +113,12 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     );
     let answers = by_store(&|store| flag(store.is_up()));
     gauge(text, "nokv_cluster_store_up", "1 if the node answers this process.", "store", &answers);
+
     // A process that is cut off would otherwise add its wrong view to the aggregate of all.
     if !is_up {
         return;
     }
+
     if let Some(ms) = survey.backup_age_ms {
         let help = "Age of the last moment that a backup --follow has reported as stored.";
         gauge(text, "nokv_backup_age_seconds", help, "", &[(0, ms as f64 / 1000.0)]);
@@ -127,6 +129,7 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     for (name, help, number) in STORE_METRICS {
         gauge(text, name, help, "store", &by_store(&number));
     }
+
     let may_stop = survey.may_stop();
     let may_stop = by_store(&|store| flag(may_stop.contains(&store.id())));
     gauge(
@@ -136,6 +139,7 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
         "store",
         &may_stop,
     );
+
     let mut loads: Vec<(u64, u64)> =
         survey.regions.iter().map(|view| (view.region.id, view.commands_per_second())).collect();
     loads.sort_by_key(|(_, rate)| Reverse(*rate));
@@ -143,6 +147,7 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
         loads.iter().take(BUSIEST_REGIONS).map(|(id, rate)| (*id, *rate as f64)).collect();
     let help = "Commands that the region serves, for the ten busiest regions.";
     gauge(text, "nokv_cluster_region_commands_per_second", help, "region", &busiest);
+
     let keys = survey.busy_keys().into_iter().map(|busy| (boundary(&busy.key), busy.per_second as f64));
     let help = "An estimate of the accesses to the key, for up to ten keys with at least five per second.";
     gauge(text, "nokv_cluster_key_accesses_per_second", help, "key", &keys.collect::<Vec<_>>());

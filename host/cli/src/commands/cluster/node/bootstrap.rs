@@ -101,6 +101,7 @@ impl Bootstrapper {
             }
             stores.push(StoreInfo { address: address.clone(), ..found });
         }
+
         // Split at every region boundary, so gaps and overlaps in the topology become regions of their own.
         let boundaries = self.regions.iter().flat_map(|region| [&region.start_key, &region.end_key]);
         let split_keys =
@@ -110,6 +111,7 @@ impl Bootstrapper {
         let replicas = self.regions.iter().map(|region| region.peers.len()).max().unwrap_or(1) | 1;
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
         self.client.wait(cluster.init_with(stores, split_keys.into_iter().collect(), replicas))?;
+
         for (key, store) in &self.leaders {
             cluster.net().spawn(Box::pin(transfer_leader(
                 cluster.clone(),

@@ -173,16 +173,19 @@ impl Launch {
             let next = "pass --store-id: ids are not assigned with --pd-addr or a topology file";
             return Err(Failure::new("the id of this node is unknown", "--store-id", next));
         }
+
         let file = path.map(Topology::load).transpose()?.unwrap_or_default();
         let own = file.stores.iter().find(|store| store.store_id == id);
         if let (Some(path), None) = (path, own) {
             let next = "nokv config stores lists them";
             return Err(Failure::new(format!("the file has no node {id}"), path.display().to_string(), next));
         }
+
         let of_file = || given(file.dir(own?, scope == Scope::Docker)).map(PathBuf::from);
         let dir = dir.map(Path::to_owned).or_else(of_file).ok_or_else(crate::session::unnamed)?;
         let pd = pd.map(str::to_owned).or_else(|| given(file.pd_address(scope)));
         let is_legacy = pd.is_some() || path.is_some();
+
         let listen = args.addr.clone().or_else(|| given(own?.listen_address(scope)));
         let last = if listen.is_none() { last } else { None };
         let listen = address(listen.as_deref().or(last.as_deref()).unwrap_or(ADDRESS))?;
@@ -197,6 +200,7 @@ impl Launch {
             raft: Some(timing::options(&args.raft, is_legacy)?),
             ..NodeOptions::new(id, &dir)
         };
+
         let banner = Box::new(move |at, id| match id {
             0 => vec![format!("nokv node of {}, without a node id yet, listens at {at}", dir.display())],
             id => vec![format!("nokv node {id} of {} listens at {at}", dir.display())],
@@ -220,6 +224,7 @@ impl Launch {
         self.seeds = if file.regions.is_empty() { stored.seeds } else { file.seeds() };
         self.leaders = file.leaders();
         self.is_new = stored.replicas.is_none();
+
         let mut addresses: BTreeMap<u64, String> =
             stored.stores.into_iter().map(|store| (store.id, store.address)).collect();
         for store in &file.stores {
@@ -233,6 +238,7 @@ impl Launch {
                 }
             }
         }
+
         let mut stores = self.seeds.iter().flat_map(|region| &region.peers).map(|peer| peer.store_id);
         let unknown = stores.find(|store| *store != id && !addresses.contains_key(store));
         match (bootstrap::bootstrap_store(&self.seeds), unknown) {
@@ -250,6 +256,7 @@ impl Launch {
             _ => {}
         }
         self.options.others = others(addresses, id);
+
         let mut lines = regions_lines(stored.replicas.as_ref().unwrap_or(&self.seeds), id);
         let pd = self.pd.clone();
         let peers = given(args.peer.join(", "));
@@ -270,11 +277,13 @@ impl Launch {
         let dir = dir.unwrap_or_else(|| PD_DIR.into());
         let of_file = given(file.pd_address(args.scope));
         let listen = address(args.addr.as_deref().or(of_file.as_deref()).unwrap_or(PD_ADDRESS))?;
+
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         if nokv_client::unix_ms(args.ts_start) >= now_ms {
             let next = "omit the flag: timestamps are Unix milliseconds times 2^18";
             return Err(Failure::new("this timestamp is in the future", "--ts-start", next));
         }
+
         let stored = StoredState::read(&dir)?;
         let is_as_in_file = args.addr.is_none() || listen.ip().is_unspecified();
         let options = NodeOptions {
@@ -286,6 +295,7 @@ impl Launch {
             raft: Some(timing::options(&RaftArgs::default(), true)?),
             ..NodeOptions::new(args.store_id, &dir)
         };
+
         let is_new = stored.replicas.is_none();
         let first_id = args.id_start.max(FIRST_ID);
         let regions = stored.replicas.map_or(0, |regions| regions.len());
@@ -296,6 +306,7 @@ impl Launch {
                 format!("PD-lite service listening on {at}"),
             ]
         });
+
         Ok(Self {
             options,
             pd: None,

@@ -100,6 +100,7 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
         launch.options.join.push(address.to_owned());
         return Ok(());
     }
+
     let client = client(address, launch)?;
     let end = Instant::now() + PD_TIMEOUT;
     let status = loop {
@@ -109,10 +110,12 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
             Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     };
+
     let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
     if pd.id == launch.options.id {
         return Err(ClusterError::Invalid(format!("PD also has node id {}", pd.id)));
     }
+
     if launch.seeds.is_empty() && status.cluster != 0 {
         launch.options.join.push(pd.address.clone());
     }
@@ -179,6 +182,7 @@ impl<B: Backend> Session<'_, B> {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
         }
+
         let mut signals = crate::process::signals::catch()?;
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
@@ -186,6 +190,7 @@ impl<B: Backend> Session<'_, B> {
         let mut threads = NodeThreads::default();
         threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
         threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
+
         refuse_other_contents(&dir)?;
         let started = plan.start(&launch.options, threads, args.end_with_stdin, &mut must_stop);
         let Some(mut running) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
@@ -204,11 +209,13 @@ impl<B: Backend> Session<'_, B> {
         if let Some(server) = &page {
             self.announce_metrics(server)?;
         }
+
         if at.ip().is_unspecified() && launch.options.address.is_empty() {
             self.note(&format!(
                 "other machines cannot reach {at}: set this node's address with --advertise HOST:PORT"
             ))?;
         }
+
         let not_formed = |error: ClusterError| {
             Failure::new(
                 error.to_string(),
@@ -224,6 +231,7 @@ impl<B: Backend> Session<'_, B> {
             let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
             bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
         }
+
         self.print(&(launch.banner)(at, id))?;
         self.print(running.gateway_banner().as_slice())?;
         self.out.flush().map_err(|error| Failure::output(&error))?;

@@ -175,6 +175,7 @@ impl<B: Backend> Session<'_, B> {
         if args.follow {
             return self.follow(admin, &place, args);
         }
+
         let past = args.at.map(|at| Past::pin(client, at, &admin.addresses.join(","))).transpose()?;
         let is_full =
             args.full || place.needs_full(client, args.policy()).map_err(|error| place.fail(&error))?;
@@ -183,14 +184,20 @@ impl<B: Backend> Session<'_, B> {
             None if is_full => place.backups.take_full(client, progress),
             None => place.backups.take(client, progress),
         });
+
+        // A prune can free space for the next backup, although this one has failed.
         if matches!(&taken, Err(BackupError::Files(error)) if error.is_no_space()) {
             place.prune(client, args.policy()).map_err(|error| place.fail(&error))?;
         }
+
         let backup = taken.map_err(|error| {
             past.as_ref().and_then(|past| failure_at(past, &error)).unwrap_or_else(|| place.fail(&error))
         })?;
+
         let mut text = text_of(&backup);
         let mut json = json_of(&backup);
+
+        // A failed prune is reported only after the backup, which has succeeded.
         let pruned = place.prune(client, args.policy());
         if let Ok(Some(pruned)) = pruned {
             add_pruned(&mut text, &mut json, pruned, false);
@@ -222,6 +229,7 @@ impl<B: Backend> Session<'_, B> {
         // An error at the first start is not retried: it is most likely a mistake in the command.
         let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
         let stop = stop_flag()?;
+
         // Only on request, because it would collide with the backups that a cron job takes.
         if args.base_interval.or(args.retention).is_some() {
             let place = place.clone();
@@ -232,10 +240,12 @@ impl<B: Backend> Session<'_, B> {
             // The exit of the process may interrupt it: the next backup resumes.
             std::thread::spawn(move || place.keep_taking(&client, policy, &turn, &stop));
         }
+
         let mut reports = Reports::new(&place.address, args.interval);
         let mut is_announced = false;
         let mut is_failing = false;
         loop {
+            // Read the flag before catching up, so that the last round stores every change up to the signal.
             let is_last = stop.load(Ordering::Relaxed);
             let started = follower.take().map_or_else(|| start(false), Ok);
             let catch_up = if is_last { Follower::catch_up } else { Follower::catch_up_lazily };
@@ -259,6 +269,8 @@ impl<B: Backend> Session<'_, B> {
                         return Ok(());
                     }
                 }
+                // The changes since the last round are garbage-collected, so the next round starts a new
+                // follower.
                 Err(BackupError::Cluster(ClusterError::HistoryGone(_))) if !is_last => {
                     follower = None;
                     is_announced = false;
@@ -269,6 +281,7 @@ impl<B: Backend> Session<'_, B> {
                 }
                 Err(error) => return Err(place.fail(&error)),
             }
+
             pause(args.interval, &stop);
         }
     }
@@ -291,6 +304,7 @@ impl<B: Backend> Session<'_, B> {
         if list.is_empty() && nokv_archive::Archive::new(place.location.clone(), dir).has_base() == Ok(true) {
             return Err(Failure::new("these are the backups of a single server", dir, "use nokv backups"));
         }
+
         let mut verified = None;
         for (index, backup) in catalog.backups.iter().enumerate() {
             let number = backup.as_ref().map(|backup| backup.number);
@@ -302,6 +316,7 @@ impl<B: Backend> Session<'_, B> {
                 self.note(&format!("backup {number} cannot be restored: a file or an earlier backup that it needs is missing or corrupt"))?;
             }
         }
+
         let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
         let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
         lines
@@ -312,6 +327,7 @@ impl<B: Backend> Session<'_, B> {
         let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
         let mut text = lines.join("\n");
         let mut json = json!({"backups": list, "periods": periods, "verified": verified});
+
         if let Some(ms) = retention.map(millis_of) {
             self.note(&retention_note(ms))?;
             let pruned = counted("verified", |progress| {
@@ -319,6 +335,7 @@ impl<B: Backend> Session<'_, B> {
             });
             add_pruned(&mut text, &mut json, pruned.map_err(fail)?, true);
         }
+
         self.done(text, json)?;
         self.report_damage(catalog.damage.into_iter().map(fail).collect())
     }
@@ -350,6 +367,7 @@ impl<B: Backend> Session<'_, B> {
         if at.is_none() && number.is_none() && backups.has_changes().map_err(fail)? {
             self.note("restoring the newest backup; --at latest would add the changes stored since then")?;
         }
+
         // The second bar replaces the first, and its total is the first one's count.
         let bar = RefCell::new((Meter::new("verified", Unit::Records), None));
         let restored = backups.restore_wanted(
@@ -365,12 +383,14 @@ impl<B: Backend> Session<'_, B> {
             },
         );
         drop(bar);
+
         let (point, changes) = restored.map_err(|error| match (error, asked) {
             (BackupError::NotCovered(_), Some(asked)) => place.not_covered(&asked),
             (error, _) => fail(error),
         })?;
         let backup = &point.backup;
         admin.client.close();
+
         let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "row"));
         let mut json = json_of(backup);
         if at.is_some() || point.at != backup.timestamp {

@@ -44,6 +44,7 @@ fn print(
     let position = position.to_string();
     let key = user_key(&change.key);
     let op = if change.deleted { "delete" } else { "put" };
+
     if json {
         let mut line = json!({"position": position, "op": op, "commit": change.commit.to_string()});
         insert(&mut line, "key", &key);
@@ -57,6 +58,7 @@ fn print(
         }
         return output::json_line(out, &line);
     }
+
     write!(out, "{position}\t{op}\t")?;
     tsv::write_escaped(out, &key)?;
     if !change.deleted {
@@ -96,6 +98,7 @@ impl<B: Backend> Session<'_, B> {
         let origin = from.cluster();
         let fail = |error| failure(admin, &error, origin);
         let mut feed = client.wait(client.cluster().changes_since(&span, from)).map_err(fail)?;
+
         let mut resolved_due = Instant::now();
         loop {
             let changes = match client.wait(feed.next()) {
@@ -106,6 +109,7 @@ impl<B: Backend> Session<'_, B> {
                 }
                 changes => changes.map_err(fail)?,
             };
+
             for change in &changes {
                 print(
                     self.out,
@@ -117,11 +121,13 @@ impl<B: Backend> Session<'_, B> {
                 .map_err(|error| Failure::output(&error))?;
                 resolved_due = Instant::now();
             }
+
             if feed.is_caught_up() && Instant::now() >= resolved_due {
                 let position = feed.position().to_string();
                 self.done(format!("{position}\tresolved"), json!({"position": position, "op": "resolved"}))?;
                 resolved_due = Instant::now() + RESOLVED_INTERVAL;
             }
+
             self.out.flush().map_err(|error| Failure::output(&error))?;
             match (feed.is_caught_up(), args.follow) {
                 (true, true) => std::thread::sleep(args.interval),

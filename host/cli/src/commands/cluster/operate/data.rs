@@ -145,12 +145,14 @@ impl<B: Backend> Session<'_, B> {
             None if range.is_given() => range.span()?,
             None => Span::default(),
         };
+
         let past = Past::pin(&admin.client, at.unwrap_or(Moment::Latest), &admin.addresses.join(","))?;
         let at = past.at;
         let mut meter = Meter::new("keys", Unit::Records);
         nokv_backup::export_at(&admin.client, at, &span, dir, &mut |keys| meter.at(keys, None))
             .map_err(|error| failure_at(&past, &error).unwrap_or_else(|| failure(&error, dir)))?;
         let keys = meter.finish();
+
         let text = format!("exported {} to {} at timestamp {at}", output::plural(keys, "key"), dir.display());
         self.done(text, json!({"keys": keys, "timestamp": at.to_string()}))
     }

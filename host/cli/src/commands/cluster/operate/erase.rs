@@ -155,6 +155,7 @@ impl Admin {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn erase(&mut self, admin: &Admin) -> Result<()> {
+        // Every node that is not removed must answer, or its files would keep the deleted data.
         let mut stores = Vec::new();
         let mut skipped = Vec::new();
         for of in admin.overview()?.0.stores {
@@ -173,11 +174,15 @@ impl<B: Backend> Session<'_, B> {
                 }
             }
         }
+
         admin.await_sweeps()?;
         admin.remove_cursors()?;
+
+        // The timestamp follows the deletes above, so that their old versions are collected too.
         let up_to = admin.wait(admin.client.cluster().timestamps(1))?;
         self.note("collecting old versions")?;
         let erase = Erase { up_to, collected: admin.await_collection(&stores, up_to)? };
+
         for store in &stores {
             self.note(&format!("rewriting the files of node {}", store.id))?;
             let bar = Progress::on_stderr("files", Unit::Bytes);
@@ -207,6 +212,7 @@ impl<B: Backend> Session<'_, B> {
                 admin.pause(&format!("node {}: {what}", store.id))?;
             }
         }
+
         for store in &skipped {
             self.note(&format!("the removed node {store} does not answer: wipe its disk"))?;
         }
@@ -217,6 +223,7 @@ impl<B: Backend> Session<'_, B> {
                  cluster merge {region} and erase again"
             ))?;
         }
+
         let erased: Vec<u64> = stores.iter().map(|store| store.id).collect();
         let text = format!("erased deleted data from the files of {}", plural(erased.len() as u64, "node"));
         self.done(text, json!({"stores": erased, "skipped": skipped, "stale_bounds": bounds, "timestamp": up_to.to_string()}))

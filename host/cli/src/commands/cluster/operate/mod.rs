@@ -275,6 +275,7 @@ impl<B: Backend> Session<'_, B> {
         admin.set_store(store, state)?;
         let name = if state == StoreState::Gone { "gone" } else { "leaving" };
         let mut left = admin.overview()?.regions_on(store);
+
         if args.wait {
             let total = left;
             let progress = Progress::on_stderr("replicas", Unit::Steps);
@@ -289,6 +290,7 @@ impl<B: Backend> Session<'_, B> {
                     let left = left.map_or_else(|| "some".to_owned(), |left| left.to_string());
                     return Err(admin.timed_out(&format!("node {store} still has {left} replicas")));
                 }
+
                 if let (Some(left), Some(total)) = (left, total) {
                     progress.at(total.saturating_sub(left) as u64, Some(total as u64));
                 }
@@ -300,10 +302,12 @@ impl<B: Backend> Session<'_, B> {
                     let left = output::plural(left.unwrap_or(0) as u64, "replica");
                     self.note(&format!("node {store} has {left} left"))?;
                 }
+
                 std::thread::sleep(POLL_INTERVAL);
                 left = admin.overview()?.regions_on(store);
             }
         }
+
         let text = match left {
             Some(0) => format!("node {store} has no replicas: it can be decommissioned"),
             Some(left) => {

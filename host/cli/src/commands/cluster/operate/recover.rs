@@ -44,12 +44,14 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
     let ids: Vec<String> = stores.iter().map(u64::to_string).collect();
     let from = format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
     let mut lines = vec![format!("recovered {} from {from} into {out}", plural(backup.keys, "row"))];
+
     let mut section = |title: &str, items: Vec<String>, omitted: u64| {
         let count = items.len() as u64 + omitted;
         lines.push(format!("{title}: {}", if count == 0 { "none".to_owned() } else { count.to_string() }));
         lines.extend(items.into_iter().map(|item| format!("  {item}")));
         lines.extend((omitted > 0).then(|| format!("  and up to {omitted} more")));
     };
+
     section("ranges without a copy", missing.iter().map(range_text).collect(), 0);
     section(
         "locks without a surviving outcome, not in the backup",
@@ -69,6 +71,7 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
         let title = "transactions that may be partial (too many regions to check)";
         section(title, losses.unchecked_transactions.iter().map(text).collect(), 0);
     }
+
     if *was_restoring {
         lines.push(
             "a restore into the cluster was unfinished: prefer the backup that it was reading".to_owned(),
@@ -124,6 +127,7 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
             "missing_names": names(missing),
         })
     };
+
     let mut report = json_of(backup);
     report["stores"] = json!(stores);
     report["missing_ranges"] = ranges(&losses.missing);

@@ -85,10 +85,12 @@ impl BackupTarget {
                 add_pruned(&mut text, &mut serde_json::Value::Null, pruned, false);
                 note(text.trim());
             }
+
             let wait = taken.and_then(|wait| pruned.map(|_| wait)).unwrap_or_else(|error| {
                 note(&format!("the periodic backup or its prune has failed: {}", self.fail(&error).what));
                 RETRY_INTERVAL
             });
+
             drop(turn);
             pause(wait.min(DAY), stop);
         }

@@ -182,6 +182,7 @@ impl<B: Backend> Session<'_, B> {
         let value = parse(setting, &args.value).map_err(|what| {
             Failure::new(what, &args.value, "nokv cluster set --help lists the valid values")
         })?;
+
         let admin = Admin::of_cluster(addresses, args.deadline)?;
         let changed = admin.client.wait(admin.client.cluster().configure(setting.name(), value));
         changed.map_err(|error| match error {
@@ -192,6 +193,7 @@ impl<B: Backend> Session<'_, B> {
             ),
             error => admin.fail(&error),
         })?;
+
         // The change is stored, so the command succeeds even if the nodes cannot be asked for the default.
         let mut row = Row { setting, value, source: "set", by_flag: BTreeMap::new() };
         if value.is_none() {
@@ -203,6 +205,7 @@ impl<B: Backend> Session<'_, B> {
                 }
             }
         }
+
         let cells = row.cells();
         self.done(format!("{} is {} ({})", cells[0], cells[1], cells[2]), row.json())?;
         match (setting, value) {

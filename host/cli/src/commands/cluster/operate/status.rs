@@ -125,6 +125,7 @@ impl<B: Backend> Session<'_, B> {
         // The problems are already printed; only the exit code remains.
         let degraded = || Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative));
         let is_healthy = report.0.problems().is_empty();
+
         // Ignore errors: the caller may lack permission to read the restore marker.
         if is_healthy && nokv_backup::is_being_restored(&admin.client) == Ok(true) {
             let restore = restore_condition();
@@ -138,6 +139,7 @@ impl<B: Backend> Session<'_, B> {
             self.done(trouble, status)?;
             return degraded();
         }
+
         self.show(&report, Report::status_json, Report::status)?;
         admin.check_control(&report)?;
         if report.0.regions.iter().any(|view| !view.is_reachable()) {

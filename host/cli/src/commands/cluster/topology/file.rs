@@ -227,6 +227,7 @@ impl Topology {
                 region.leader_store_id
             ));
         }
+
         for peer in &region.peers {
             if peer.store_id == 0 || peer.peer_id == 0 {
                 return Some(format!("region {id} has a peer without an id"));
@@ -238,6 +239,7 @@ impl Topology {
                 ));
             }
         }
+
         let wrong = [&region.start_key, &region.end_key].into_iter().find(|text| key(text).is_none());
         wrong.map(|text| {
             format!("region {id} has the key {text}: hex: must be followed by pairs of hex digits")

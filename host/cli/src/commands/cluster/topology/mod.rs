@@ -156,6 +156,7 @@ impl<B: Backend> Session<'_, B> {
         let path = cli.config.as_deref().unwrap_or(Path::new(FILE));
         let load = || Topology::load(path);
         let is_json = |args: &FormatArgs| self.json || args.format == Format::Json;
+
         let lines = match command {
             ConfigCommand::Stores(args) if is_json(args) => vec![json!(load()?.stores).to_string()],
             ConfigCommand::Stores(_) => {
@@ -179,6 +180,7 @@ impl<B: Backend> Session<'_, B> {
                 vec![if is_json(&args.format) { json!(value).to_string() } else { value }]
             }
         };
+
         self.print(&lines)
     }
 }

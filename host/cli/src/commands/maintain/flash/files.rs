@@ -103,6 +103,7 @@ pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
     let vfs = image.vfs();
     let place = format!("{}:{}", source.image.display(), source.dir);
     let capacity = vfs.erase_counts().len() as u64 * vfs.allocation_bytes();
+
     if image.has_store(&source.dir) {
         let converted = temporary_dir()?;
         let dir = db::text_of(converted.path())?;
@@ -115,10 +116,12 @@ pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
         let (files, bytes) = copy(&StdFs::new(), dir, list(&StdFs::new(), dir, &source.image)?, source, to)?;
         return Ok(Extracted { files, bytes, corrected_bit: vfs.corrected_bit() });
     }
+
     if vfs.size(&format!("{}/{}", source.dir, current::NAME)).is_err() {
         let next = "--dir names the directory that the firmware passes to Store::open";
         return Err(Failure::new("there is no database here", place, next));
     }
+
     let entries = list(&vfs, &source.dir, &source.image)?;
     if entries.iter().map(|(_, entry)| entry.size).sum::<u64>() > capacity {
         return Err(Failure::new("the files are larger than the image", place, READ_AGAIN));
@@ -165,10 +168,12 @@ fn copy(
     if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::new("the directory is not empty", to, "name a new directory"));
     }
+
     // ORDER: CURRENT comes last, so that an interrupted copy does not open.
     entries.sort_by_key(|(path, _)| path == current::NAME);
     let failure = |path: &str, error| db::failure(to, &Error::io("write", path, error));
     StdFs::new().create_dir_all(to).map_err(|error| failure(to, error))?;
+
     for (path, entry) in &entries {
         let from = format!("{dir}/{path}");
         let target = join(to, path);
@@ -181,6 +186,7 @@ fn copy(
         create(&target, &parent, (!entry.is_dir).then_some(&contents))
             .map_err(|error| failure(&target, error))?;
     }
+
     Ok((entries.iter().filter(|(_, entry)| !entry.is_dir).count(), bytes))
 }
 

@@ -39,6 +39,7 @@ impl<B: Backend> Session<'_, B> {
                 return Err(Failure::new(what, "command line", "leave it out"));
             }
         }
+
         match command {
             Flash::Build(args) => {
                 self.build_image(&crate::store::db::locate(workdir.ok_or_else(unnamed)?), args)
@@ -67,6 +68,7 @@ impl<B: Backend> Session<'_, B> {
             ),
         };
         let of_image = |error| failure(error, path.display().to_string());
+
         let image = Image::blank(args.capacity, args.erase_size, args.write_size).map_err(Error::from);
         let image = image.map_err(of_image)?;
         let target = FlashStore::open(image.vfs(), &args.target.dir, args.ram, args.capacity as u64);
@@ -86,6 +88,7 @@ impl<B: Backend> Session<'_, B> {
         })?;
         drop(progress);
         store.close()?;
+
         files::write_new(path, &image.to_bytes())?;
         self.answer(&json!({ "records": records, "bytes": args.capacity }))
     }
@@ -97,12 +100,14 @@ impl<B: Backend> Session<'_, B> {
                 let next = "no record is lost; Store::maintain replaces the block after a read of it";
                 return Err(Failure::new("a bit is flipped", place, next).with_exit(Exit::Negative));
             }
+
             let mut report = self.backend.check(dir, &Progress::on_stderr("check", Unit::Bytes))?;
             let findings =
                 report.damage.iter_mut().flat_map(|finding| [&mut finding.file, &mut finding.what]);
             findings.chain(&mut report.notes).for_each(|text| rename(text, dir, source));
             output::check(self.out, &report, self.json).map_err(|e| Failure::output(&e))?;
             self.notes(&report.notes)?;
+
             if report.damage.is_empty() {
                 return Ok(());
             }

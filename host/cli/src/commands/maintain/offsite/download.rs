@@ -70,21 +70,25 @@ pub(super) fn download(
 ) -> Result<u64> {
     let manifest = find_manifest(source, from)?;
     let marker = format!("{MARKER}{}", hash(&manifest.encode()));
+
     target.create_dir_all(to).map_err(|e| Error::io("create", to, e))?;
     // Also check before locking, to leave no lock file among other people's files.
     check_target(target, to, &marker)?;
     let lock = join(to, "LOCK");
     let _lock = target.lock(&lock).map_err(|e| Error::io("lock", &lock, e))?;
     check_target(target, to, &marker)?;
+
     let marker = join(to, &marker);
     drop(open_or_create(target, &marker)?);
     // ORDER: the marker is durable before any file that it explains.
     sync_dir(target, to)?;
     sync_parent(target, to)?;
+
     let directories: Vec<String> = manifest.directories.iter().map(|dir| join(to, dir)).collect();
     for dir in &directories {
         target.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
     }
+
     let current = join(to, CURRENT);
     let new_current = join(to, &format!("{CURRENT}.tmp"));
     let total = manifest.bytes();
@@ -97,6 +101,7 @@ pub(super) fn download(
             progress(done, total);
         })?;
     }
+
     directories.iter().map(String::as_str).chain([to]).try_for_each(|dir| sync_dir(target, dir))?;
     // ORDER: every file is durable before `CURRENT` makes them a database.
     target.rename(&new_current, &current).map_err(|e| Error::io("rename", &new_current, e))?;
@@ -123,9 +128,11 @@ fn fill(
     let opened = open_or_create(target, path)?;
     let mut fetched = 0;
     let write_back = WriteBack::default();
+
     for ((at, length), expected) in pieces(file.bytes).zip(&file.pieces) {
         let mut piece = vec![0; length];
         let found = opened.read_at(&mut piece, at).map_err(|e| Error::io("read", path, e))?;
+        // A piece that an interrupted run has already written is not fetched again.
         if found < length || hash(&piece) != *expected {
             let name = join(from, &format!("{expected}{PIECE}"));
             piece = read(source, &name, PIECE_BYTES + 1)?;
@@ -137,6 +144,7 @@ fn fill(
         }
         progress(length as u64);
     }
+
     opened.sync().map_err(|e| Error::io("sync", path, e))?;
     Ok(fetched)
 }

@@ -33,6 +33,7 @@ impl<B: Backend> Session<'_, B> {
         let location = open_location(address, None)?;
         let fail = |error| failure(&location, address, &error);
         upload::check_unused(&location, address).map_err(fail)?;
+
         // The open database keeps other runs away from the temporary directory.
         let store = self.open(dir, Access::Write)?;
         let unusable = |path: &Path, error: std::io::Error| {
@@ -47,14 +48,17 @@ impl<B: Backend> Session<'_, B> {
         temporary.push(".nokv-upload");
         let temporary = PathBuf::from(temporary);
         let remove = || fs::remove_dir_all(&temporary).map_err(|error| unusable(&temporary, error));
+        // An interrupted run may have left the directory behind.
         if temporary.exists() {
             remove()?;
         }
+
         #[cfg_attr(not(unix), expect(unused_mut, reason = "Windows has no modes"))]
         let mut builder = fs::DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
         builder.create(&temporary).map_err(|error| unusable(&temporary, error))?;
+
         let made = store.checkpoint(&temporary, &Progress::on_stderr("checkpoint", Unit::Bytes));
         let uploaded = made.and_then(|summary| {
             let mut meter = Meter::new("uploaded", Unit::Bytes);
@@ -63,6 +67,8 @@ impl<B: Backend> Session<'_, B> {
             let sent = upload::upload(from, (&location, address), progress).map_err(fail)?;
             Ok(json!({"to": address, "seq": summary["seq"], "bytes": meter.finish(), "transferred_bytes": sent}))
         });
+
+        // Clean up even after a failed upload, whose error takes precedence.
         let removed = remove();
         let closed = store.close();
         let summary = uploaded?;

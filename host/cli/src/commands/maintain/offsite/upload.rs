@@ -66,12 +66,14 @@ pub(super) fn upload(
         let stored = target.create(&path).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
         stored.map_err(|e| Error::io("write", &path, e))
     };
+
     let stored = check_unused(target, to)?;
     let mut needed = HashSet::new();
     let mut manifest = list_files(source, from)?;
     let total = manifest.bytes();
     let mut done = 0;
     let mut sent = 0;
+
     for file in &mut manifest.files {
         let path = join(from, &file.path);
         let opened = source.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;
@@ -89,9 +91,11 @@ pub(super) fn upload(
             progress(done, total);
         }
     }
+
     for path in stored.difference(&needed).map(|name| join(to, name)) {
         target.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
     }
+
     // ORDER: every piece is stored before the manifest refers to it.
     store(NAME, &manifest.encode())?;
     Ok(sent)

@@ -84,12 +84,14 @@ impl Model {
         if let Some(missed) = &self.missed {
             return (format!("no answer: {missed}"), false);
         }
+
         let worst = &self.health["conditions"][0];
         if let Some(cause) = worst["cause"].as_str()
             && worst["severity"] != "warning"
         {
             return (cause.to_owned(), false);
         }
+
         // Earlier releases list no conditions.
         if let Some(cause) = text("cause") {
             return (format!("rejecting writes: {cause}"), false);
@@ -97,6 +99,7 @@ impl Model {
         if let Some(hindrance) = text("hindrance") {
             return (format!("background work is blocked: {hindrance}"), false);
         }
+
         let state = self.stats().map_or("", |stats| stats.engine.stall.state.as_str());
         match state {
             "stop" => ("write stall: waiting for compactions".to_owned(), false),
