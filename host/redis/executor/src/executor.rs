@@ -211,9 +211,12 @@ impl Executor<'_> {
         run: impl FnOnce(&mut Self) -> Answer<Reply>,
     ) -> Answer<Reply> {
         self.atomically(|executor| {
+            let mut absent = Vec::new();
             if spec.flags.has(Flags::WRITE) && executor.keys.may_expire_unnoticed() {
                 for at in spec.keys.positions(args).unwrap_or_default() {
-                    executor.keys.replicate_absence(args[at])?;
+                    if executor.keys.is_absent_plain_key(args[at])? {
+                        absent.push(args[at]);
+                    }
                 }
             }
 
@@ -225,6 +228,10 @@ impl Executor<'_> {
             let reply = reply?;
 
             let has_written = executor.keys.effects().stream.writes != before;
+            // Only a commit with writes checks its reads. Without one, another client may have created the key.
+            if has_written {
+                absent.into_iter().for_each(|key| executor.keys.replicate_absence(key));
+            }
             if effects::is_replicated(spec, has_written) {
                 let commands = match replacement {
                     Some(commands) => commands,

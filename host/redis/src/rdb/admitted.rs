@@ -11,8 +11,8 @@ use crate::store::backend::Backend;
 /// Asks before each write, so it belongs behind a buffer.
 pub(crate) struct Admitted<'a, W> {
     pub out: W,
-    /// Its writes do not ask.
-    pub is_exempt: bool,
+    /// So many more bytes are written without asking.
+    pub exempt_bytes: u64,
     backend: Arc<dyn Backend>,
     dir: PathBuf,
     stop: &'a AtomicBool,
@@ -20,7 +20,7 @@ pub(crate) struct Admitted<'a, W> {
 
 impl<'a, W> Admitted<'a, W> {
     pub fn new(out: W, backend: &Arc<dyn Backend>, dir: &Path, stop: &'a AtomicBool) -> Self {
-        Self { out, is_exempt: false, backend: backend.clone(), dir: dir.to_owned(), stop }
+        Self { out, exempt_bytes: 0, backend: backend.clone(), dir: dir.to_owned(), stop }
     }
 
     /// Makes room for a whole dump. Once its scans have begun, they keep the garbage.
@@ -39,7 +39,8 @@ impl<'a, W> Admitted<'a, W> {
 
 impl<W: Write> Write for Admitted<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.is_exempt {
+        self.exempt_bytes = self.exempt_bytes.saturating_sub(bytes.len() as u64);
+        if self.exempt_bytes == 0 {
             self.admit(bytes.len() as u64).map_err(io::Error::other)?;
         }
         self.out.write(bytes)

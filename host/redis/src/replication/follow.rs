@@ -215,11 +215,12 @@ pub async fn handshake(
 
     let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
     shared.server.borrow_mut().state.health.shard = shard;
-    room::prefer_full_sync_if_master_has_shrunk(shared, &mut wire).await?;
+    let has_shrunk = room::has_master_shrunk(shared, &mut wire).await?;
+    shared.server.borrow_mut().state.resync.expects_smaller_copy = has_shrunk;
 
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
-        if of.is_anchored {
+        if of.is_anchored && !has_shrunk {
             (of.id.clone(), (of.offset + 1).to_string())
         } else {
             ("?".to_owned(), "-1".to_owned())
@@ -252,15 +253,30 @@ async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str) -> Follow
     let takeover = shared.server.borrow_mut().state.ask_for_takeover();
     let Some(was_in_doubt) = takeover else { return wire.call(&request[..3]).await };
 
-    let said = wire.call(&request).await?;
-    // An earlier request, or somebody else, has promoted it. Two masters would lose writes.
-    let is_master_already = said.strip_prefix('-') == Some(IS_MASTER);
-    if said.starts_with('+') || is_master_already {
-        shared.server.borrow_mut().state.end_failover();
-    } else if !was_in_doubt {
-        shared.server.borrow_mut().give_up_failover(said.trim_start_matches('-'));
+    let mut said = wire.call(&request).await?;
+    let was_master = said.strip_prefix('-') == Some(IS_MASTER);
+    if was_master {
+        said = wire.call(&request[..3]).await?;
     }
-    if is_master_already { wire.call(&request[..3]).await } else { Ok(said) }
+
+    // A promotion draws a new id. Releases up to 0.7 ignore the request, and answer as a replica with ours. A
+    // server that was a master before may be a stranger, unless it can continue our stream.
+    let has_taken_over = match said.split_whitespace().collect::<Vec<_>>()[..] {
+        ["+CONTINUE", new_id] => new_id != id,
+        ["+FULLRESYNC", new_id, _] => new_id != id && !was_master,
+        _ => false,
+    };
+    let server = &mut *shared.server.borrow_mut();
+    if has_taken_over {
+        server.state.end_failover();
+        return Ok(said);
+    }
+
+    let error = format!("the replica has not taken over: it answers {}", said.trim_start_matches(['-', '+']));
+    if !was_in_doubt {
+        server.give_up_failover(&error);
+    }
+    Err(error)
 }
 
 /// An offset awaiting a sync, and the seq that must be durable for it.

@@ -110,7 +110,8 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     if wants_stream && call.keys.is_shared() {
         return Err(NO_REPLICAS);
     }
-    if call.state.resync.failover.is_some() {
+    // Before that, the replica that the failover waits for may have to reconnect.
+    if matches!(call.state.resync.failover, Some(super::failover::Failover::InProgress { .. })) {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while failing over"));
     }
 

@@ -132,6 +132,8 @@ pub(crate) struct Resync {
     pub(crate) failover: Option<failover::Failover>,
     /// The stream has stopped at a command for which the disk has no room.
     lacks_space: bool,
+    /// The present link asks for a full sync, because the master has shrunk.
+    expects_smaller_copy: bool,
     pub(crate) lineage: role::Lineage,
     pub(crate) retention: retention::Retention,
     pub(crate) syncs: report::Syncs,

@@ -52,7 +52,9 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     let file = create_private(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
     let mut out = Admitted::new(BulkFile::new(file), &backend, &dir, &NEVER_STOPPED);
     // On a full disk, only a smaller copy frees space, so it may take what the database has left free.
-    out.is_exempt = shared.server.borrow().state.resync.lacks_space;
+    if shared.server.borrow().state.resync.expects_smaller_copy {
+        out.exempt_bytes = backend.space().disk.unwrap_or(0) / 2;
+    }
     let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
     let out = FrameEncoder::with_frame_info(frame, BufWriter::with_capacity(CHUNK_BYTES, out));
     let out = receive(shared, wire, &dir, out).await?;

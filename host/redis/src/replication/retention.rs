@@ -157,7 +157,9 @@ impl State {
         let servers = self.replicas().filter(|(_, replica)| replica.has_acked && replica.port != 0);
         let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
         let first = servers.map(|(_, replica)| replica.acked).chain(absent).min()?;
-        Some(first.max(self.backlog_start()?)).filter(|first| *first < self.replication.offset)
+        // What an erasure has removed from the disk must not return to it.
+        let first = first.max(self.backlog_start()?).max(self.resync.retention.erased_before);
+        Some(first).filter(|first| *first < self.replication.offset)
     }
 
     fn first_needed_offset(&self) -> u64 {

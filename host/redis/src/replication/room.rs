@@ -18,9 +18,10 @@ use crate::server::connection::Shared;
 /// The longest pause between two attempts. Unlike a full sync, one costs the master little.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 
-pub(super) async fn prefer_full_sync_if_master_has_shrunk(shared: &Shared, wire: &mut Wire) -> Followed<()> {
+/// Returns whether a full sync would free the space that this replica lacks.
+pub(super) async fn has_master_shrunk(shared: &Shared, wire: &mut Wire) -> Followed<bool> {
     if !shared.server.borrow().state.resync.lacks_space {
-        return Ok(());
+        return Ok(false);
     }
     let master_keys = keys_in(&wire.info("keyspace").await?);
     let master_bytes = field(&wire.info("persistence").await?, "nokv_disk_bytes:");
@@ -32,13 +33,13 @@ pub(super) async fn prefer_full_sync_if_master_has_shrunk(shared: &Shared, wire:
         (0..SPACES as u8).map(|space| u64::try_from(counts.of(space).ok()??).ok()).sum::<Option<u64>>();
     let is_half =
         |master: Option<u64>, own: Option<u64>| master.zip(own).is_some_and(|(master, own)| master < own / 2);
-    if is_half(master_keys, own_keys) || is_half(master_bytes, own_bytes) {
+    let has_shrunk = is_half(master_keys, own_keys) || is_half(master_bytes, own_bytes);
+    if has_shrunk {
         tracing::warn!(
             "this replica has no room for the master's next writes, but the master has shrunk: asking for all its data"
         );
-        server.state.replication.is_anchored = false;
     }
-    Ok(())
+    Ok(has_shrunk)
 }
 
 /// The keys of all databases, by the section `keyspace` of `INFO`.

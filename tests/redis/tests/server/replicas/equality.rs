@@ -19,6 +19,8 @@ fn a_key_that_expires_by_a_tools_ttl_is_gone_for_the_next_write_on_both() {
     replica.catch_up(&mut master);
 
     until("the key expires", || master.ask("GET session") == "nil");
+    let offset = master.info("master_repl_offset");
+    assert_eq!([master.ask("LPOP missing"), master.info("master_repl_offset")], ["nil", &offset]);
     assert_eq!(master.ask("INCR session"), ":1");
     replica.catch_up(&mut master);
     assert_eq!([replica.ask("GET session"), replica.ask("TTL session")], ["1", ":-1"]);

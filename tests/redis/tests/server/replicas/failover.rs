@@ -103,6 +103,38 @@ fn a_master_whose_request_got_no_reply_takes_no_writes_until_an_abort() {
 }
 
 #[test]
+fn failover_to_a_server_that_ignores_the_request_leaves_the_master() {
+    let mut master = Node::new("");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    force_switch(&mut master, listener.local_addr().unwrap().port());
+    let mut peer = Client::over(listener.accept().unwrap().0);
+    while !peer.reply().ends_with(" FAILOVER]") {
+        peer.send_raw(b"+OK\r\n").unwrap();
+    }
+    peer.send_raw(format!("+CONTINUE {}\r\n", master.info("master_replid")).as_bytes()).unwrap();
+    await_state(&mut master, "no-failover");
+    assert_eq!(master.ask("INCR count"), ":1");
+}
+
+#[test]
+fn failover_to_an_unrelated_master_keeps_the_data() {
+    let (mut master, stranger) = (Node::new(""), Node::new(""));
+    master.ask("INCR count");
+    force_switch(&mut master, stranger.at.port());
+    await_state(&mut master, "no-failover");
+    assert_eq!(master.ask("INCR count"), ":2");
+}
+
+#[test]
+fn failover_waits_for_a_replica_that_reconnects() {
+    let (mut first, mut second) = lagging_pair();
+    assert_eq!([first.ask("FAILOVER"), first.ask("CLIENT KILL TYPE replica")], ["+OK", ":1"]);
+    second.ask("CLIENT UNPAUSE");
+    until("the replica takes over", || second.info("role") == "master");
+    assert_eq!(second.ask("GET count"), "2");
+}
+
+#[test]
 fn failover_refuses_what_redis_refuses() {
     let (mut master, mut replica) = lagging_pair();
     for (command, refusal) in [

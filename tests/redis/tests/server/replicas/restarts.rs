@@ -193,3 +193,13 @@ fn a_replica_knows_after_a_restart_whether_it_has_local_writes() {
         assert_eq!([first.ask("GET count"), second.info("sync_full")], [count, full_syncs]);
     }
 }
+
+#[test]
+fn a_clean_stop_keeps_no_backlog_from_before_an_erasure() {
+    let (mut master, mut replica) = pair("");
+    replica.stop();
+    master.client().pipeline("SET secret x\nDEL secret\nBGREWRITEAOF");
+    until("the erasure ends", || master.info("aof_rewrites") == "1");
+    master.stop();
+    assert!(master.files().is_empty());
+}

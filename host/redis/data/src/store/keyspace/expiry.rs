@@ -302,20 +302,21 @@ impl Keyspace {
         !self.is_shared && self.counts.may_have_strays()
     }
 
-    /// For a key that a command is about to write: if it is missing, replicas may still have it, so they delete
-    /// it first.
+    /// Whether `key` is missing among the keys that other programs write. It may have expired unnoticed.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
     #[doc(hidden)]
-    pub fn replicate_absence(&mut self, key: &[u8]) -> Answer<()> {
-        if key.len() <= nokv_core::formats::redis::NAME_BYTES_MAX
-            && self.txn.expiry_of(Table::Keys(0), key)?.is_none_or(|time| self.is_over(time))
-        {
-            let db = self.db_of(0);
-            self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
-        }
-        Ok(())
+    pub fn is_absent_plain_key(&mut self, key: &[u8]) -> Answer<bool> {
+        Ok(key.len() <= nokv_core::formats::redis::NAME_BYTES_MAX
+            && self.txn.expiry_of(Table::Keys(0), key)?.is_none_or(|time| self.is_over(time)))
+    }
+
+    /// Makes replicas delete such a key, which they may still have, before the command that finds it missing.
+    #[doc(hidden)]
+    pub fn replicate_absence(&mut self, key: &[u8]) {
+        let db = self.db_of(0);
+        self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
     }
 
     /// Records an expired key that a read encountered.
