@@ -71,7 +71,9 @@ def run(nokv: str, name: str, rng: random.Random, moments: int) -> None:
                 cut_last_file(files, rng)
 
             with Servers(nokv) as copies:
-                copy = shutil.copytree(files, copies.folder / "in/appendonlydir", ignore=shutil.ignore_patterns("temp-*"))
+                copy = shutil.copytree(
+                    files, copies.folder / "in/appendonlydir", ignore=shutil.ignore_patterns("temp-*")
+                )
                 real.start()
                 real.wait_ready()
                 start = [copies.nokv, "redis", "--dir", copy.parent, "--appendonly", "yes"]
