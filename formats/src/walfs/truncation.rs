@@ -1,5 +1,5 @@
 //! The intent record of a truncation that may be incomplete: a small file in the log's directory. See
-//! `core::wal::truncate` for the order of the steps.
+//! `core::wal::standalone::truncate` for the order of the steps.
 //!
 //! ```text
 //! truncation := magic u32 = "WTRC", version u32 = 1, kind u32 (1 cut | 2 reset), segment u32, offset u64,

@@ -11,7 +11,7 @@
 
 use crate::config::Config;
 
-/// `aof` and `server::oom` read these.
+/// `aof` and `server::memory::oom` read these.
 const APPLIED: [&str; 5] =
     ["aof-load-truncated", "appenddirname", "appendfilename", "oom-score-adj", "oom-score-adj-values"];
 

@@ -11,7 +11,7 @@
 //! 3. A small point read needs no permit if its rows are in memory. The replica's own state stands in for the
 //!    engine snapshot, because no entry of the region is applied while the replica runs.
 //!
-//! The resolution of old locks does not use the pool: see `resolve_locks.rs`.
+//! The resolution of old locks does not use the pool: see `../txn/resolve_locks.rs`.
 
 use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};

@@ -1,5 +1,5 @@
-//! Carries the ReadIndex rounds of all regions in one question for each pair of stores. `group::confirm` has
-//! the safety argument; times here only decide whom to ask, and when.
+//! Carries the ReadIndex rounds of all regions in one question for each pair of stores.
+//! `group::reads::confirm` has the safety argument; times here only decide whom to ask, and when.
 //!
 //! 1. While a question to a store is open, further ones are collected, for at most [`HOLD_MS`].
 //! 2. A region asks only the fastest stores that make a quorum. It asks all voters if one of those is late,
