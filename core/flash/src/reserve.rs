@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::chip::Geometry;
 use crate::store::block::{BlockHeader, Kind, Layout};
 
-/// The RAM number of a store is unknown until it is opened. This is the largest batch with 32 KiB.
+/// The RAM limit of a store is unknown until it is opened. This is the largest batch with 32 KiB.
 const ASSUMED_BATCH_BYTES: usize = 8 << 10;
 
 /// The needs of one store, in blocks.

@@ -1,4 +1,4 @@
-//! The RAM number bounds the heap of a store and its `FlashVfs`. One test, because the allocator counts all
+//! The RAM limit bounds the heap of a store and its `FlashVfs`. One test, because the allocator counts all
 //! threads.
 
 #[path = "flash/chip.rs"]

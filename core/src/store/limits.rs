@@ -14,7 +14,7 @@ const RAM_BYTES_MIN: u64 = 16 << 10;
 /// The checked numbers of a store.
 #[derive(Clone, Copy)]
 pub struct Limits {
-    /// The RAM number.
+    /// The RAM limit.
     pub heap_bytes: usize,
     /// The part of it from which the limits of keys, values and batches follow.
     pub ram_bytes: usize,
@@ -41,7 +41,7 @@ impl Limits {
         Ok(Self { heap_bytes, ram_bytes, storage_bytes })
     }
 
-    /// The smallest RAM number for so much storage.
+    /// The smallest RAM limit for so much storage.
     pub fn heap_bytes_min(storage_bytes: u64) -> u64 {
         RAM_BYTES_MIN.max(12 * storage_bytes.isqrt())
     }

@@ -98,7 +98,7 @@ impl<V: Vfs> Store<V> {
     /// # Errors
     /// [`Corrupt`](crate::Error::Corrupt) or [`Io`](crate::Error::Io) if it cannot be read.
     /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry
-    /// was written with a larger RAM number and does not fit this one.
+    /// was written with a larger RAM limit and does not fit this one.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         match &self.backend {
             Backend::Raw(raw) => raw.get(key),

@@ -34,7 +34,7 @@ type Candidate = ([u8; 4], u16);
 impl Buffers {
     /// At the peak, a scan holds a page and a value while a get holds a frame and a value, or a write holds a
     /// page, a frame and its batch. Either has up to eight keys. What that leaves is for entries that a
-    /// larger RAM number has written.
+    /// larger RAM limit has written.
     fn new(limits: Limits, list_bytes: usize, block_bytes: usize) -> Self {
         let free = limits.heap_bytes.saturating_sub(list_bytes + 1024);
         let key_bytes = limits.key_bytes().max(free / 64).min(u16::MAX.into());

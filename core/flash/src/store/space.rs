@@ -67,7 +67,7 @@ impl<D: Device> Tree<D> {
     }
 
     /// Can any leaf be rewritten once a batch of `bytes` is logged? An intact reserve ensures it. It may be
-    /// short after the RAM number has grown, or if an earlier release let files take it.
+    /// short after the RAM limit has grown, or if an earlier release let files take it.
     pub(super) fn can_log(&self, bytes: usize) -> bool {
         let blocks = self.flash.layout.log_blocks(bytes + FRAME_BYTES);
         self.flash.device.available()

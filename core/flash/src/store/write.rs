@@ -18,7 +18,7 @@ use super::segment::{Device, Tail, Writer};
 use super::{Fault, Outcome, Range, Tree, UNMEASURED};
 use crate::pool::Prefer;
 
-/// The longest body with several appended operations. Every RAM number can read it.
+/// The longest body with several appended operations. Every RAM limit can read it.
 pub(super) const GROUP_BYTES_MAX: usize = 2 * BODY_BYTES;
 
 /// A way to divide a leaf.

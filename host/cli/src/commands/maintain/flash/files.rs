@@ -16,7 +16,7 @@ use nokv_vfs_std::StdFs;
 use super::args::Source;
 use crate::store::{Failure, Result, db};
 
-/// The RAM number for reading an image, of which little is allocated.
+/// The RAM limit for reading an image, of which little is allocated.
 const RAM_BYTES: usize = 256 << 20;
 /// The largest chip.
 const IMAGE_BYTES_MAX: u64 = 1 << 30;
