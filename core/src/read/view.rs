@@ -187,7 +187,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     }
 }
 
-/// Those of a level's sorted tables that end at `key` or later.
+/// The sorted tables of a level that end at `key` or later.
 #[inline]
 fn reaching<'t, V: Vfs>(sorted: &'t [Arc<Table<V>>], key: KeyRef<'_>) -> &'t [Arc<Table<V>>] {
     &sorted[sorted.partition_point(|t| t.meta().props.largest.as_ref() < key)..]

@@ -31,7 +31,7 @@ pub(super) fn io_error(error: Error) -> IoError {
     }
 }
 
-/// Runs `work` with growing RAM numbers until the entries of a store fit.
+/// Runs `work` with a RAM limit that doubles until the entries of the store fit.
 pub(super) fn with_enough_ram<T>(files: &Files, work: &dyn Fn(Limits) -> Result<T>) -> IoResult<T> {
     let geometry = files.shared.lock().chip.geometry;
     let storage_bytes = (geometry.blocks * geometry.block_bytes) as u64;
@@ -50,15 +50,17 @@ pub(super) fn with_enough_ram<T>(files: &Files, work: &dyn Fn(Limits) -> Result<
 /// Exports the store `name`. If the files do not fit, the store stays.
 pub(crate) fn run(files: &Files, name: &str) -> IoResult<()> {
     with_enough_ram(files, &|limits| {
+        // Finish any import first, which removes the files of the earlier database.
         let mut importing = open_on_volume(files, name, limits)?;
         while { files.shared.lock().has_database(name) } && importing.maintain()? {}
         drop(importing);
+
         let mut store = Mounted::open(&files.shared, name, limits)?;
         store.make_space_for_copy()?;
         let written = write_database(files, &staging_dir(name), limits, &mut pairs(&*store, &[], None));
-        match written
-            .and_then(|()| files.shared.change(&mut |volume| volume.publish(name)).at("export", name))
-        {
+        let published =
+            written.and_then(|()| files.shared.change(&mut |volume| volume.publish(name)).at("export", name));
+        match published {
             Ok(()) => files.shared.finish_export(name).at("export", name),
             Err(error) => store.abort_export().and(Err(error)),
         }
@@ -66,7 +68,7 @@ pub(crate) fn run(files: &Files, name: &str) -> IoResult<()> {
 }
 
 impl Volume {
-    /// Step 2, up to the commit. The names get shorter, so no rename commits.
+    /// Step 2, without its commit. The paths only get shorter, so no rename forces an earlier commit.
     fn publish(&mut self, name: &str) -> IoResult<()> {
         let staging = staging_dir(name);
         for dir in &[WAL_DIR, TABLE_DIR] {
@@ -76,6 +78,8 @@ impl Volume {
         let moves: Vec<_> = files
             .filter_map(|entry| Some((entry.path.clone(), join(name, below(&entry.path, &staging)?))))
             .collect();
+
+        // Check every target before the first rename, so that a refusal moves nothing.
         for (_, to) in &moves {
             if matches!(self.find(to)?, Found::Directory) {
                 return Err(IoError::new(IoErrorKind::AlreadyExists));

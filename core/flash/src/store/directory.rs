@@ -25,7 +25,7 @@ pub(crate) fn staging_dir(name: &str) -> String {
     join(name, STAGING_NAME)
 }
 
-/// The id of the store whose header a block has.
+/// Returns the id of the store that owns `block`, or `None` if it has no valid store header.
 fn owner(volume: &Shared<Volume>, block: u16) -> IoResult<Option<u32>> {
     match Flash::new(volume.clone()).header(block) {
         Err(Fault::Io(error)) => Err(error),
@@ -33,6 +33,7 @@ fn owner(volume: &Shared<Volume>, block: u16) -> IoResult<Option<u32>> {
     }
 }
 
+/// Whether the directory `name` holds a store that no export has replaced.
 pub(crate) fn exists_on_volume(volume: &Shared<Volume>, name: &str) -> IoResult<bool> {
     let blocks = volume.lock().pool.blocks();
     for block in blocks {
@@ -59,7 +60,7 @@ impl Volume {
         self.find_directory(&staging_dir(name)).is_ok()
     }
 
-    /// An export has emptied its staging directory into the store's.
+    /// Whether an export has moved its files into place, and has not yet removed its staging directory.
     fn is_exported(&self, name: &str) -> bool {
         self.has_staging(name) && self.find_file(&join(name, current::NAME)).is_ok()
     }
@@ -89,8 +90,9 @@ impl Shared<Volume> {
         for block in blocks {
             self.change(&mut |Volume { chip, pool, .. }| {
                 let mut header = read_header(chip, block)?;
+                // Byte 4 of a header is its format version, which tells the blocks of stores from others.
                 let is_intact = header.as_mut().and_then(repair_header).is_some();
-                let is_due = match header.filter(|bytes| is_intact && bytes[4] == FLASH_STORE) {
+                let must_erase = match header.filter(|bytes| is_intact && bytes[4] == FLASH_STORE) {
                     Some(bytes) => BlockHeader::decode(&bytes).store_id == id,
                     // A header whose erase was torn may be readable later.
                     None => {
@@ -98,7 +100,7 @@ impl Shared<Volume> {
                             && !chip.is_blank(block, 0, HEADER_BYTES)?
                     }
                 };
-                if is_due {
+                if must_erase {
                     pool.erase(chip, block)?;
                     pool.clear(block, USED | STORE);
                 }

@@ -46,7 +46,7 @@ use self::segment::{Flash, Segment, Tail};
 #[derive(Clone, Copy)]
 enum Fault {
     Io(IoError),
-    /// At this address, beyond correction.
+    /// The data at this address is corrupt, and error correction has failed.
     Damaged(u32),
     NoSpace,
     NoMemory,
@@ -102,13 +102,13 @@ struct Leaf {
     /// The share of a block that its live entries need, in 256ths, or [`UNMEASURED`].
     live: u16,
     tail: Tail,
-    /// Background work cannot improve it, until the next append.
+    /// Maintenance has failed on this leaf, and skips it until the next append.
     is_left_alone: bool,
 }
 
 const UNMEASURED: u16 = u16::MAX;
 
-/// The sizes of the buffers, which together with the list of leaves stay within the RAM number.
+/// The sizes of the buffers, which together with the list of leaves stay within the RAM limit.
 #[derive(Clone, Copy)]
 struct Buffers {
     key_bytes: usize,
@@ -116,6 +116,7 @@ struct Buffers {
     page_bytes: usize,
 }
 
+/// An open store: the root of the B-tree, and the state of its writes.
 struct Tree<D> {
     flash: Flash<D>,
     id: u32,
@@ -124,20 +125,21 @@ struct Tree<D> {
     /// In key order. Their ranges are read from the chip, so the RAM does not depend on the length of keys.
     leaves: Vec<Leaf>,
     log: Option<Segment>,
-    /// As [`Tail::Sealed`].
+    /// The log may hide a torn program, so the next write replaces it: see [`Tail::Sealed`].
     is_log_sealed: bool,
-    /// That of the newest segment.
+    /// The sequence number of the newest segment.
     seq: u32,
+    /// The import of a database on files into this store has not finished.
     is_importing: bool,
     /// The longest append to a leaf since the open, and the last one to the log. `maintain` makes room for
     /// them.
     append_bytes: usize,
     log_bytes: usize,
-    /// Where the search for sparse leaves goes on.
+    /// The index in `leaves` at which the search for sparse leaves resumes.
     probe: usize,
     /// Blocks taken by the current call.
     taken: usize,
-    /// The current write is durable in part.
+    /// A part of the current write is already durable.
     is_half_done: bool,
     /// An open is finishing a logged batch.
     is_replaying: bool,

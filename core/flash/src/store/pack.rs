@@ -19,7 +19,7 @@ use crate::pool::{AVOIDED, NEWER, OLDER, Prefer, STORE, USED};
 /// A frame of a base ends with the entry that reaches this size.
 pub(super) const BODY_BYTES: usize = 512;
 
-/// Gives a visitor the entries from a key on.
+/// Calls a visitor for each entry from a key on, until it returns false.
 pub(super) type Source<'a> = dyn Fn(&[u8], &mut Visit<'_>) -> Outcome<()> + 'a;
 
 /// Where a sequence of entries is cut into leaves.
@@ -28,7 +28,7 @@ pub(super) struct Shape {
     /// The first `cuts` leaves end once they have `bytes`.
     pub cuts: usize,
     pub bytes: usize,
-    /// A leaf ends rather than take another block if its blocks are so many eighths full.
+    /// A leaf ends rather than take another block if its blocks are this many eighths full. 9 is never.
     pub eighths: usize,
     /// Each leaf replaces at least one old leaf wholly, so that a join takes no blocks even if it is
     /// interrupted.
@@ -47,7 +47,7 @@ pub(super) struct Cut {
     pub high: Option<Vec<u8>>,
     /// The length of its frames.
     pub bytes: usize,
-    /// That of its keys and values.
+    /// The length of its keys and values.
     pub data_bytes: usize,
     pub last_key: Vec<u8>,
 }
@@ -65,7 +65,7 @@ impl Framer {
         Ok(Self { key, body_bytes: 0 })
     }
 
-    /// How much of its key the next entry shares, and its length.
+    /// Returns the length of the prefix that `key` shares with the previous key, and the entry's stored size.
     fn peek(&self, key: &[u8], value: &[u8]) -> (usize, usize) {
         let shared = if self.body_bytes == 0 { 0 } else { common_prefix(&self.key, key) };
         (shared, stored_len(shared, (key, Some(value))))
@@ -91,6 +91,7 @@ impl<D: Device> Tree<D> {
     ) -> Outcome<Cut> {
         let layout = self.flash.layout;
         let mut framer = Framer::new(self.buffers.key_bytes)?;
+        // The lowest key at which the leaf may end. A join must cover the whole old leaf at `low`.
         let high_min =
             if shape.is_join { self.find(low)?.1.or(end.map(copy).transpose()?) } else { Some(Vec::new()) };
         let high_bytes = end.map_or(0, <[u8]>::len).max(high_min.as_ref().map_or(0, Vec::len));
@@ -104,21 +105,22 @@ impl<D: Device> Tree<D> {
         let mut high = None;
         source(low, &mut |key, value| {
             let len = framer.peek(key, value).1;
-            let more = bytes + len + if framer.body_bytes == 0 { FRAME_BYTES } else { 0 };
-            let now = size(bytes, &framer.key);
-            let then = size(more, key);
-            let capacity = now.next_multiple_of(layout.data_bytes);
-            let is_full = (shape.cuts > 0 && now >= shape.bytes)
-                || (then > capacity && now >= capacity / 8 * shape.eighths);
+            let bytes_with_entry = bytes + len + if framer.body_bytes == 0 { FRAME_BYTES } else { 0 };
+            let size_before = size(bytes, &framer.key);
+            let size_after = size(bytes_with_entry, key);
+            let capacity = size_before.next_multiple_of(layout.data_bytes);
+            let is_full = (shape.cuts > 0 && size_before >= shape.bytes)
+                || (size_after > capacity && size_before >= capacity / 8 * shape.eighths);
 
             if let Some(high_min) = high_min.as_deref().filter(|high| is_full && bytes > 0 && key >= *high) {
+                // End at the shortest prefix of `key` that is above the previous key.
                 high = Some(copy(high_min.max(&key[..=common_prefix(&framer.key, key)])));
                 return false;
             }
 
             framer.push(key, len);
-            bytes = more;
-            data_bytes = data_bytes + key.len() + value.len();
+            bytes = bytes_with_entry;
+            data_bytes += key.len() + value.len();
             true
         })?;
 
@@ -127,7 +129,7 @@ impl<D: Device> Tree<D> {
         Ok(Cut { high, bytes, data_bytes, last_key: framer.key })
     }
 
-    /// `range` after `ops`, as one leaf.
+    /// Measures `range` with `ops` applied, as one leaf.
     pub(super) fn measure(&self, range: &Range, ops: Ops<'_>) -> Outcome<Cut> {
         let end = range.high.as_deref();
         self.cut(&|start, visit| self.each(start, end, ops, visit), &range.low, end, Shape::WHOLE)
@@ -221,8 +223,8 @@ impl<D: Device> Tree<D> {
         })
     }
 
-    /// Writes a segment with `base_bytes` of frames, and `room` for appends. The caller counts `seq` up, also
-    /// after an error.
+    /// Writes a segment with `base_bytes` of frames, and `room` for appends. The caller increments `seq`,
+    /// even after an error.
     pub(super) fn write_segment(
         &self,
         kind: Kind,
@@ -250,7 +252,7 @@ impl<D: Device> Tree<D> {
             fill(&mut writer)?;
             writer.commit().map(|()| head)
         });
-        // After a driver error the segment may be complete.
+        // Free the blocks after an error. After a driver error the segment may be complete, so they stay.
         if written.is_err_and(|fault| !matches!(fault, Fault::Io(_))) {
             flash.device.with(|_, pool| blocks.iter().for_each(|block| pool.clear(*block, USED | STORE)));
         }
@@ -264,7 +266,8 @@ impl<D: Device> Tree<D> {
         Ok(Segment { head, blocks: header.segment_blocks, end: end as u32 })
     }
 
-    /// The chip has the new leaf already. If the list cannot follow, the store takes no more writes.
+    /// Puts a written leaf into `leaves`, and retires those that it hides. The chip has the leaf already, so
+    /// a failure makes the store read-only.
     fn install(&mut self, segment: Segment, low: &[u8], high: Option<&[u8]>) -> Outcome<()> {
         self.taken += usize::from(segment.blocks);
         let mut install = || {

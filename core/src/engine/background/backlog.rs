@@ -1,5 +1,8 @@
 //! Measures the debts and runways from which [`crate::pace`] derives the speed of background work.
 //!
+//! A *debt* is the bytes that a kind of work has yet to write. Its *runway* is the bytes that writers may add
+//! until it should be done.
+//!
 //! | work | its runway ends when | writers are delayed when |
 //! |---|---|---|
 //! | flush | the next memtable is half full | it is full |
@@ -31,13 +34,13 @@ const ENTRY_OVERHEAD_BYTES: u64 = 48;
 pub(in crate::engine) struct Debts {
     /// What the running jobs have yet to write, by priority.
     running_bytes: [AtomicU64; 2],
-    /// Of the compactions that are due and have not started.
+    /// The debt of the compactions that are due and have not started.
     waiting_bytes: AtomicU64,
     /// The number of [`FullSpeed`] guards.
     waiters: AtomicU64,
 }
 
-/// Lifts the pace until it is dropped.
+/// Disables the rate limit of background work until it is dropped.
 #[doc(hidden)]
 #[must_use]
 pub struct FullSpeed<'e>(&'e Debts);
@@ -71,16 +74,19 @@ impl<'e, V: Vfs, I: MemIndex> PacedJob<'e, V, I> {
         }
     }
 
-    /// The host may sleep here, so the caller holds no lock. `sync` syncs what the job has written.
+    /// Reports that the job has written `bytes`, and applies the rate limit. The host may sleep here, so the
+    /// caller holds no lock. `sync` syncs what the job has written.
     pub(in crate::engine) fn wrote(&self, bytes: u64, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let bytes = self.unreported_bytes.take() + bytes;
         if bytes < STEP_BYTES {
             self.unreported_bytes.set(bytes);
             return Ok(());
         }
+
         let has_slept = self.engine.signals.pace(self.priority, bytes, &|| self.engine.backlog());
         // The estimate may be too low. A job without debt would ignore the end of its runway.
         self.repay(bytes.min(self.debt_bytes.get().saturating_sub(STEP_BYTES)));
+
         let unsynced_bytes = self.unsynced_bytes.take() + bytes;
         if has_slept && unsynced_bytes >= SYNC_BYTES {
             return sync();
@@ -113,7 +119,7 @@ impl<V: Vfs, I: MemIndex> Drop for PacedJob<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// For a caller that waits for background work, or runs it.
+    /// Disables the rate limit, for a caller that waits for background work or runs it.
     #[doc(hidden)]
     pub fn full_speed(&self) -> FullSpeed<'_> {
         self.debts.waiters.fetch_add(1, Ordering::Relaxed);
@@ -159,12 +165,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called after a change of the tree or of the claims. Scores visit every table, so jobs do not compute
-    /// them.
+    /// Caches the debt of the waiting compactions. Call it when the tree or `busy` has changed. Scoring
+    /// visits every table, which is too slow for [`Engine::backlog`].
     pub(in crate::engine) fn update_compaction_debt(&self, busy: &BusySet) {
         let scores = scores(&self.view.load().tables, busy, &self.pick_options());
         let base = usize::from(scores.base_level);
-        // The scores leave out that a merge into the base level rewrites it.
+        // The scores leave out that a merge into the base level rewrites it. A score of 1000 means due.
         let rewrites_base = scores.level[0] >= 1000 || scores.ingest[base] >= 1000;
         let base_bytes = if rewrites_base { scores.level_bytes[base] } else { 0 };
         self.debts.waiting_bytes.store(scores.debt_bytes.saturating_add(base_bytes), Ordering::Relaxed);

@@ -21,7 +21,7 @@ use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
 
-/// A block is sparse if it has less than this fraction of the table's average number of entries.
+/// A block is sparse if it has less than `1 / SPARSE_SHARE` of the table's average number of entries.
 const SPARSE_SHARE: u64 = 4;
 /// The blocks that one draw may read.
 const BLOCKS_MAX: usize = 64;
@@ -33,7 +33,7 @@ struct Choice {
     among: u64,
 }
 
-/// The numbers that follow from the caller's seed.
+/// A SplitMix generator, seeded by the caller.
 struct Rng(u64);
 
 impl Rng {
@@ -69,6 +69,7 @@ impl Rng {
         Ok(())
     }
 
+    /// Adds the keys of random blocks to the choice, until one block is not sparse.
     fn offer_blocks<V: Vfs>(
         &mut self,
         choice: &mut Choice,
@@ -76,10 +77,11 @@ impl Rng {
         blocks: Range<usize>,
         tier: ReadTier,
     ) -> Result<()> {
-        // The table is loaded if it has blocks in the range, so counting them reads nothing.
         if blocks.is_empty() {
             return Ok(());
         }
+
+        // The table is loaded if it has blocks in the range, so counting them reads nothing.
         let average = table.meta().props.entries() / table.blocks()?.max(1) as u64;
         for _ in 0..BLOCKS_MAX.min(blocks.len()) {
             let block = self.within(blocks.clone());

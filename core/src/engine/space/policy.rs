@@ -46,7 +46,7 @@ const OPEN_BYTES: u64 = 1 << 20;
 /// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a
 /// full step.
 const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
-/// That of a small database has this fraction, up to [`OPEN_BYTES`].
+/// The reserve file of a small database has this fraction, up to [`OPEN_BYTES`].
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
 /// Enough to open with the smallest WAL segment, and to flush some deletes.
 const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;

@@ -23,9 +23,9 @@ const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOKUP;
 #[derive(Default)]
 struct DeadRun {
     keys: u64,
-    /// Those that a source other than the active memtable holds.
+    /// The number of those keys that a source other than the active memtable holds.
     older_keys: u64,
-    /// The first and the last key at which it looked for a span.
+    /// The first and the last key at which the scan looked for a [`DeadSpan`].
     ends: Option<(KeyBuf, KeyBuf)>,
 }
 
@@ -62,9 +62,10 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that
-    /// lies ahead.
+    /// Adds the merge's key to `run`. At every [`DEAD_KEYS_PER_LOOKUP`]th key of the older sources, looks for
+    /// a span around the key, and returns its far end if that lies ahead.
     fn end_of_dead_span(&self, direction: Direction, run: &mut DeadRun) -> Option<KeyBuf> {
+        // Source 0 is the active memtable. Spans cover only the older sources.
         let oldest = self.merge.holder(self.merge.width() - 1);
         if oldest == 0 {
             return None;
@@ -73,8 +74,11 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         if !run.older_keys.is_multiple_of(DEAD_KEYS_PER_LOOKUP) {
             return None;
         }
+
         let key = self.merge.key();
-        run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default())).1.set(key);
+        let (_, last) = run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default()));
+        last.set(key);
+
         let spans = self.view().active.dead_spans().lock();
         let span = spans.around(key, self.view().id, self.bounds.seq, self.now_ms)?;
         let end = if direction == Direction::Forward { &span.high } else { &span.low };

@@ -1,4 +1,4 @@
-//! The end of the channel below the wrapper.
+//! The file system's end of the channel. [`super`] describes the protocol and its messages.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -28,7 +28,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server whose file was created for a new store, or else opened.
+    /// Creates a server. If its file was just created (`is_created`), it answers only after a `HELLO`.
     pub fn new(is_created: bool, open: Open) -> Self {
         Self {
             open,
@@ -42,13 +42,15 @@ impl Server {
         }
     }
 
-    /// Call it after each write to `file`. It consumes a complete message.
+    /// Call it after each write to `file`. Once that holds an intact batch, applies it and empties `file`.
     pub fn receive(&mut self, file: &mut Vec<u8>) {
         let Some(store) = &mut self.store else { return };
+        // The header has 12 bytes. `len` includes it, and `crc` covers all from `number` on.
         let ([len, crc, number, ..], _) = file.as_chunks::<4>() else {
             return;
         };
         let Some(encoded) = file.get(12..u32::from_le_bytes(*len) as usize) else { return };
+
         if crc32c(&file[8..12 + encoded.len()]) == u32::from_le_bytes(*crc) {
             let result =
                 if encoded.is_empty() { store.maintain() } else { store.batch(encoded).map(|()| true) };
@@ -68,6 +70,7 @@ impl Server {
         self.needs_hello = false;
         *file = Vec::new();
 
+        // Collect the pieces of the request, and execute it after the last one.
         if flags & FIRST != 0 {
             self.request = Vec::new();
             self.reply = Vec::new();
@@ -79,6 +82,7 @@ impl Server {
             self.replied_bytes = 0;
         }
 
+        // Return the next piece of the reply. Its checksum binds it to the request and to its offset.
         let rest = &self.reply[self.replied_bytes..];
         let flags = if (1..=DATA_BYTES_MAX).contains(&rest.len()) { LAST } else { 0 };
         let piece = &rest[..rest.len().min(DATA_BYTES_MAX)];
@@ -98,7 +102,7 @@ impl Server {
                 self.store = Some((self.open)(limits)?);
                 Ok(Vec::new())
             }
-            // One more byte tells an empty value from none.
+            // A trailing byte distinguishes an empty value from a missing key.
             (wire::GET, Some(store)) => {
                 Ok(store.get(arguments)?.map_or(Vec::new(), |value| [&value[..], &[1]].concat()))
             }

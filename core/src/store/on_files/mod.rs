@@ -63,13 +63,14 @@ pub(super) struct FileStore<V: Vfs> {
 }
 
 impl<V: Vfs> FileStore<V> {
-    /// Opens the store, which has no keys below `start` any more: see [`FileStore::forget_before`].
+    /// Opens the store without the keys below `start`: see [`FileStore::forget_before`].
     pub fn open(fs: &V, dir: &str, limits: super::Limits, start: &[u8]) -> Result<Self> {
         let limits = Limits::new(limits);
-        // Beside a raw store the files exist, and that store has the lock.
+        // With a raw store, the directory already exists, and the raw store holds its lock.
         let (fs, anchor) =
             if V::HAS_RAW_STORE { (fs.clone(), Anchor::default()) } else { open_dir(fs, dir, true)? };
         let lock = if V::HAS_RAW_STORE { None } else { Some(take_lock(&fs, dir)?) };
+
         let files = Files { fs, dir: dir.to_string() };
         let manifest = Manifest::open(&files, start)?;
         let mut memtable = Memtable::default();
@@ -103,18 +104,20 @@ impl<V: Vfs> FileStore<V> {
         Ok(None)
     }
 
-    /// Applies a batch that is not empty and counts `bytes`.
+    /// Logs and applies a non-empty batch, whose size counts as `bytes` against the limits.
     pub fn batch(&mut self, batch: &Batch, bytes: usize) -> Result<()> {
         let adds_data = batch.ops().any(|op| op.kind.has_value());
         let has_space = self.change(&mut |store| store.prepare_write(bytes, adds_data))?;
         if adds_data && !has_space {
             return Err(Error::io(IoOp::Write.name(), &self.files.dir, IoError::new(IoErrorKind::NoSpace)));
         }
+
         if bytes > self.limits.value_bytes() {
-            // The log record is a copy of the batch.
+            // The log record is a copy of the batch, so free the cache's memory for it.
             self.cache.get_mut().clear();
         }
         self.change(&mut |store| store.log.append(store.last_seq, batch).map(|()| true))?;
+
         for op in batch.ops() {
             self.memtable.apply(&op);
         }
@@ -128,12 +131,13 @@ impl<V: Vfs> FileStore<V> {
         Scan::new(&self.files, &self.memtable, &self.manifest.tree, start, end)
     }
 
+    /// Flushes a memtable or log that is 3/4 full, and runs a due merge. Returns whether it did any work.
     pub fn maintain(&mut self) -> Result<bool> {
         self.change(&mut |store| {
             store.begin_writes()?;
-            let is_due = store.memtable.bytes() > store.limits.memtable_bytes() / 4 * 3
+            let should_flush = store.memtable.bytes() > store.limits.memtable_bytes() / 4 * 3
                 || store.log.bytes() > store.limits.log_bytes() / 4 * 3;
-            store.work(is_due, false)
+            store.work(should_flush, false)
         })
     }
 
@@ -145,7 +149,7 @@ impl<V: Vfs> FileStore<V> {
         self.files.sync_dir(&self.files.dir)
     }
 
-    /// Runs a step that writes, and keeps rule 4 of the module.
+    /// Runs a step that writes. Any error except a full disk makes the store read-only (rule 4).
     fn change(&mut self, step: &mut dyn FnMut(&mut Self) -> Result<bool>) -> Result<bool> {
         if let Some(cause) = &self.failure {
             return Err(Error::ReadOnly(cause.clone()));

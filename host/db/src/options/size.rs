@@ -11,14 +11,14 @@ const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 
 /// Returns the power of two that `unit` stands for.
 fn shift(unit: &str) -> Option<u32> {
     let unit = unit.to_ascii_lowercase();
-    let (prefix, rest) = unit.split_at_checked(1).unwrap_or_default();
-    match (prefix, rest) {
-        ("" | "b", "") => unit.is_ascii().then_some(0),
-        (_, "" | "b" | "i" | "ib") => {
-            UNITS.iter().find(|(name, _)| name[..1].eq_ignore_ascii_case(prefix)).map(|(_, shift)| *shift)
-        }
-        _ => None,
+    if unit.is_empty() || unit == "b" {
+        return Some(0);
     }
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    if !matches!(rest, "" | "b" | "i" | "ib") {
+        return None;
+    }
+    UNITS.iter().find(|(name, _)| name[..1].eq_ignore_ascii_case(prefix)).map(|(_, shift)| *shift)
 }
 
 /// Parses a size in bytes. A fraction of a byte is dropped.
@@ -34,11 +34,14 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let shift = shift(unit.trim_start()).ok_or_else(wrong)?;
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let has_bad_fraction = number.contains('.') && (shift == 0 || !(1..=9).contains(&fraction.len()));
     if whole.is_empty() || has_bad_fraction || fraction.contains('.') {
         return Err(wrong());
     }
+
+    // Integer arithmetic keeps the result exact: 1.5KiB is 15 * 1024 / 10.
     let digits = format!("{whole}{fraction}").parse::<u128>().ok();
     let scaled = digits.and_then(|digits| digits.checked_mul(1 << shift));
     let size = scaled.and_then(|scaled| u64::try_from(scaled / 10u128.pow(fraction.len() as u32)).ok());

@@ -17,7 +17,8 @@ const LOG_TARGET: &str = "nokv::cli::redis::host";
 /// Identifies a node to its cluster, and is no host name.
 const STORE_NAME: &str = "nokv-store";
 
-/// Returns the name to list instead of `host`, or of `bound` if there is no `host`. `None` keeps that.
+/// Returns the name to announce instead of `host`, or of `bound` if there is no `host`. Returns `None` if no
+/// replacement is needed or possible.
 pub(super) fn replacement(
     config: &Config,
     bound: IpAddr,
@@ -34,6 +35,7 @@ pub(super) fn replacement(
         )
         .ok()?;
     let host = host.map_or_else(|| bound.to_string(), str::to_owned);
+    // Binding succeeds only for an address of this machine.
     let is_own = |ip: IpAddr| ip == bound || bound.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok();
     let resolves_here = |name: &str| super::resolve(&format!("{name}:0")).iter().any(|at| is_own(at.ip()));
     let name = pick(&names, bound, &host, node, resolves_here);
@@ -65,6 +67,7 @@ fn pick(
     };
     let usable: Vec<&str> = names.iter().map(String::as_str).filter(is_usable).collect();
 
+    // A single usable name is taken in any case, so it needs no DNS lookup.
     node.filter(|name| is_usable(name) && covers(names, name))
         .or_else(|| usable.iter().copied().find(|name| usable.len() > 1 && resolves_here(name)))
         .or_else(|| usable.first().copied())

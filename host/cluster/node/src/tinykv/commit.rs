@@ -35,8 +35,8 @@ async fn first_error<'a, F: Future<Output = RequestResult<Option<KeyError>>>>(
     keys: &'a [Bytes],
     step: impl Fn(&'a Bytes) -> F,
 ) -> RequestResult<Option<KeyError>> {
-    for some in keys.chunks(CONCURRENCY_MAX) {
-        for error in join_all(some.iter().map(&step)).await {
+    for chunk in keys.chunks(CONCURRENCY_MAX) {
+        for error in join_all(chunk.iter().map(&step)).await {
             if let Some(error) = error? {
                 return Ok(Some(error));
             }
@@ -57,9 +57,9 @@ fn check_timestamps(start: u64, commit: u64) -> Option<KeyError> {
 }
 
 impl RequestContext<'_> {
-    fn classify(&self, own_keys: &[Bytes], start: u64) -> RequestResult<Keys> {
+    fn classify(&self, client_keys: &[Bytes], start: u64) -> RequestResult<Keys> {
         let mut sorted = Keys::default();
-        for key in own_keys.iter().filter(|key| !key.is_empty()).collect::<BTreeSet<_>>() {
+        for key in client_keys.iter().filter(|key| !key.is_empty()).collect::<BTreeSet<_>>() {
             let key = keys::to_cluster_key(key)?;
             match self.rows().lock_of(&key, start)? {
                 Some(lock) => sorted.locked.entry(lock.primary.into()).or_default().push(key),
@@ -100,26 +100,31 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Commits locked keys that share one primary, at timestamp `least` or later.
+    /// Commits locked keys that share one primary, at timestamp `min_commit` or later.
     async fn commit_locks(
         &self,
         primary: &Bytes,
         keys: &[Bytes],
         start: u64,
-        least: u64,
+        min_commit: u64,
     ) -> RequestResult<Option<KeyError>> {
-        match self.decide(primary, keys, start, least).await? {
+        match self.decide(primary, keys, start, min_commit).await? {
             Ok(at) => first_error(keys, |key| self.commit_key(key, primary, start, at)).await,
             Err(error) => Ok(Some(error)),
         }
     }
 
     /// A key without a lock of the transaction is an error, unless it is committed already.
-    async fn check_committed(&self, key: &Bytes, start: u64, least: u64) -> RequestResult<Option<KeyError>> {
+    async fn check_committed(
+        &self,
+        key: &Bytes,
+        start: u64,
+        min_commit: u64,
+    ) -> RequestResult<Option<KeyError>> {
         Ok(match self.look_up(key, start).await? {
             Status::Committed(_) => None,
             Status::RolledBack(_) | Status::AliveMs(_) => Some(not_locked()),
-            Status::NotLockedYet(_) if self.rows().was_resolved(key, start, least)? => None,
+            Status::NotLockedYet(_) if self.rows().was_resolved(key, start, min_commit)? => None,
             Status::NotLockedYet(_) => Some(
                 self.rows().blocking_lock(self.caller(), key.clone(), u64::MAX)?.unwrap_or_else(not_locked),
             ),
@@ -128,24 +133,28 @@ impl RequestContext<'_> {
 
     /// Handles `KvCommit`.
     pub async fn commit(&self, request: &CommitRequest) -> RequestResult<CommitResponse> {
-        let &CommitRequest { ref keys, start_version: start, commit_version: least } = request;
+        let &CommitRequest { ref keys, start_version: start, commit_version: min_commit } = request;
         let answer = |error| Ok(CommitResponse { error });
-        if let Some(error) = check_timestamps(start, least) {
+        if let Some(error) = check_timestamps(start, min_commit) {
             return answer(Some(error));
         }
+
         // The keys before the first empty key are still committed. The empty key is reported afterwards.
-        let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
-        let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
+        let valid_len = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
+        let Keys { locked, unlocked } = self.classify(keys.get(..valid_len).unwrap_or_default(), start)?;
+
         // ORDER: check for rolled-back keys before committing the primary, which is irrevocable.
-        if let Some(error) = first_error(&unlocked, |key| self.check_committed(key, start, least)).await? {
+        if let Some(error) =
+            first_error(&unlocked, |key| self.check_committed(key, start, min_commit)).await?
+        {
             return answer(Some(error));
         }
         for (primary, keys) in &locked {
-            if let Some(error) = self.commit_locks(primary, keys, start, least).await? {
+            if let Some(error) = self.commit_locks(primary, keys, start, min_commit).await? {
                 return answer(Some(error));
             }
         }
-        answer((named < keys.len()).then(|| abort("the key is empty")))
+        answer((valid_len < keys.len()).then(|| abort("the key is empty")))
     }
 
     /// Rolls back the transaction on these keys, except on keys where it has already committed.
@@ -154,12 +163,14 @@ impl RequestContext<'_> {
             let primary = keys.first().cloned().unwrap_or_default();
             Command::Rollback(Rollback { start, primary, keys: keys.to_vec() })
         };
-        for some in keys.chunks(KEYS_MAX) {
-            if self.ask(&rollback(some)).await?.is_ok() {
+        for chunk in keys.chunks(KEYS_MAX) {
+            if self.ask(&rollback(chunk)).await?.is_ok() {
                 continue;
             }
-            for some in some.chunks(CONCURRENCY_MAX) {
-                let commands: Vec<Command> = some.chunks(1).map(rollback).collect();
+
+            // One committed key fails the whole command, so send a command for each key.
+            for concurrent in chunk.chunks(CONCURRENCY_MAX) {
+                let commands: Vec<Command> = concurrent.chunks(1).map(rollback).collect();
                 for ended in join_all(commands.iter().map(|command| self.ask(command))).await {
                     // Ignore the refusal for a key that has already committed.
                     let _ = ended?;
@@ -191,28 +202,31 @@ impl RequestContext<'_> {
         if start == 0 {
             return Ok(BatchRollbackResponse { error: Some(abort("the start timestamp must not be 0")) });
         }
-        let named = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
-        let Keys { locked, unlocked } = self.classify(keys.get(..named).unwrap_or_default(), start)?;
+        let valid_len = keys.iter().position(Bytes::is_empty).unwrap_or(keys.len());
+        let Keys { locked, unlocked } = self.classify(keys.get(..valid_len).unwrap_or_default(), start)?;
         for (primary, keys) in &locked {
             if let Some(error) = self.roll_back_locks(primary, keys, start).await? {
                 return Ok(BatchRollbackResponse { error: Some(error) });
             }
         }
         self.roll_back_keys(&unlocked, start).await?;
-        Ok(BatchRollbackResponse { error: (named < keys.len()).then(|| abort("the key is empty")) })
+        Ok(BatchRollbackResponse { error: (valid_len < keys.len()).then(|| abort("the key is empty")) })
     }
 
     /// Handles `KvResolveLock`.
     pub async fn resolve(&self, request: &ResolveLockRequest) -> RequestResult<ResolveLockResponse> {
-        let &ResolveLockRequest { start_version: start, commit_version: least, ref keys } = request;
+        let &ResolveLockRequest { start_version: start, commit_version: min_commit, ref keys } = request;
+        let is_rollback = min_commit == 0;
         let mut resolved_locks = 0;
-        if let Some(error) = check_timestamps(start, if least == 0 { u64::MAX } else { least }) {
+        if let Some(error) = check_timestamps(start, if is_rollback { u64::MAX } else { min_commit }) {
             return Ok(ResolveLockResponse { error: Some(error), resolved_locks });
         }
+
         for (primary, keys) in &self.classify(keys, start)?.locked {
-            let error = match least {
-                0 => self.roll_back_locks(primary, keys, start).await?,
-                _ => self.commit_locks(primary, keys, start, least).await?,
+            let error = if is_rollback {
+                self.roll_back_locks(primary, keys, start).await?
+            } else {
+                self.commit_locks(primary, keys, start, min_commit).await?
             };
             if error.is_some() {
                 return Ok(ResolveLockResponse { error, resolved_locks });

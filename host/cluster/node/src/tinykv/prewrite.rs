@@ -54,16 +54,16 @@ fn translate(mutation: &Mutation) -> Result<MutationKind, &'static str> {
 }
 
 /// Groups mutations into store commands that respect the limits on key count and size.
-fn commands(open: Vec<Pending>) -> Vec<Vec<Pending>> {
+fn group_into_commands(pending: Vec<Pending>) -> Vec<Vec<Pending>> {
     let mut commands: Vec<Vec<Pending>> = Vec::new();
     let mut bytes = 0;
-    for (at, mutation) in open {
-        let own = mutation.key.len() + mutation.value.len();
-        bytes += own;
+    for (at, mutation) in pending {
+        let mutation_bytes = mutation.key.len() + mutation.value.len();
+        bytes += mutation_bytes;
         match commands.last_mut() {
             Some(last) if last.len() < KEYS_MAX && bytes <= BYTES_MAX => last.push((at, mutation)),
             _ => {
-                bytes = own;
+                bytes = mutation_bytes;
                 commands.push(vec![(at, mutation)]);
             }
         }
@@ -72,7 +72,7 @@ fn commands(open: Vec<Pending>) -> Vec<Vec<Pending>> {
 }
 
 /// Splits a rejected command into the commands to retry and the mutations that have failed.
-fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, Vec<Pending>) {
+fn split_rejected(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, Vec<Pending>) {
     let key = match refused {
         Refused::Locked(lock) => Some(&lock.key),
         Refused::Conflict(conflict) => Some(&conflict.key),
@@ -97,7 +97,7 @@ impl RequestContext<'_> {
     pub async fn prewrite(&self, request: &PrewriteRequest) -> RequestResult<PrewriteResponse> {
         let start = request.start_version;
         let mut errors = Errors::default();
-        let mut open = Vec::with_capacity(request.mutations.len());
+        let mut pending = Vec::with_capacity(request.mutations.len());
 
         let existing = self.failed_assertions(request).await?;
         for (at, mutation) in request.mutations.iter().enumerate() {
@@ -108,13 +108,13 @@ impl RequestContext<'_> {
                 (Ok(kind), _) => {
                     let value = if kind == MutationKind::Put { mutation.value.clone() } else { Bytes::new() };
                     let key = keys::to_cluster_key(&mutation.key)?;
-                    open.push((at, v1::Mutation { kind: kind.into(), key, value, ..Default::default() }));
+                    pending.push((at, v1::Mutation { kind: kind.into(), key, value, ..Default::default() }));
                 }
             }
         }
 
         let primary = keys::to_cluster_key(&request.primary_lock)?;
-        let mut commands = commands(open);
+        let mut commands = group_into_commands(pending);
         while let Some(command) = commands.pop() {
             if command.is_empty() {
                 continue;
@@ -128,7 +128,7 @@ impl RequestContext<'_> {
             let prewrite = Prewrite { start, primary: primary.clone(), mutations, ttl_ms };
 
             if let Err(refused) = self.ask(&Command::Prewrite(prewrite)).await? {
-                let (rest, failed) = without(&refused, command);
+                let (rest, failed) = split_rejected(&refused, command);
                 commands.extend(rest);
                 // Build one error per distinct key: a request may repeat a key, and reading its lock may load
                 // a large value.
@@ -146,10 +146,11 @@ impl RequestContext<'_> {
             .enumerate()
             .filter(|(at, _)| !errors.by_index.contains_key(at))
             .collect();
-        for some in locked.chunks(CONCURRENCY_MAX) {
+        for chunk in locked.chunks(CONCURRENCY_MAX) {
             let settled =
-                join_all(some.iter().map(|(_, mutation)| self.settle(&mutation.key, request))).await;
-            for ((at, _), error) in some.iter().zip(settled) {
+                join_all(chunk.iter().map(|(_, mutation)| self.finish_prewrite(&mutation.key, request)))
+                    .await;
+            for ((at, _), error) in chunk.iter().zip(settled) {
                 if let Some(error) = error? {
                     errors.insert(*at, error)?;
                 }
@@ -165,14 +166,21 @@ impl RequestContext<'_> {
 
     /// Finishes the prewrite of a locked key: checks for conflicts that the store cannot see, and applies the
     /// client's minimum commit timestamp.
-    async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> RequestResult<Option<KeyError>> {
-        let key = keys::to_cluster_key(own_key)?;
+    async fn finish_prewrite(
+        &self,
+        client_key: &Bytes,
+        request: &PrewriteRequest,
+    ) -> RequestResult<Option<KeyError>> {
+        let key = keys::to_cluster_key(client_key)?;
         let start = request.start_version;
         // A committed `Lock` mutation writes no version, so the store missed that conflict. No new one can
         // commit while this transaction holds the lock.
         let last = self.rows().last_commit(&key, u64::MAX)?;
-        let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
+        let mut conflict = last
+            .filter(|(other_start, commit)| *other_start != start && *commit > start)
+            .map(|(_, commit)| commit);
 
+        // Prevent a lost update: a version that is newer than this connection's read is a conflict too.
         if let Some(read_at) = self.note_lock(&key) {
             conflict = conflict.or(Some(self.rows().newest(&key)?).filter(|newest| *newest > read_at));
         }
@@ -181,7 +189,7 @@ impl RequestContext<'_> {
             self.roll_back_keys(std::slice::from_ref(&key), start).await?;
             let refused = Refused::Conflict(v1::Conflict { key, version });
             return self
-                .not_prewritten(&refused, own_key.clone(), request.primary_lock.clone(), start)
+                .not_prewritten(&refused, client_key.clone(), request.primary_lock.clone(), start)
                 .map(Some);
         }
 
@@ -222,13 +230,14 @@ impl RequestContext<'_> {
         let start = request.start_version;
         let asserted =
             request.mutations.iter().filter(|m| m.assertion_not_exist && start != 0 && translate(m).is_ok());
-        let own_keys = Vec::from_iter(asserted.map(|mutation| mutation.key.clone()).collect::<BTreeSet<_>>());
+        let client_keys =
+            Vec::from_iter(asserted.map(|mutation| mutation.key.clone()).collect::<BTreeSet<_>>());
         let mut failed = BTreeMap::new();
         let mut size = AnswerSize::default();
-        for some in own_keys.chunks(CONCURRENCY_MAX) {
-            let keys = some.iter().map(|key| keys::to_cluster_key(key)).collect::<Result<Vec<_>, _>>()?;
+        for chunk in client_keys.chunks(CONCURRENCY_MAX) {
+            let keys = chunk.iter().map(|key| keys::to_cluster_key(key)).collect::<Result<Vec<_>, _>>()?;
             let found = join_all(keys.into_iter().map(|key| self.exists(key, start))).await;
-            for (key, found) in some.iter().zip(found) {
+            for (key, found) in chunk.iter().zip(found) {
                 let error = match found? {
                     Ok(false) => continue,
                     Ok(true) => errors::already_exists(key.clone()),
@@ -280,21 +289,24 @@ mod tests {
 
     #[test]
     fn commands_are_bounded() {
-        assert_eq!(commands(open(0..3000, 1)).iter().map(Vec::len).collect::<Vec<_>>(), [1024, 1024, 952]);
-        assert_eq!(indexes(&commands(open(0..3, BYTES_MAX / 2))), [vec![0], vec![1], vec![2]]);
-        assert_eq!(indexes(&commands(open(0..2, 2 * BYTES_MAX))), [vec![0], vec![1]]);
+        assert_eq!(
+            group_into_commands(open(0..3000, 1)).iter().map(Vec::len).collect::<Vec<_>>(),
+            [1024, 1024, 952]
+        );
+        assert_eq!(indexes(&group_into_commands(open(0..3, BYTES_MAX / 2))), [vec![0], vec![1], vec![2]]);
+        assert_eq!(indexes(&group_into_commands(open(0..2, 2 * BYTES_MAX))), [vec![0], vec![1]]);
     }
 
     #[test]
     fn a_refused_prewrite_drops_the_named_key_or_is_bisected() {
         let conflict = |key: &'static str| Refused::Conflict(Conflict { key: key.into(), version: 9 });
-        let (rest, failed) = without(&conflict("1"), open(0..3, 1));
+        let (rest, failed) = split_rejected(&conflict("1"), open(0..3, 1));
         assert_eq!((indexes(&rest), indexes(&[failed])), (vec![vec![0, 2]], vec![vec![1]]));
-        let (rest, failed) = without(&Refused::RolledBack, open(0..3, 1));
+        let (rest, failed) = split_rejected(&Refused::RolledBack, open(0..3, 1));
         assert_eq!((indexes(&rest), failed.len()), (vec![vec![1, 2], vec![0]], 0));
-        let (rest, failed) = without(&Refused::RolledBack, open(0..1, 1));
+        let (rest, failed) = split_rejected(&Refused::RolledBack, open(0..1, 1));
         assert_eq!((rest.len(), indexes(&[failed])), (0, vec![vec![0]]));
-        let (rest, failed) = without(&conflict("x"), open(0..2, 1));
+        let (rest, failed) = split_rejected(&conflict("x"), open(0..2, 1));
         assert_eq!((rest.len(), failed.len()), (0, 2), "it ends");
     }
 }

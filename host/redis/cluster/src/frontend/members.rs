@@ -29,7 +29,7 @@ const BLOCKED_POLL_KEYS: usize = 32;
 /// The interval between scans for expiries set by any gateway.
 const EXPIRY_POLL_MS: u64 = 60_000;
 const RARE_EXPIRY_POLL_MS: u64 = 20 * EXPIRY_POLL_MS;
-/// The bus answers every second.
+/// The silence after which a gateway probes the cluster. A working bus answers every second.
 const PROBE_AFTER_MS: u64 = 2000;
 
 /// A gateway as a member of the message bus.
@@ -75,12 +75,14 @@ impl Task {
             update = self.router.bus().receive() => self.receive(&mut self.server(), update),
             () = timeout => {}
         }
+
         self.clone().load_shared_state().await?;
         // A gateway must start on a full cluster, and with a token that only reads.
         if let Err(fail) = self.claim_users().await {
             tracing::warn!(error = %fail.line(), "cannot record which users this gateway's files own: remove such a user with ACL DELUSER as well");
         }
         self.meet_peers().await;
+
         self.spawn(|task| async move {
             loop {
                 let update = task.router.bus().receive().await;
@@ -139,6 +141,7 @@ impl Frontend {
             }
         }
 
+        // True if a gateway has left.
         if server.state.set_peers(peers) {
             // The gateway that left may have died between a change and its event.
             self.members.expiries_polled.set(None);
@@ -180,14 +183,16 @@ impl Frontend {
         self.backlog.tick(now_ms);
         self.serve_late_regions();
 
+        // Report the expiry lag for `INFO`: the worst of the cleanup's backlog, the regions that are late,
+        // and the time for which the cleanup has been blocked.
         let late_ms = self.router.late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
         if keys.next_due() > clock.unix_ms() || state.is_replica() || !state.config.active_expire {
-            // No further attempt would clear it.
+            // No cleanup will run, so none would reset the time.
             self.backlog.blocked_since.set(None);
         }
         let blocked_ms = self.backlog.blocked_since.get().map(|time| clock.unix_ms().saturating_sub(time));
         let blocked_ms = blocked_ms.filter(|ms| *ms > super::backlog::BEHIND_MS);
-        // Without a figure from here, `INFO` shows the age of the scan's position.
+        // The fallback. With `None`, `INFO` shows the age of the scan's position, which may be too high.
         let due_ms = self.backlog.oldest_due_ms(keys.next_due());
         let passed_ms = (due_ms > keys.next_due()).then(|| clock.unix_ms().saturating_sub(due_ms));
         state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms).or(passed_ms);
@@ -197,7 +202,8 @@ impl Frontend {
             keys.expect_expiry(space, time);
         }
 
-        // A scan from the start would pass all the keys of a lost region again, while newer keys wait.
+        // Restart the expiry scans periodically (rule 3). Do so rarely while a late region's queue has
+        // overflowed: a scan from the start would pass all its keys again, while newer keys wait.
         let poll_ms =
             if self.router.late_regions().has_overflow() { RARE_EXPIRY_POLL_MS } else { EXPIRY_POLL_MS };
         if is_due(&self.members.expiries_polled, now_ms, poll_ms) {

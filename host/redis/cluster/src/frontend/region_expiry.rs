@@ -63,8 +63,9 @@ impl Frontend {
 }
 
 impl Task {
+    /// Deletes the queued keys of a late region, until the region can rejoin the common cleanup.
     async fn drain_queue(&self, region: u64) {
-        let mut answers = false;
+        let mut is_reachable = false;
         while may_expire_actively(&self.server()) {
             let began_ms = self.router.now_ms();
             let step = self.router.late_regions().next_step(region, LATE_STEP_KEYS, began_ms);
@@ -77,10 +78,10 @@ impl Task {
                 Step::Rejoin => return,
             };
 
-            // A deletion that times out may still commit, and then has no event. So a lost region gets only
-            // reads.
-            if !answers {
-                answers = self.answers_read(region, &keys[0]).await;
+            // A deletion that times out may still commit, and then has no event. So probe with reads until
+            // the region answers.
+            if !is_reachable {
+                is_reachable = self.answers_read(region, &keys[0]).await;
                 continue;
             }
 
@@ -93,12 +94,13 @@ impl Task {
                         late.note_declined(region);
                     }
                 }
-                Err(Failure::Silent) => answers = false,
+                Err(Failure::Silent) => is_reachable = false,
                 Err(Failure::Refused) => return self.router.late_regions().note_declined(region),
             }
         }
     }
 
+    /// Probes the region with `TYPE`. Returns false only if that times out.
     async fn answers_read(&self, region: u64, key: &DueKey) -> bool {
         let names = [key.name.clone()];
         let Some((target, mut batch)) =
@@ -182,6 +184,8 @@ impl Task {
             let progress = request.await.map(|report| {
                 let handled = report.replies.len().min(keys.len());
                 publish_expired(&mut task.server(), db, &keys[..handled], &report);
+                // Unless the leader asks for a resend, it has stopped at a key that it cannot delete. Skip
+                // that key.
                 let is_declined = !matches!(report.stop, Stop::Resend);
                 keys.drain(..keys.len().min(handled + usize::from(is_declined)));
                 Progress { handled, rest: keys }
@@ -214,7 +218,8 @@ fn expiry_batch<'k>(
         audience: Audience::default(),
     };
 
-    // No expiry time is less than 0, so the condition never holds.
+    // Accessing an expired key deletes it. On a live key this write does nothing, because 0 is never
+    // greater than its expiry time.
     let unit = |key: &Vec<u8>| Unit {
         args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
         ..Unit::default()

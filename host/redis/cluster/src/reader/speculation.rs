@@ -33,7 +33,7 @@ pub(super) struct Trial {
     guessed_bytes: usize,
     /// The first key that this trial has missed.
     first_miss: Option<Bytes>,
-    /// That of the previous trial, until this one reads it too.
+    /// The first miss of the previous trial, until this one reads it too.
     expected: Option<Bytes>,
 }
 

@@ -43,6 +43,7 @@ pub fn collection_of<'v>(key: &[u8], meta: u8, value: &'v [u8]) -> Option<Stored
 /// If `value` is the header of a co-located collection, returns its kind byte without the [`HOMED_KIND`]
 /// bits.
 pub fn homed_kind(value: &Value) -> Option<u8> {
+    // If one of the bits was clear, the XOR sets it, and the result is no valid kind.
     Some(value.meta as u8 ^ HOMED_KIND).filter(|kind| has_head(*kind))
 }
 
@@ -57,12 +58,16 @@ pub fn owner_of(space: u8, key: &[u8]) -> Result<Bytes> {
 
 /// Splits a cluster key into its Redis space and Redis key. Returns `None` for keys of other key spaces.
 pub fn name_of(key: &[u8]) -> Option<(u8, &[u8])> {
-    let named = default_key(key).map(|key| (&0, key)).or_else(|| front::KEYS.strip(key)?.split_first());
-    named.map(|(space, key)| (*space, key))
+    if let Some(name) = default_key(key) {
+        return Some((0, name));
+    }
+    let (space, name) = front::KEYS.strip(key)?.split_first()?;
+    Some((*space, name))
 }
 
 /// Returns the collection number in an element or score key, if that row is co-located.
 pub fn number_of_row(row: &[u8]) -> Option<u64> {
+    // The number follows the byte of the Redis space.
     Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & COLOCATED != 0)
 }
 
@@ -104,6 +109,7 @@ impl<'a> CollectionRef<'a> {
         let (home, plain) = attached::split_home(&value.value)?;
         let kind = if matches!(self, Self::Head(_)) { homed_kind(value)? } else { value.meta as u8 };
         let number = self.number(kind, plain)?;
+        // A value omits its home if that is its own key.
         let home = home.or_else(|| self.own_key()).filter(|home| home.len() <= HOME_BYTES_MAX)?;
         Some((number, home, value.value.slice_ref(plain)))
     }
@@ -133,6 +139,7 @@ pub fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Op
         });
         return Ok(Some(Elements { number, home: Some(home), spans }));
     }
+
     let rows = StoredValue::collection(value.meta as u8, &value.value).and_then(|value| value.rows());
     Ok(rows.map(|rows| {
         let prefix = redis::collection_prefix(space, rows.collection);

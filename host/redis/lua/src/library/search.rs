@@ -24,7 +24,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// That of the unfinished call, or a new one that searches from `start`.
+    /// The progress of the unfinished call, or a new one that searches from `start`.
     fn resume(args: &mut Args<'_>, start: usize) -> Self {
         args.heap.unfinished.take().unwrap_or_else(|| {
             let mut progress = Self::default();

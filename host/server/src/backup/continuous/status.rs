@@ -31,10 +31,10 @@ struct Facts {
     is_continuous: bool,
     /// This replica leaves the address to its master.
     stands_by: bool,
-    /// Why it does not have the address otherwise.
+    /// Why this server does not have the address, unless it stands by.
     exclusion: Option<String>,
     written_bytes: u64,
-    /// Those of earlier writers.
+    /// The bytes that this server's earlier writers have stored.
     earlier_bytes: u64,
     base_progress: Option<(u64, u64)>,
     /// The last error, until something is stored again.
@@ -51,7 +51,7 @@ pub(crate) struct Status {
     facts: Mutex<Facts>,
     /// The lines for `INFO persistence`.
     pub(crate) info: Arc<std::sync::Mutex<String>>,
-    /// The server keeps it current.
+    /// The replication role and link, which the Redis server keeps current.
     pub(crate) standing: SharedStanding,
 }
 
@@ -62,9 +62,11 @@ impl Facts {
     }
 
     fn is_log_due(&mut self) -> bool {
-        (now_unix_ms().abs_diff(self.logged_ms) >= LOG_INTERVAL_MS)
-            .then(|| self.logged_ms = now_unix_ms())
-            .is_some()
+        let is_due = now_unix_ms().abs_diff(self.logged_ms) >= LOG_INTERVAL_MS;
+        if is_due {
+            self.logged_ms = now_unix_ms();
+        }
+        is_due
     }
 
     fn report(&self) {
@@ -83,10 +85,9 @@ impl Facts {
         if let Some(exclusion) = &self.exclusion {
             return Some(format!("this server is not backed up: {exclusion}"));
         }
-        let why = match (
-            self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref()),
-            self.base_progress,
-        ) {
+
+        let failure = self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref());
+        let why = match (failure, self.base_progress) {
             (Some(failure), _) => format!("it fails: {failure}"),
             _ if self.age_ms() < LAG_MS_MAX => return None,
             (None, Some((done, all))) => {
@@ -117,7 +118,7 @@ impl Status {
         Standing { is_replica, is_linked, replication_ids, promotions, requests }
     }
 
-    /// A promotion ends that at once.
+    /// Whether this server leaves the address to its master. False as soon as it is promoted.
     fn stands_by(&self, facts: &Facts) -> bool {
         facts.stands_by && self.standing().is_replica
     }
@@ -167,10 +168,13 @@ impl Status {
             None if facts.is_continuous => "ok",
             None => "starting",
         };
+
         let mut info =
             format!("nokv_backup_status:{status}\r\nnokv_backup_age_seconds:{}\r\n", facts.age_ms() / 1000);
         info.extend(error.map(|error| format!("nokv_backup_error:{}\r\n", error.replace(['\r', '\n'], " "))));
-        self.info.lock().into_iter().for_each(|mut lines| lines.clone_from(&info));
+        if let Ok(mut lines) = self.info.lock() {
+            lines.clone_from(&info);
+        }
     }
 
     /// The writer has done all that was due.
@@ -180,11 +184,10 @@ impl Status {
 
     pub(super) fn update(&self, place: &BackupTarget, writer: &Writer<Location, StdFs>) {
         let facts = &mut *self.facts.lock();
-        let has_stored =
-            writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());
-        if has_stored {
+        if writer.written_bytes() > facts.written_bytes {
             facts.failure = None;
         }
+        facts.written_bytes = writer.written_bytes();
 
         facts.base_failure = writer.base_failure().map(|error| place.fail(error).what);
         facts.loss =

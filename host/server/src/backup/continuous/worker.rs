@@ -33,7 +33,7 @@ pub(super) struct Worker {
     claim: Claim<StdFs>,
     status: Arc<Status>,
     running: Receiver<()>,
-    /// The start waits until this is used or dropped.
+    /// Fails the server's start with an error. The start waits until this is used or dropped.
     refuse: Option<Sender<Error>>,
     pause: Duration,
 }
@@ -49,7 +49,7 @@ impl Worker {
         Self { settings, claim, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
     }
 
-    /// Returns false if the backup may lack the last write.
+    /// Repeats attempts until the server stops. Returns false if the backup may lack the last write.
     pub fn run(mut self) -> bool {
         loop {
             let standing = self.status.standing();
@@ -80,6 +80,7 @@ impl Worker {
         }
     }
 
+    /// Tries to claim the address, and writes the backup for as long as the claim holds.
     fn attempt(&mut self, standing: &Standing) -> Ended {
         let place = match BackupTarget::open(&self.settings.address, self.settings.key_file.as_deref()) {
             Ok(place) => place,
@@ -90,6 +91,8 @@ impl Worker {
                 Ok(()) => return Ended::Complete,
                 Err(error) => error,
             },
+            // A master that is starting refuses the backups of another database, unless a replica wrote them
+            // last.
             Ok(Outcome::Wait(Wait::ForAnotherAddress))
                 if self.refuse.is_some()
                     && !standing.is_replica
@@ -111,7 +114,7 @@ impl Worker {
         }
     }
 
-    /// `None` if there is nothing to warn of.
+    /// Returns the warning for an operator about why this server waits, if one is needed.
     fn explain(&self, wait: Wait) -> Option<String> {
         let Settings { address, given_address, .. } = &self.settings;
         let writer = self.claim.last_writer().unwrap_or("another server").escape_debug();
@@ -136,7 +139,7 @@ impl Worker {
         time
     }
 
-    /// Returns false if the server stops.
+    /// Sleeps for `time`, or until the server's standing changes. Returns false if the server stops.
     fn pause_unless_changed(&mut self, time: Duration, standing: &Standing) -> bool {
         let end = Instant::now() + time;
         while pause(SAMPLE_INTERVAL, &self.running) {
@@ -160,7 +163,7 @@ impl Worker {
             let before = writer.written_bytes();
             let stepped = match self.claim.keep(&writer, &self.status.standing()) {
                 Err(error) if writer.has_lost_address(&error) => Err(error),
-                // A full destination needs the step's prune.
+                // Step even if checking the claim has failed: a full destination needs the step's prune.
                 kept => writer
                     .step()
                     .and_then(|has_worked| if has_worked { Ok(true) } else { kept.map(|()| false) }),

@@ -57,12 +57,14 @@ impl Group {
             return Ok(());
         }
         let region = self.region();
+        // Only a region that can hold Redis keys has counters.
         if !Selection::ALL_KEYS.ranges(&region.start, &region.end).is_empty() {
             let row = ctx.data.counters(region.id)?.map(|row| CounterRow::decode(&row)).transpose()?;
             self.leader.overlay.tally =
                 row.filter(|row| row.region_version == region.version).map(Tally::new);
             self.leader.counting.is_wanted = ctx.data.counters(rows::COUNTERS_WANTED)?.is_some();
         }
+
         self.leader.overlay.tombstones.clone_from(&self.applied.state().tombstones);
         self.leader.overlay.flush_locks = FlushLocks::of(self.applied.state()).0.to_vec();
         // Writes must commit above the flushes.
@@ -71,7 +73,7 @@ impl Group {
         Ok(())
     }
 
-    /// False after a proposal was dropped, until the next [`Group::load_spaces`].
+    /// Whether [`Group::load_spaces`] has run. A dropped proposal resets this.
     pub(in crate::group) const fn has_loaded_spaces(&self) -> bool {
         self.leader.counting.is_loaded
     }
@@ -86,6 +88,7 @@ impl Group {
             self.leader.counting.is_wanted = true;
             self.push_counters(Kind::Put, rows::COUNTERS_WANTED, &[]);
         }
+        // A `partial_since` of 0 marks complete counters.
         self.leader.overlay.tally.as_deref().filter(|tally| tally.row.partial_since == 0 && !tally.is_broken)
     }
 
@@ -198,18 +201,22 @@ impl Group {
         if !self.serves() || self.is_frozen() {
             return Ok(None);
         }
+
         self.load_spaces(ctx)?;
         self.finish_recount()?;
+
         if self.needs_count() && self.leader.counting.scan.is_none() && Feature::RedisSpaces.is_in(ctx.level)
         {
             self.complete_counters();
             let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
+            // The scan's snapshot must contain the partial row, so wait until that is applied.
             if may_start && since <= self.applied.index() {
                 let (ours, theirs) = Slot::pair();
                 self.leader.counting.scan = Some(ours);
                 return Ok(Some(BackgroundScan::Recount(self.peer(), theirs)));
             }
         }
+
         self.advance_purge(may_start)
     }
 
@@ -225,6 +232,7 @@ impl Group {
         }
     }
 
+    /// Completes the counters if the background scan has ended. Discards them if its result is unusable.
     fn finish_recount(&mut self) -> Result<()> {
         let Some(Poll::Ready(found)) = self.leader.counting.scan.as_mut().map(Slot::poll) else {
             return Ok(());
@@ -233,6 +241,8 @@ impl Group {
         let overlay = &mut self.leader.overlay;
         match (found.transpose()?.flatten(), &mut overlay.tally) {
             (Some(found), Some(tally)) if found.stored.partial_since == tally.row.partial_since => {
+                // The scan read the keys and the partial row in one snapshot. Their difference is what the
+                // row has never counted.
                 for (space, totals) in tally.row.totals.iter_mut().enumerate() {
                     *totals -= found.stored.totals[space];
                     *totals += found.totals[space];
@@ -247,7 +257,7 @@ impl Group {
         Ok(())
     }
 
-    /// Answers like a read at `count.at`.
+    /// Handles `CountKeys`. It counts as a read at `count.at`, so locks can block it.
     pub(in crate::group) fn count_keys(
         &mut self,
         count: &CountKeys,

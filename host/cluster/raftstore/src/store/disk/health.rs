@@ -110,7 +110,7 @@ pub(in crate::store) struct Health {
     pub has_changed: bool,
     /// The ids of all stores with full disks, including this one.
     pub full: Vec<u64>,
-    /// Those of them whose disks are exhausted.
+    /// The stores in `full` whose disks are exhausted.
     pub exhausted: Vec<u64>,
 }
 

@@ -34,6 +34,7 @@ impl Keyspace {
     pub fn fork(&mut self, snapshot: Arc<dyn Backend>, keys: Vec<SpaceKey>, now: u64) -> Self {
         let mut fork = Self::new(Txn::new(snapshot), self.spaces);
         fork.allows_packed = self.allows_packed;
+        // Start with no expiry due, so that the fork collects only those that it sets.
         fork.due = Due::from(u64::MAX);
         fork.numbers = self.numbers.lend();
         fork.counts = self.counts.copy();
@@ -60,12 +61,14 @@ impl Keyspace {
     /// Ends a fork and merges its state back into this keyspace, whether or not it committed.
     pub fn absorb(&mut self, fork: &mut Self) {
         let Some(origin) = fork.origin.take() else { return };
+        // Collections that are still under construction have no header, so their elements must be swept.
         fork.builds.abandoned();
         self.builds.take_leftovers(&mut fork.builds);
         self.numbers.take_back(&mut fork.numbers);
         self.ranks.take_back(&mut fork.ranks);
         self.uses.merge(&fork.uses, fork.now);
 
+        // Undo what the fork's expiry scan has passed since its last commit.
         fork.due.not_committed();
         if origin.is_for_cleanup {
             self.due.take_back(&fork.due);
@@ -92,6 +95,7 @@ impl Keyspace {
         for (space, key) in fork.written_keys() {
             self.in_place.copy_from(&fork.in_place, space, key);
         }
+        // A replica tracks the expiries that its own clients set.
         if let (Some(own), Some(new)) = (&mut self.own, fork.own.take()) {
             own.extend(new.into_iter().take(OWN_MAX.saturating_sub(own.len())));
         }

@@ -6,8 +6,8 @@
 //!    index. Otherwise it takes a rank lookup; see [`crate::store::ranks`].
 //! 3. An insertion takes a position between its neighbours. If none is free, [`super::spread`] renumbers
 //!    them.
-//! 4. Rows outside the ends may be stale; see `store/keyspace/stale.rs`. They go before the list gets gaps or
-//!    is empty.
+//! 4. Rows outside the ends may be stale; see `store/keyspace/stale.rs`. They are deleted before the list
+//!    gets gaps or becomes empty.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -51,7 +51,7 @@ impl Side {
     }
 }
 
-const fn is_even(of: &Collection<'_>) -> bool {
+const fn is_evenly_spaced(of: &Collection<'_>) -> bool {
     !of.head.has(Head::HAS_GAPS)
 }
 
@@ -103,7 +103,7 @@ pub fn position_of(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answ
     if from_end == 0 {
         return Ok(last);
     }
-    if is_even(of) {
+    if is_evenly_spaced(of) {
         return index.checked_mul(STRIDE).and_then(|offset| first.checked_add(offset)).ok_or(MISSING);
     }
     let mut cursor = keys.seek_rank(of, Table::Elements, index, false)?;
@@ -168,9 +168,9 @@ pub fn range(
     Ok(())
 }
 
-fn put(keys: &mut Keyspace, of: &mut Collection<'_>, position: u64, element: &[u8], stands: bool) {
+fn put(keys: &mut Keyspace, of: &mut Collection<'_>, position: u64, element: &[u8], exists: bool) {
     of.note_length(element.len());
-    keys.put_element(of, &position.to_be_bytes(), element, stands);
+    keys.put_element(of, &position.to_be_bytes(), element, exists);
 }
 
 /// Adds an element at an end.
@@ -200,6 +200,7 @@ pub fn push(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, element: &
     Ok(())
 }
 
+/// The position for a push at `side`, or `None` if it would overflow.
 fn outside(of: &Collection<'_>, side: Side) -> Option<u64> {
     let (first, last) = of.head.ends?;
     side.outwards(if side == Side::Left { first } else { last })
@@ -252,57 +253,58 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
 
     // The outermost element that remains.
     let index = if side == Side::Left { n } else { of.head.count - 1 - n };
-    let stays = position_of(keys, of, index)?;
+    let new_end = position_of(keys, of, index)?;
     let (lower, upper) = match side {
-        Side::Left => (key(of, first), key(of, stays)),
-        Side::Right => (key(of, stays + 1), of.end()),
+        Side::Left => (key(of, first), key(of, new_end)),
+        Side::Right => (key(of, new_end + 1), of.end()),
     };
 
     keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
-    of.head.ends = Some(if side == Side::Left { (stays, last) } else { (first, stays) });
+    of.head.ends = Some(if side == Side::Left { (new_end, last) } else { (first, new_end) });
     of.head.count -= n;
     update_gap_flag(keys, of);
     Ok(())
 }
 
+/// As [`cut`], with one point delete for each element.
 fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<()> {
     let Some((first, last)) = of.head.ends else { return Ok(()) };
     let is_left = side == Side::Left;
-    let mut goes: Vec<u64> = Vec::new();
-    let mut stays = None;
-    if is_even(of) {
+    let mut removed_at: Vec<u64> = Vec::new();
+    let mut new_end = None;
+    if is_evenly_spaced(of) {
         let mut at = if is_left { Some(first) } else { Some(last) };
         for _ in 0..n {
-            goes.push(at.ok_or(MISSING)?);
+            removed_at.push(at.ok_or(MISSING)?);
             at = at.and_then(|at| side.inwards(at));
         }
-        stays = at;
+        new_end = at;
     } else {
         let mut cursor = walk_from(keys, of, side)?;
         while cursor.advance()? {
             let at = position(cursor.key())?;
-            if goes.len() as u64 == n {
-                stays = Some(at);
+            if removed_at.len() as u64 == n {
+                new_end = Some(at);
                 break;
             }
-            goes.push(at);
+            removed_at.push(at);
         }
     }
 
     if n >= of.head.count {
         clear(keys, of);
     } else {
-        let stays = stays.ok_or(MISSING)?;
-        of.head.ends = Some(if is_left { (stays, last) } else { (first, stays) });
+        let new_end = new_end.ok_or(MISSING)?;
+        of.head.ends = Some(if is_left { (new_end, last) } else { (first, new_end) });
         of.head.count -= n;
     }
 
     if of.is_packed() {
-        for at in &goes {
+        for at in &removed_at {
             keys.delete_element(of, &at.to_be_bytes());
         }
     } else {
-        let rows = goes.iter().map(|at| key(of, *at)).collect();
+        let rows = removed_at.iter().map(|at| key(of, *at)).collect();
         // ORDER: before `update_gap_flag` forgets that these rows had gaps.
         keys.discard(of, rows);
     }
@@ -324,7 +326,7 @@ fn update_gap_flag(keys: &mut Keyspace, of: &mut Collection<'_>) {
     let Some((first, last)) = of.head.ends else { return };
     if of.head.count <= 1 {
         of.head.flags &= !Head::HAS_GAPS;
-    } else if is_even(of) && (last - first) / STRIDE != of.head.count - 1 {
+    } else if is_evenly_spaced(of) && (last - first) / STRIDE != of.head.count - 1 {
         of.head.flags |= Head::HAS_GAPS;
         keys.reclaim(of);
     }
@@ -342,17 +344,17 @@ pub fn remove(
     element: &[u8],
 ) -> Answer<u64> {
     let mut cursor = walk_from(keys, of, side)?;
-    let mut goes = Vec::new();
-    while (goes.len() as u64) < limit && cursor.advance()? {
+    let mut removed_at = Vec::new();
+    while (removed_at.len() as u64) < limit && cursor.advance()? {
         if *cursor.entry()?.value == *element {
-            goes.push(position(cursor.key())?);
+            removed_at.push(position(cursor.key())?);
         }
     }
     drop(cursor);
 
     let Some((mut first, mut last)) = of.head.ends else { return Ok(0) };
-    let removed = goes.len() as u64;
-    for at in &goes {
+    let removed = removed_at.len() as u64;
+    for at in &removed_at {
         keys.delete_element(of, &at.to_be_bytes());
     }
     if removed >= of.head.count {
@@ -360,9 +362,8 @@ pub fn remove(
         return Ok(removed);
     }
 
-    // If an end was removed, find the new one.
     for (end, side) in [(&mut first, Side::Left), (&mut last, Side::Right)] {
-        if goes.contains(end) {
+        if removed_at.contains(end) {
             let mut cursor = walk_from(keys, of, side)?;
             if !cursor.advance()? {
                 return Err(MISSING);
