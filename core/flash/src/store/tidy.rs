@@ -92,7 +92,6 @@ impl<D: Device> Tree<D> {
             }
         }
 
-        // No leaf was rewritten, so try the log.
         let wanted = self.log_bytes + layout.marked(FRAME_BYTES);
         if self.log_bytes == 0
             || wanted > layout.data_bytes / 8

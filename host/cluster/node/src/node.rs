@@ -293,7 +293,6 @@ impl Node {
             _ => None,
         };
 
-        // If joining fails, stop the node cleanly before reporting the error.
         match joining.transpose() {
             Ok(joining) => Ok(Self { joining, server, db }),
             Err(error) => Self { joining: None, server, db }.stop().and(Err(error)),

@@ -109,7 +109,7 @@ impl Node {
         let names = entry.iter().step_by(2);
         let packed = &mut self.packed;
 
-        // The first entry supplies the node's master ID and field names.
+        // Redis's master entry: the live count, the deleted count, the field names with their count, and a 0.
         if packed.is_empty() {
             self.master = id;
             self.fields = names.clone().map(|name| name.to_vec()).collect();

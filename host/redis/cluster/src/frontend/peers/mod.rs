@@ -309,7 +309,7 @@ impl Frontend {
                 .unwrap_or_else(|| state.answer_peer(&words, acts))
         });
 
-        // Cut an oversized answer at the end of a line.
+        // Truncate after a newline, which keeps the last line whole and is a UTF-8 boundary.
         if let Some(fitting) = text.as_bytes().get(..ANSWER_BYTES_MAX) {
             let end = fitting.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             text.truncate(end);

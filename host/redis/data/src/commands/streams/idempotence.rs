@@ -96,7 +96,6 @@ fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
         ..old
     };
     if new != old {
-        // A changed setting discards the recorded IDs.
         Producers::clear(call.keys, &of)?;
         new.save(call.keys, &of);
         call.keys.save_unseen(&of)?;
