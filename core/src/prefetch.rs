@@ -10,7 +10,8 @@ pub const WORKS: bool = cfg!(all(target_arch = "x86_64", target_feature = "sse")
 pub const LINE_BYTES: usize = 64;
 /// Keys per prefetch batch: about the number of outstanding misses that a CPU supports.
 pub const KEYS_MAX: usize = 16;
-/// Beyond this many bytes, the hardware prefetcher detects the sequential access.
+/// The most bytes that one call prefetches. Beyond this, the hardware prefetcher detects the sequential
+/// access.
 const BYTES_MAX: usize = 1536;
 
 /// Prefetches the cache line at `address`, which need not be valid.

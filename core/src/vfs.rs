@@ -247,7 +247,7 @@ pub trait Vfs: Clone + Send + Sync + 'static {
 pub struct Anchor(Option<Box<dyn Fn() -> IoResult<()> + Send + Sync + UnwindSafe + RefUnwindSafe>>);
 
 impl Anchor {
-    /// `check` owns the open directory, and implements [`Anchor::check`].
+    /// Creates an anchor. `check` owns the open directory, and implements [`Anchor::check`].
     pub fn new(
         check: impl Fn() -> IoResult<()> + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
     ) -> Self {

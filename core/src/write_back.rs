@@ -6,7 +6,7 @@
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::{IoResult, VfsFile};
 
-/// Counts the bytes of one file that have not started for the disk.
+/// Counts the written bytes of one file whose write-back has not started.
 ///
 /// The system reports a failed write once. So after an error the file must be given up, even if its sync
 /// succeeds.
@@ -16,7 +16,7 @@ pub struct WriteBack {
 }
 
 impl WriteBack {
-    /// A few milliseconds of a slow disk.
+    /// The bytes between two write-backs: a few milliseconds of a slow disk.
     pub const STEP_BYTES: usize = 512 << 10;
 
     /// Writes `bytes`, and starts a write-back after each step.
@@ -38,7 +38,7 @@ impl WriteBack {
         self.dirty_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Call it before a sync.
+    /// Clears the count of dirty bytes. Call it before a sync.
     pub(crate) fn reset(&self) {
         self.dirty_bytes.store(0, Ordering::Relaxed);
     }

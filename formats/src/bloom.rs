@@ -21,7 +21,7 @@ const LAYER_BYTES: usize = 53;
 pub struct Layer {
     /// Its size.
     pub bytes: u64,
-    /// The same in bits.
+    /// Its size in bits.
     pub bits: u64,
     /// Items that were added to it.
     pub items: u64,

@@ -119,7 +119,8 @@ pub fn begin_change(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; CHANGE_HEAD_BYTES - 1]);
 }
 
-/// The same for a change of the region itself: a `RegionStep` follows.
+/// Starts a change of the region itself in an empty buffer: a `RegionStep` follows, then
+/// `set_change_position`.
 pub fn begin_step(out: &mut Vec<u8>) {
     out.push(CLUSTER_STEP);
     out.extend_from_slice(&[0; CHANGE_HEAD_BYTES - 1]);

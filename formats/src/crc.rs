@@ -5,7 +5,8 @@
 
 use crc::{CRC_32_ISCSI, Crc, Table};
 
-/// Tables of 1 KiB each. More are faster, but 16 would be a tenth of a microcontroller's firmware.
+/// The number of lookup tables, of 1 KiB each. More are faster, but 16 would be a tenth of a
+/// microcontroller's firmware.
 const TABLES: usize = if cfg!(target_os = "none") { 1 } else { 16 };
 
 static PORTABLE: Crc<u32, Table<TABLES>> = Crc::<u32, Table<TABLES>>::new(&CRC_32_ISCSI);

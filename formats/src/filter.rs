@@ -137,7 +137,7 @@ pub struct FilterShape {
 }
 
 impl FilterShape {
-    /// The stored size. It follows the lines.
+    /// The stored size of a shape, which follows the filter's lines.
     pub const BYTES: usize = 5;
 
     /// Reads the end of a filter whose lines take `line_bytes`.

@@ -5,11 +5,11 @@
 /// A checksum that may be ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checksum {
-    /// Of a table's blocks and sections.
+    /// The checksum of a table's blocks and sections.
     Block,
-    /// Of a log record.
+    /// The checksum of a log record.
     LogRecord,
-    /// Of a value-log record.
+    /// The checksum of a value-log record.
     Value,
 }
 

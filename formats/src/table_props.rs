@@ -42,7 +42,7 @@ pub struct VlogLive {
 /// Properties of a table's content.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableProps {
-    /// Chosen when the table was built; every block's checksum covers it.
+    /// The table's unique id, chosen when it was built. Every block's checksum covers it.
     pub uid: u128,
     /// The smallest key of an entry or start of a range delete.
     pub smallest: KeyBuf,

@@ -165,7 +165,7 @@ impl<'a> Record<'a> {
         self.encode_stored_head(false, location, out);
     }
 
-    /// As [`Record::encode_head`], for a `value` that may be in compressed form.
+    /// Appends the header and key like [`Record::encode_head`], for a `value` that may be in compressed form.
     #[doc(hidden)]
     pub fn encode_stored_head(&self, is_compressed: bool, location: RecordLocation, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);

@@ -66,17 +66,19 @@ struct Head {
     terminal: Slot,
 }
 
-/// A larger copy has taken the node's place.
+/// State flag: a larger copy has taken the node's place.
 const REPLACED: u8 = 1;
-/// A cursor is checking whether all keys below are deleted; see `marks.rs`.
+/// State flag: a cursor is checking whether all keys below are deleted; see `marks.rs`.
 const MARKING: u8 = 2;
-/// All keys below are deleted.
+/// State flag: all keys below are deleted.
 const ALL_DELETED: u8 = 4;
 
 /// Key bytes of a small node, in words that are searched whole. Byte `i` is lane `i % LANES` of its word.
 struct Bytes<const WORDS: usize>([AtomicUsize; WORDS]);
 
+/// The number of key bytes in one word.
 const LANES: usize = size_of::<usize>();
+/// A word with 1 in every byte. Multiplying it by a byte repeats that byte in all lanes.
 const ONES: usize = usize::MAX / 255;
 
 #[repr(C)]
@@ -110,7 +112,7 @@ const _: () = assert!(align_of::<Leaf>() <= ALIGN && align_of::<Head>() <= ALIGN
 const _: () = assert!(align_of::<Full>() <= ALIGN && align_of::<Four>() <= ALIGN);
 
 impl<const WORDS: usize> Bytes<WORDS> {
-    /// Where `byte` is among the first `count`.
+    /// Returns the position of `byte` among the first `count` key bytes.
     #[inline]
     fn find(&self, byte: u8, count: usize) -> Option<usize> {
         for (i, word) in self.0.iter().enumerate() {
@@ -325,7 +327,7 @@ impl<'a> LeafRef<'a> {
         unsafe { self.0.node.cast().as_ref() }
     }
 
-    /// As a node.
+    /// Returns this leaf as a generic node.
     #[inline]
     pub const fn node(self) -> NodeRef<'a> {
         self.0
@@ -442,7 +444,7 @@ impl<'a> InnerRef<'a> {
         }
     }
 
-    /// As a node.
+    /// Returns this inner node as a generic node.
     #[inline]
     pub const fn node(self) -> NodeRef<'a> {
         self.0

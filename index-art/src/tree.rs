@@ -27,10 +27,10 @@ struct CachePadded<T>(T);
 /// The adaptive radix tree. See the crate docs.
 pub struct Art {
     root: Slot,
-    /// Inner nodes have their own arena for locality: a search touches several of them, then one leaf and its
-    /// entry.
+    /// The arena of inner nodes. They have their own for locality: a search touches several of them, then one
+    /// leaf and its entry.
     inners: Arena,
-    /// Leaves and entries, a new leaf before its entry.
+    /// The arena of leaves and entries. A new leaf lies before its entry.
     leaves: Arena,
     locks: [CachePadded<Mutex<()>>; LOCKS],
     inserts: CachePadded<AtomicUsize>,

@@ -35,14 +35,16 @@ pub struct Skiplist {
 /// At one level: the last node before a key, and the one after it.
 type Gap<'a> = (NodeRef<'a>, Option<NodeRef<'a>>);
 
-/// Branching factor 4: each pair of trailing zero bits in the hash adds a level.
+/// Returns the tower height for insert number `ordinal`. The branching factor is 4: each pair of trailing
+/// zero bits in the hash adds a level.
 fn tower_height(ordinal: usize) -> usize {
     let hash = splitmix::mix((ordinal as u64).wrapping_mul(splitmix::GAMMA));
     (1 + hash.trailing_zeros() as usize / 2).min(HEIGHT_MAX)
 }
 
 impl Skiplist {
-    /// From `left` on at `level`, the gap where `key` belongs; `Err` with its node if there is one.
+    /// Searches `level` from `left` on for the gap where `key` belongs. Returns `Err` with the key's node if
+    /// it has one.
     #[inline]
     fn gap<'a>(
         mut left: NodeRef<'a>,
@@ -113,7 +115,7 @@ impl Skiplist {
         self.last_where(|node| node.order(&key) == Order::Less)
     }
 
-    /// The last node of those that `is_before` holds for: a prefix of the list.
+    /// Returns the last node for which `is_before` holds. It must hold for a prefix of the list.
     fn last_where<'a>(&'a self, is_before: impl Fn(NodeRef<'a>) -> bool) -> Option<NodeRef<'a>> {
         let mut left = self.nodes.head();
         for level in (0..self.height.load(Ordering::Relaxed)).rev() {

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use nokv_core::write_back::WriteBack;
 
-/// Sends its bytes to the disk while they are written, so a write can wait for the disk. Give it up after an
-/// error.
+/// A file that starts the write-back of its bytes while they are written, so a write can wait for the disk.
+/// Stop using it after an error.
 #[derive(Debug)]
 pub struct BulkFile {
     pub file: File,

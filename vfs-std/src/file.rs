@@ -15,9 +15,9 @@ use crate::nowait::NoWait;
 use crate::root::Root;
 use crate::sys::{self, from_io};
 
-/// Zeros that are written at a time where the file system cannot reserve.
+/// The bytes of zeros that are written at a time where the file system cannot preallocate.
 const ZEROS: usize = 64 << 10;
-/// The unit in which holes are looked for there.
+/// The unit in which `write_zeros` looks for holes.
 const BLOCK: usize = 4 << 10;
 /// No file is longer than this.
 const MAX_LEN: u64 = i64::MAX as u64;
@@ -97,8 +97,8 @@ impl StdFile {
         Ok(done)
     }
 
-    /// Reserves by writing zeros: behind the end, and over blocks before it that read as zeros, as those may
-    /// be holes. Nobody else may write there meanwhile.
+    /// Reserves space by writing zeros: past the end, and over earlier blocks that read as zeros, as those
+    /// may be holes. Nobody else may write there meanwhile.
     pub(crate) fn write_zeros(&self, offset: u64, end: u64, old_len: u64) -> IoResult<()> {
         let zeros = vec![0u8; ZEROS];
         let mut block = vec![0u8; BLOCK];

@@ -27,7 +27,7 @@ impl Default for StdFs {
 }
 
 impl StdFs {
-    /// With maps where the feature `mmap` and the system allow them.
+    /// Creates a file system that uses maps where the feature `mmap` and the system allow them.
     ///
     /// Whether they work in a given directory depends on its file system: [`nokv_core::VfsFile::map`] answers
     /// [`IoErrorKind::Unsupported`] where stores to allocated blocks could still run out of space.
@@ -35,14 +35,14 @@ impl StdFs {
         Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), ..Self::without_maps() }
     }
 
-    /// Without maps: everything goes through positional writes.
+    /// Creates a file system without maps: everything goes through positional writes.
     pub const fn without_maps() -> Self {
         Self { maps: false, maps_tables: false, root: None, is_private: false }
     }
 
-    /// The same, but gets and short scans take table blocks from memory maps. That saves a system call for
-    /// each block that the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a
-    /// read would return an error. No other program may change or truncate a table file.
+    /// Makes gets and short scans take table blocks from memory maps. That saves a system call for each block
+    /// that the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a read would
+    /// return an error. No other program may change or truncate a table file.
     ///
     /// It needs Linux and the feature `mmap`, and changes nothing elsewhere, or with the environment variable
     /// `NOKV_MMAP=0`.
@@ -57,8 +57,8 @@ impl StdFs {
         Self { is_private: true, ..Self::new() }
     }
 
-    /// Says who holds the lock file `path`, without taking the lock and without writing: an answer for tools
-    /// that only look. Fine if nobody holds it, or if there is no such file.
+    /// Reports who holds the lock file `path`, without taking the lock and without writing, for read-only
+    /// tools. Returns `Ok` if nobody holds it, or if there is no such file.
     ///
     /// # Errors
     /// [`IoErrorKind::WouldBlock`] if it is held, with the process id as its code, as [`Vfs::lock`] gives it;
@@ -97,7 +97,7 @@ impl StdFs {
         Ok(self.resolve(path)?.0)
     }
 
-    /// The empty path is the working directory.
+    /// Returns the system's name for a directory. The empty path is the working directory.
     fn dir_name(&self, dir: &str) -> IoResult<sys::NameBuf> {
         self.name(if dir.is_empty() { "." } else { dir })
     }
@@ -136,10 +136,10 @@ impl Vfs for StdFs {
         sys::rename(&self.name(from)?, &self.name(to)?)
     }
 
-    /// In one step where the system can: by a flag of the rename, or by a second name and the removal of the
-    /// first. A crash between these two leaves both names of one file, which the caller's rules for names
-    /// cover. exFAT, folders that a virtual machine shares and some network drives can do neither:
-    /// [`IoErrorKind::Unsupported`].
+    /// Renames without replacing `to`, in one step where the system can: by a flag of the rename, or else by
+    /// a hard link and the removal of the first name. A crash between these two leaves both names of one
+    /// file, which the caller's rules for names cover. exFAT, folders that a virtual machine shares and some
+    /// network drives can do neither: [`IoErrorKind::Unsupported`].
     fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()> {
         sys::rename_noreplace(&self.name(from)?, &self.name(to)?)
     }

@@ -11,9 +11,9 @@
 //! The note says what the holder does, such as the address that it serves. It starts at byte 16, because
 //! readers take the first 16 bytes as the id.
 //!
-//! [`probe`] asks whether the lock is held, and by whom, without writing anything: it shares the lock for an
-//! instant. Who takes the lock tells such an instant from a holder, which shares with nobody, and tries
-//! again.
+//! [`probe`] asks whether the lock is held, and by whom, without writing anything: it takes a shared lock for
+//! an instant. A process that fails to take the lock tells a probe from a holder by trying a shared lock,
+//! which only a holder excludes. After a probe it tries again.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
 use crate::file::write_all;
 use crate::sys::{self, Lock, Open};
 
-/// How often a lock file that is being replaced, or looked at by others, is tried again.
+/// The most attempts to take a lock file that is being replaced, or probed by others.
 const ATTEMPTS: u32 = 116;
 
 /// Where a note starts: the bytes before it are the process id.
@@ -32,8 +32,8 @@ const NOTE_AT: usize = 16;
 /// A longer note is cut when it is read.
 const NOTE_BYTES_MAX: usize = 256;
 
-/// So many of these tries follow at once, the others after a pause that grows by `PAUSE` each time: 5 s in
-/// all.
+/// The number of attempts that are followed only by a yield. The others are followed by a pause that grows by
+/// `PAUSE` each time: 5 s in all.
 const YIELDS: u32 = 16;
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -50,9 +50,10 @@ impl StdLock {
             let file = sys::open(path, Open::WriteOrCreate)?;
             if !sys::try_lock(&file, Lock::Exclusive)? {
                 probe_open(&file)?;
-                // Somebody only looked. The lock that the look took goes with the file.
+                // The conflict was only a probe. Closing the file releases the shared lock that this check
+                // took.
                 drop(file);
-                // On a busy machine the looking thread may not run for a while.
+                // On a busy machine the probing thread may not run for a while.
                 match attempt {
                     ..YIELDS => std::thread::yield_now(),
                     _ => std::thread::sleep(PAUSE * (attempt - YIELDS + 1)),
@@ -73,8 +74,8 @@ impl StdLock {
     }
 }
 
-/// Says who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id; fine if nobody does,
-/// or if there is no such file.
+/// Reports who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id. Returns `Ok` if
+/// nobody does, or if there is no such file.
 pub(crate) fn probe(path: &sys::Name) -> IoResult<()> {
     match sys::open(path, Open::Read) {
         Ok(file) => probe_open(&file),
@@ -83,7 +84,8 @@ pub(crate) fn probe(path: &sys::Name) -> IoResult<()> {
     }
 }
 
-/// The shared lock that this takes ends with `file`.
+/// Fails with `WouldBlock` and the holder's process id if `file` is locked exclusively. Otherwise it takes a
+/// shared lock, which lasts until `file` is closed.
 fn probe_open(file: &File) -> IoResult<()> {
     if sys::try_lock(file, Lock::Shared)? {
         Ok(())
@@ -110,7 +112,7 @@ pub(crate) fn set_note(path: &sys::Name, note: &str) -> IoResult<()> {
 /// The note of whoever holds the lock at `path`.
 pub(crate) fn note(path: &sys::Name) -> Option<String> {
     let file = sys::open(path, Open::Read).ok()?;
-    // What a process left that died means nothing.
+    // Ignore a note left by a process that died.
     probe_open(&file).err()?;
     let mut buf = [0; NOTE_BYTES_MAX];
     let n = sys::read_at(&file, &mut buf, NOTE_AT as u64).ok()?;

@@ -34,11 +34,10 @@ use crate::sys::{from_errno, from_io};
 /// `f_type` of ext2, ext3, ext4 (one number), f2fs, tmpfs.
 const SUPPORTED_FILE_SYSTEMS: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];
 
-/// A flush of no more than this is small beside the pieces that are cached.
+/// The largest flush that counts as small, compared with the pieces in which the kernel caches pages.
 const SMALL_FLUSH_BYTES: u64 = 64 << 10;
-/// So many stores behind a flush are positional writes. A flush takes the right to write from each page of
-/// the map, and interrupts the other processors for it; where flushes follow closely, these calls cost less
-/// than that.
+/// The number of stores after a flush that are positional writes. A flush write-protects each page of the
+/// map, and interrupts the other CPUs for it; where flushes follow closely, these calls cost less than that.
 const POSITIONAL_STORES: u8 = 64;
 /// How long pages count as writable after they were populated.
 const WRITABLE_MS: u64 = 10;
@@ -52,8 +51,8 @@ pub(crate) fn is_turned_off() -> bool {
     std::env::var_os("NOKV_MMAP").is_some_and(|value| value == "0")
 }
 
-/// The coarse clock costs a few nanoseconds. It is read through libc, because rustix's way crashes under
-/// Valgrind.
+/// Returns the coarse monotonic clock in milliseconds, which costs a few nanoseconds. It is read through
+/// libc, because rustix's way crashes under Valgrind.
 fn now_ms() -> u64 {
     let mut now = std::mem::MaybeUninit::<libc::timespec>::zeroed();
     // SAFETY: the call writes only to `now`, and zeros are a valid `timespec`. Linux always has this clock.
@@ -69,15 +68,16 @@ pub(crate) struct StdMap {
     map: MmapRaw,
     file: Arc<File>,
     root: Option<Arc<Root>>,
-    /// Small flushes since the last large one, as far as they matter.
+    /// The number of small flushes since the last large one, capped at 2.
     small_flushes: AtomicU8,
     /// What is left of [`POSITIONAL_STORES`].
     positional: AtomicU8,
-    /// The highest end of a flush of a part.
+    /// The highest end offset of a partial flush.
     flushed_to: AtomicU64,
     /// Flushes in progress.
     flushing: AtomicU32,
-    /// The first page that was populated last, in the high half, and the end page in the low half.
+    /// The page range that was populated last: its first page in the high half, and its end page in the low
+    /// half.
     writable: AtomicU64,
     writable_until_ms: AtomicU64,
     failure: OnceLock<IoError>,
@@ -150,9 +150,9 @@ impl StdMap {
         is_populated
     }
 
-    /// Linux caches pages that are touched one behind the other in pieces, up to megabytes: quick to store
-    /// to, but a piece is written whole. So where one small flush (`len` bytes) follows another, pages are to
-    /// be cached each by itself.
+    /// Advises the kernel after a flush of `len` new bytes. Linux caches sequentially touched pages in pieces
+    /// of up to megabytes, which are quick to store to but are written whole. So where one small flush
+    /// follows another, it asks for pages to be cached singly.
     fn advise(&self, len: u64) {
         let before = self.small_flushes.load(Ordering::Relaxed);
         let now = if len <= SMALL_FLUSH_BYTES { (before + 1).min(2) } else { 0 };
@@ -186,8 +186,8 @@ impl StdMap {
     }
 }
 
-/// Memory that bytes are copied into and out of. Apart from the mapping, so that Miri, which has no maps of
-/// files, can look at the copies.
+/// Memory that bytes are copied into and out of. It is separate from the mapping so that Miri, which cannot
+/// map files, can check the copies.
 #[derive(Clone, Copy)]
 struct Memory {
     start: *mut u8,

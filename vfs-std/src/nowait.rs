@@ -60,7 +60,7 @@ impl Medium {
 pub(crate) struct NoWait {
     /// Set when the system has refused `RWF_NOWAIT` for the file. Until then, blocking reads are not timed.
     unsupported: AtomicBool,
-    /// Set by the next blocking read, because `fstatfs` itself may wait.
+    /// The kind of file system. Set by the next blocking read, because `fstatfs` itself may wait.
     medium: OnceLock<Medium>,
     /// Consecutive fast reads, up to [`FAST_READS_MIN`].
     fast_reads: AtomicU8,

@@ -10,7 +10,8 @@ use memmap2::{Advice, Mmap};
 pub(crate) struct ReadMap(OnceLock<Option<Mmap>>);
 
 impl ReadMap {
-    /// `None` if the system refuses the map, for example for lack of address space. Read calls work as well.
+    /// Returns the mapped bytes of `file`, or `None` if the system refuses the map, for example for lack of
+    /// address space. Read calls then work as well.
     #[inline]
     pub(crate) fn of(&self, file: &File) -> Option<&[u8]> {
         self.0.get_or_init(|| map(file)).as_deref()

@@ -83,7 +83,8 @@ pub(crate) struct RootRef {
 }
 
 impl RootRef {
-    /// The reference is valid until the anchor is dropped.
+    /// Stores `root` in a slot. Returns a reference to it, which is valid until the returned anchor is
+    /// dropped.
     pub(crate) fn new(root: Root) -> (Self, Anchor) {
         let slot =
             FREE.try_lock().ok().and_then(|mut free| free.pop()).unwrap_or_else(|| Box::leak(Box::default()));

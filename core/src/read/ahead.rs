@@ -12,7 +12,7 @@ use crate::read::view::View;
 use crate::table::Part;
 use crate::vfs::Vfs;
 
-/// A few keys, on the stack.
+/// Up to `KEYS_MAX` keys, stored on the stack.
 pub(crate) struct Few<'a> {
     keys: [KeyRef<'a>; KEYS_MAX],
     len: usize,

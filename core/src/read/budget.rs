@@ -20,10 +20,11 @@ pub(crate) enum ReadTier {
 }
 
 impl ReadTier {
-    /// Copying and verifying a larger block or filter takes as long as a disk read.
+    /// The largest block or filter that a non-blocking read loads. Copying and verifying a larger one takes
+    /// as long as a disk read.
     const MEMORY_READ_BYTES_MAX: usize = 1 << 20;
 
-    /// A read is non-blocking exactly if it has a budget.
+    /// Returns the tier of a read. A read is non-blocking exactly if it has a budget.
     #[inline]
     pub(crate) const fn of(budget: Option<&ReadBudget>) -> Self {
         if budget.is_some() { Self::Memory } else { Self::Disk }

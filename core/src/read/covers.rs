@@ -43,7 +43,8 @@ pub(crate) struct Covers<V: Vfs, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Covers<V, I> {
-    /// For a scan of `range` at `seq`; non-blocking if there is a budget.
+    /// Collects the sources with range deletes for a scan of `range` at `seq`. Non-blocking if there is a
+    /// budget.
     pub(crate) fn new(
         view: &View<V, I>,
         range: &ScanRange,
@@ -107,6 +108,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
         })
     }
 
+    /// Finds the newest range delete over `key`, and caches it with the key span for which it holds.
     fn look_up(&mut self, key: KeyRef<'_>) {
         let mut known = ScanRange { lower: KeyBuf::default(), upper: None };
         let mut newest = None;

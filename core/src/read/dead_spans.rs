@@ -16,7 +16,7 @@ use nokv_formats::{KeyBuf, KeyRef, Seq};
 /// Memory limit for one memtable's spans. Exceeding it clears them all, and scans rediscover them.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Keys that are dead for scans from a view, a seq and a time on.
+/// A span of keys that are invisible to every scan whose view, seq and time are at least the recorded ones.
 #[derive(Debug)]
 pub(crate) struct DeadSpan {
     pub(crate) low: KeyBuf,

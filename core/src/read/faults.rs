@@ -41,6 +41,8 @@ impl ReadFaults {
         Self { clock, by_file: Mutex::default() }
     }
 
+    /// Records a failed read of `file`. Errors other than corruption, I/O errors and `Unsupported` are
+    /// ignored.
     #[cold]
     pub(crate) fn note(&self, file: DataFile, error: &Error) {
         let until_ns = match error {

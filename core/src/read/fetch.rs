@@ -147,6 +147,7 @@ impl Fetch {
         }
     }
 
+    /// Adds a block to those that the next load reads. Returns `Unnamed` if only a blocking read can get it.
     fn name<L: Loader>(&mut self, id: BlockId, loader: impl FnOnce() -> Option<L>) -> Missed {
         if self.missed.contains_key(&id) {
             return Missed::Blocks;

@@ -29,7 +29,8 @@ enum Repr {
     Lent(Arc<Loan>, Range<usize>),
 }
 
-/// Its reference count is that of one iterator's rows alone.
+/// A block shared with the rows of one iterator. Unlike the block's own reference count, the loan's counts
+/// only that iterator and its rows.
 struct Loan(Arc<Block>);
 
 /// Larger blocks are not lent.
@@ -96,7 +97,7 @@ impl Value {
         Self(Repr::Owned(bytes, start))
     }
 
-    /// From an entry of `block`: pinned if it is large, else copied.
+    /// Creates the value of an entry of `block`: pinned if it is large, else copied.
     #[inline(always)]
     pub(crate) fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
         if value.len() >= PINNED_BYTES_MIN
@@ -107,7 +108,8 @@ impl Value {
         Self::owned(value.to_vec())
     }
 
-    /// The bytes, copied only if they are pinned or moved to the front of their memory.
+    /// Converts the value to a vector. A pinned value is copied; an owned one is moved to the front of its
+    /// buffer.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
             Repr::Owned(mut bytes, start) => {
@@ -205,7 +207,7 @@ pub fn get<V: Vfs, I: MemIndex>(
     get_within(view, key, hash, bounds, now_ms, None)
 }
 
-/// As [`get`]; non-blocking if there is a budget.
+/// Looks up the visible entry of `key`, like [`get`]. Non-blocking if there is a budget.
 #[inline]
 pub(crate) fn get_within<V: Vfs, I: MemIndex>(
     view: &View<V, I>,

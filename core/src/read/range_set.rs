@@ -78,8 +78,9 @@ pub(crate) type BatchedDelete<'a> = (KeyRef<'a>, &'a [u8], Seq);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeSet {
     fragments: Vec<Fragment>,
-    /// Sums over the fragments.
+    /// The sum of the fragments' memory.
     memory_bytes: usize,
+    /// The total number of seqs in all fragments.
     pieces: usize,
 }
 

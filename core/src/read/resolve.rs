@@ -164,8 +164,8 @@ impl Resolver {
         if entry.version == self.bounds.version { Next::Done } else { Next::Source }
     }
 
-    /// After [`Next::Entry`] for `entry`: the entries that sort before this version and seq cannot change the
-    /// answer.
+    /// Returns the version and seq to skip to, after [`Next::Entry`] for `entry`. The entries that sort
+    /// before them cannot change the answer.
     #[inline]
     pub(crate) fn next_wanted(&self, entry: &EntryRef<'_>) -> (Version, Seq) {
         // The older entries of a deleted version hide no more than the delete does.

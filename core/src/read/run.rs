@@ -19,12 +19,12 @@ pub(crate) struct RunPosition {
 }
 
 impl RunPosition {
-    /// An invalid position that reads only from `tier`.
+    /// Creates an invalid position that reads only from `tier`.
     pub(crate) const fn new(options: CursorOptions, tier: ReadTier) -> Self {
         Self { table: None, walk: Walk::new(options, tier) }
     }
 
-    /// Lets go of the run, and keeps the buffers.
+    /// Releases the run, and keeps the buffers.
     #[inline]
     pub(crate) fn reset(&mut self) {
         self.table = None;

@@ -21,7 +21,7 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 pub type Pairs<'a> = dyn Iterator<Item = Result<Pair>> + 'a;
 /// Receives keys in ascending order with their values, and tells whether it wants more.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
-/// Gives a visitor the entries from a key on.
+/// Calls a visitor for each entry from a key on.
 pub type Source<'a> = dyn Fn(&[u8], &mut Visit<'_>) -> Result<()> + 'a;
 
 /// The position of a scan.

@@ -1,4 +1,4 @@
-//! What the two numbers of [`Store::open`](super::Store::open) allow.
+//! The size limits that follow from the RAM and storage arguments of [`Store::open`](super::Store::open).
 
 use alloc::format;
 
@@ -7,23 +7,23 @@ use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::Batch;
 use crate::error::{Error, ErrorKind, Result};
 
-/// Charged for each operation of a batch: its slot in a list, and what an allocator adds.
+/// The overhead charged for each operation of a batch: its slot in a list, and what an allocator adds.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 16;
 const RAM_BYTES_MIN: u64 = 16 << 10;
 
-/// The checked numbers of a store.
+/// The validated RAM and storage limits of a store.
 #[derive(Clone, Copy)]
 pub struct Limits {
     /// The RAM limit.
     pub heap_bytes: usize,
     /// The part of it from which the limits of keys, values and batches follow.
     pub ram_bytes: usize,
-    /// The storage number.
+    /// The storage limit.
     pub storage_bytes: u64,
 }
 
 impl Limits {
-    /// Checks the numbers of a raw store, or of one on files.
+    /// Validates the limits of a raw store, or of one on files.
     pub fn new(heap_bytes: usize, storage_bytes: u64, is_raw: bool) -> Result<Self> {
         let storage_kib_min = if is_raw { 32 } else { 128 };
         if storage_bytes < storage_kib_min << 10 {

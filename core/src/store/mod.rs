@@ -44,7 +44,8 @@ pub struct Store<V: Vfs> {
     backend: Backend<V>,
 }
 
-/// Matches test `HAS_RAW_STORE` too, so that firmware on flash links no code that writes files.
+/// Where a store keeps its keys. Each `match` on it also tests `HAS_RAW_STORE`, so that firmware on flash
+/// links no code that writes files.
 #[allow(clippy::large_enum_variant, reason = "a program has one store, which need not be on the heap")]
 enum Backend<V: Vfs> {
     Raw(Box<dyn RawStore>),
@@ -112,7 +113,7 @@ impl<V: Vfs> Store<V> {
     /// # Errors
     /// As [`Store::batch`].
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
-        // Before the value is copied.
+        // Check the lengths before the value is copied.
         self.limits.check_entry(key.len(), value.len())?;
         self.batch(Batch::new().set(key, value))
     }

@@ -25,7 +25,7 @@ pub(super) fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..len as usize)
 }
 
-/// The first page of `pairs`. It ends before damage, which the next page reports.
+/// Encodes the first page of `pairs`. The page ends before corrupt data, which the next page reports.
 pub(super) fn fill(pairs: &mut Pairs<'_>) -> Result<Vec<u8>> {
     let mut page = Vec::new();
     while page.len() < PAGE_BYTES {

@@ -27,7 +27,7 @@ fn unpoisoned<T>(result: LockResult<T>) -> T {
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(sync::Mutex<T>);
 
-/// Empty only inside a wait, which takes the guard of `std` by value.
+/// The guard of a `Mutex`. It is empty only inside a wait, which takes the guard of `std` by value.
 pub struct MutexGuard<'a, T: ?Sized>(Option<sync::MutexGuard<'a, T>>);
 
 const HELD: &str = "the guard is empty only inside a wait";
@@ -77,8 +77,9 @@ impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
 #[derive(Debug, Default)]
 pub struct Condvar {
     inner: sync::Condvar,
-    /// Saves the system call of a notification that nobody waits for. A waiter counts itself while it holds
-    /// the mutex, so a notifier that changed the condition under that mutex sees it.
+    /// The number of waiting threads, which saves the system call of a notification that nobody waits for. A
+    /// waiter counts itself while it holds the mutex, so a notifier that changed the condition under that
+    /// mutex sees it.
     waiters: AtomicUsize,
 }
 
@@ -118,8 +119,9 @@ impl Condvar {
     }
 }
 
-/// In `std`, a queued writer blocks new readers, so a recursive read would deadlock. Here a writer queues
-/// only while there is no recursive reader, and admits none until it has the lock.
+/// A reader-writer lock that allows recursive reads. In `std`, a queued writer blocks new readers, so a
+/// recursive read would deadlock. Here a writer queues only while there is no recursive reader, and admits
+/// none until it has the lock.
 #[derive(Debug, Default)]
 pub struct RwLock<T> {
     inner: sync::RwLock<T>,
@@ -168,7 +170,8 @@ impl<T> RwLock<T> {
         RwLockReadGuard { guard: unpoisoned(self.inner.read()), _counted: None }
     }
 
-    /// Nests only inside other recursive reads. Inside [`RwLock::read`], it deadlocks with a waiting writer.
+    /// Takes a read lock that may nest, but only inside other recursive reads. Inside [`RwLock::read`], it
+    /// deadlocks with a waiting writer.
     pub fn read_recursive(&self) -> RwLockReadGuard<'_, T> {
         *self.recursive.count.lock() += 1;
         let counted = Counted(&self.recursive);

@@ -8,7 +8,8 @@ type Cell<T> = spin::Once<T>;
 #[cfg(feature = "std")]
 type Cell<T> = std::sync::OnceLock<T>;
 
-/// Empty until a [`Lazy::get_or_try`] succeeds; afterwards a read is one load.
+/// A lazily initialized value. It is empty until a [`Lazy::get_or_try`] succeeds; afterwards a read is one
+/// load.
 pub(crate) struct Lazy<T> {
     cell: Cell<T>,
     /// Held while the value is made, so that it is made once and nobody waits in a spin.

@@ -28,7 +28,7 @@ pub struct Mutex<T>(base::Mutex<T>);
 
 /// As `parking_lot::MutexGuard`.
 pub struct MutexGuard<'a, T> {
-    /// To lock it again after a wait.
+    /// The mutex, kept to lock it again after a wait.
     #[cfg(shuttle)]
     mutex: &'a Mutex<T>,
     held: Option<base::MutexGuard<'a, T>>,
@@ -65,7 +65,7 @@ impl<T> Mutex<T> {
         }
     }
 
-    /// Needs no lock.
+    /// Returns the value mutably, which needs no lock.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(|poisoned| poisoned.into_inner())
     }

@@ -51,7 +51,7 @@ fn interrupted() -> Error {
     Error::Other { kind: ErrorKind::ReadOnly, message: "a panic interrupted an operation".into() }
 }
 
-/// Sets its flag if a panic drops it.
+/// A guard that sets its flag if it is dropped by a panic.
 pub(crate) struct PanicWatch<'a>(Option<&'a PanicFlag>);
 
 impl Drop for PanicWatch<'_> {
@@ -82,7 +82,7 @@ impl<T> WatchedMutex<T> {
 }
 
 pub(crate) struct WatchedGuard<'a, T> {
-    /// First, so that it is dropped under the lock.
+    /// Declared first, so that it is dropped under the lock.
     _watch: PanicWatch<'a>,
     guard: MutexGuard<'a, T>,
 }

@@ -22,7 +22,7 @@ pub struct Block {
     uses: AtomicU8,
 }
 
-/// The struct, and the counts of its `Arc`.
+/// The memory of a block besides its bytes: the struct, and the counts of its `Arc`.
 const BLOCK_OVERHEAD_BYTES: usize = size_of::<Block>() + 2 * size_of::<usize>();
 
 /// Cap on the hit counter.
@@ -72,7 +72,7 @@ pub(super) struct VerifiedBlock<'a> {
 }
 
 impl<'a> VerifiedBlock<'a> {
-    /// `stored` includes the trailer.
+    /// Verifies the checksum of `stored`, which includes the trailer.
     #[inline]
     pub(super) fn new(stored: &'a [u8], origin: BlockOrigin<'a>) -> Result<Self> {
         let (tag, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
@@ -125,7 +125,8 @@ impl Block {
         Self { bytes, layout, uses: AtomicU8::new(0) }
     }
 
-    /// Holds other bytes for the cache. It must not be searched.
+    /// Wraps bytes that are not a data block, so that the cache can hold them. The result must not be
+    /// searched.
     pub(super) fn without_entries(bytes: Vec<u8>) -> Self {
         Self::new(bytes, Layout::NO_ENTRIES)
     }

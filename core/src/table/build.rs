@@ -64,11 +64,12 @@ pub struct TableBuilder<F: VfsFile> {
     path: String,
     options: TableOptions,
     families: Option<Arc<ByFamily>>,
-    /// The options for the column family of the last key.
+    /// The block size for the column family of the last key.
     block_bytes: usize,
+    /// The codec for that column family.
     compression: Compression,
     uid: u128,
-    /// Bytes not yet written; the block in work is at their end.
+    /// Bytes not yet written; the block being built is at their end.
     out: Vec<u8>,
     /// File offset of `out[0]`.
     written: u64,
@@ -78,6 +79,7 @@ pub struct TableBuilder<F: VfsFile> {
     backoff: Backoff,
     block: BlockBuilder,
     block_open: bool,
+    /// Whether the open block starts with more entries of the previous block's last key.
     block_continues: bool,
     seq_base: Seq,
     seq_width: u8,
@@ -89,8 +91,10 @@ pub struct TableBuilder<F: VfsFile> {
     last_key: KeyBuf,
     last_stamp: Option<(Version, Seq)>,
     ranges: Vec<RangeDelete>,
+    /// The bytes of value-log records that the table points to, by bucket and segment.
     live: BTreeMap<(u16, u32), u64>,
-    /// Entries that differ only in their expiry share a record, which counts once.
+    /// The previous value pointer. Entries that differ only in their expiry share a record, which counts
+    /// once.
     last_pointer: Option<ValuePtr>,
     props: TableProps,
     all_values_expire: bool,

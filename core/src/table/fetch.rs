@@ -151,8 +151,8 @@ impl<V: Vfs> Table<V> {
         Ok(Decoded::Whole(self.cache(partition, i, Arc::new(block))))
     }
 
-    /// Asks the cache before it decodes block `i`, because the rest of a refused block would be decompressed
-    /// for nobody.
+    /// Decodes block `i`, and caches it if it is admitted. It asks the cache first, because a refused block
+    /// need only be decompressed up to `only_key`.
     fn decode(
         &self,
         partition: &Partition,
@@ -239,7 +239,8 @@ impl<V: Vfs> Table<V> {
         Ok(block)
     }
 
-    /// The index was checked against the length of the file, and so is `len`.
+    /// Reads `len` stored bytes at `offset`. `len` is safe to allocate: it comes from the index, which was
+    /// checked against the length of the file.
     pub(super) fn read_stored(&self, offset: u64, len: usize, tier: ReadTier) -> Result<Vec<u8>> {
         tier.check_len(len)?;
         let mut stored = Vec::new();

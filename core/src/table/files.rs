@@ -41,6 +41,7 @@ struct Inner {
     slots: Vec<Arc<Slot>>,
     /// Maps a key to its index in `slots`.
     by_key: HashTable<(u64, usize)>,
+    /// The hand of the CLOCK algorithm: an index into `slots`.
     hand: usize,
 }
 
@@ -106,7 +107,7 @@ pub(super) struct ClosedTable<V> {
 }
 
 impl<V: Vfs> ClosedTable<V> {
-    /// `None` unless an open file shows that reads can overlap.
+    /// Creates a loader for a closed table. Returns `None` unless an open file shows that reads can overlap.
     pub fn of(fs: &V, path: &str, shared: &Arc<TableShared>, key: u64) -> Option<Self> {
         let overlaps = can_overlap_reads(&*shared.files.inner.lock().slots.first()?.file);
         let removals = shared.files.removals.load(Ordering::SeqCst);

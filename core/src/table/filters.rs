@@ -29,7 +29,7 @@ use crate::read::budget::ReadTier;
 use crate::sync::{AtomicBool, AtomicU32, Mutex, MutexGuard, Ordering};
 use crate::vfs::Vfs;
 
-/// A multiple of the size of a filter's line.
+/// The size of a filter partition. It is a multiple of the size of a filter's line.
 const PARTITION_BYTES: u64 = if cfg!(test) { 128 } else { 16 << 10 };
 /// About what one search without a filter reads, in bytes.
 const SEARCH_BYTES: u32 = 4 << 10;
@@ -114,6 +114,7 @@ struct State {
     pinned_bytes: usize,
     /// The size of all partitioned filters, in memory or not.
     partitioned_bytes: u64,
+    /// Borrowed memory, which adds to the capacity.
     loan: usize,
     reloads: u64,
 }
@@ -292,7 +293,7 @@ impl<V: Vfs> Table<V> {
         Ok(answer)
     }
 
-    /// Only a read that may wait does the first load.
+    /// Returns the table's filter, and loads it on first use. Only a read that may wait does that load.
     #[inline]
     pub(super) fn filter_from(&self, tier: ReadTier) -> Result<&TableFilter> {
         match self.filter.get() {

@@ -30,7 +30,7 @@ pub(crate) struct Import {
     pub(crate) meta: TableMeta,
     footer: Footer,
     index: Vec<u8>,
-    /// Of the bytes so far.
+    /// The checksum of the bytes copied so far.
     checksum: u32,
 }
 

@@ -19,7 +19,8 @@ use crate::error::{Error, Result};
 use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
-/// A partition of this many blocks takes about as much memory as one block. Unit tests cross more boundaries.
+/// Blocks per index partition. A partition then takes about as much memory as one block. Unit tests use
+/// fewer, to cross more boundaries.
 const PARTITION_BLOCKS: usize = if cfg!(test) { 3 } else { 64 };
 /// The memory of one block's entry and cache slot, without its separator.
 const ENTRY_BYTES: usize = 20 + size_of::<BlockSlot>();
@@ -35,7 +36,7 @@ pub(super) struct Partition {
     /// Whether it displaced another partition. It will then probably be evicted before its blocks are read
     /// again.
     pub(super) is_contended: bool,
-    /// Numbered from `first`.
+    /// The cache slots of its blocks, numbered from `first`.
     pub(super) cached: Arc<BlockSlots>,
 }
 
@@ -204,7 +205,7 @@ impl IndexReader {
         Self { tier, fills_cache, last: None }
     }
 
-    /// Lets go of the table.
+    /// Releases the partition that it keeps.
     #[inline]
     pub(super) fn reset(&mut self) {
         self.last = None;

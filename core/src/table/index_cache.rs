@@ -15,6 +15,7 @@ use super::TableShared;
 use super::index::Partition;
 use super::ring::{Cached, Evicted, Ring, Slots};
 
+/// Whole indexes are pinned up to `1 / WHOLE_SHARE` of the cache.
 const WHOLE_SHARE: usize = 8;
 /// Partitions may take this much even if the block cache is smaller, or disabled.
 const PARTITIONS_BYTES_MIN: usize = 128 << 10;

@@ -54,7 +54,7 @@ struct Shard {
     index_misses: AtomicU64,
 }
 
-/// The sums.
+/// The totals of all reads, sharded to avoid contention.
 #[derive(Default)]
 pub(super) struct LookupCounters {
     shards: [Shard; SHARDS],

@@ -15,7 +15,7 @@ use nokv_formats::Malformed;
 use nokv_formats::block::LazyPayload;
 
 const MATCH_BYTES_MIN: usize = 4;
-/// In a token, the value that is followed by more.
+/// The value of a token's half that says that more length bytes follow.
 const LONG: usize = 15;
 /// Short literals and matches are copied as arrays of these sizes, which needs no call. What they overwrite
 /// behind their end is not decoded yet.
@@ -23,9 +23,9 @@ const SHORT_LITERAL_BYTES: usize = 16;
 const SHORT_MATCH_BYTES: usize = LONG - 1 + MATCH_BYTES_MIN;
 
 pub(super) struct PartialDecoder<'a> {
-    /// The sequences that are left.
+    /// The compressed sequences that are not decoded yet.
     input: &'a [u8],
-    /// As long as the whole payload.
+    /// The output buffer, allocated at the length of the whole payload.
     output: Vec<u8>,
     decoded_bytes: usize,
 }
@@ -38,7 +38,7 @@ impl<'a> PartialDecoder<'a> {
         Self { input, output, decoded_bytes: 0 }
     }
 
-    /// The payload, as far as it was asked for. The rest has any bytes.
+    /// Returns the payload. It is valid as far as it was decoded; the rest has arbitrary bytes.
     pub(super) fn into_output(self) -> Vec<u8> {
         self.output
     }
@@ -85,7 +85,7 @@ fn read_length(input: &mut &[u8], mut length: usize) -> Option<usize> {
     Some(length)
 }
 
-/// Returns the new end of the output.
+/// Copies the literals of a sequence to `output[at..]`. Returns the new end of the output.
 #[inline(always)]
 fn copy_literals(input: &mut &[u8], count: usize, output: &mut [u8], at: usize) -> Option<usize> {
     let free = output.get_mut(at..)?;
@@ -102,7 +102,7 @@ fn copy_literals(input: &mut &[u8], count: usize, output: &mut [u8], at: usize) 
     Some(at + count)
 }
 
-/// Returns the new end of the output.
+/// Copies the match of a sequence to `output[at..]`. Returns the new end of the output.
 #[inline(always)]
 fn copy_match(input: &mut &[u8], length: usize, output: &mut [u8], at: usize) -> Option<usize> {
     let (distance, rest) = input.split_first_chunk()?;

@@ -16,7 +16,8 @@ use crate::vfs::{Vfs, VfsFile};
 pub(super) struct MappedFile(Arc<dyn VfsFile>);
 
 impl MappedFile {
-    /// `None` if this handle has no map of these bytes. A read call then finds out why.
+    /// Returns `len` mapped bytes at `offset`, or `None` if this handle has no map of them. A read call then
+    /// finds out why.
     #[inline]
     pub(super) fn bytes_at(&self, offset: u64, len: usize) -> Option<&[u8]> {
         let bytes = self.0.map_for_reading()?.get(usize::try_from(offset).ok()?..)?.get(..len)?;

@@ -82,7 +82,7 @@ impl TableShared {
         }
     }
 
-    /// The same with filters bounded to `bytes`; 0 = no bound.
+    /// Limits the memory of filters to `bytes`; 0 = no bound.
     #[must_use]
     pub fn with_filter_bytes(mut self, bytes: usize) -> Self {
         self.filters = FilterCache::new(bytes);

@@ -38,7 +38,7 @@ pub struct Table<V: Vfs> {
     /// Cached sum of the referenced value-log bytes, whose per-segment list may be long.
     value_bytes: u64,
     pub(super) shared: Arc<TableShared>,
-    /// `None` outside a database. Not in `shared`, which may serve several.
+    /// Where failed reads are reported; `None` outside a database. Not in `shared`, which may serve several.
     faults: Option<Arc<ReadFaults>>,
     key: u64,
     shortcut: super::files::Shortcut,
@@ -297,7 +297,8 @@ impl<V: Vfs> Table<V> {
         })
     }
 
-    /// As [`Table::loaded`]. Only a read that may wait does the first load, which opens the file.
+    /// Returns the loaded sections, like [`Table::loaded`]. Only a read that may wait does the first load,
+    /// which opens the file.
     #[inline]
     pub(super) fn loaded_from(&self, tier: ReadTier) -> Result<&Loaded> {
         match self.loaded.get() {

@@ -85,7 +85,7 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
     Ok(found)
 }
 
-/// Bytes that cannot be read are zeros.
+/// Reads the whole file, with zeros in place of bytes that cannot be read.
 fn read_best_effort<V: Vfs>(fs: &V, path: &str) -> Result<Vec<u8>> {
     let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
     let size = file.size().at("size", path)?;
@@ -183,7 +183,7 @@ fn may_be_block(rest: &[u8]) -> bool {
     is_plain || split_raw_len(rest).is_ok_and(|(raw_len, _)| raw_len > HEADER_BYTES)
 }
 
-/// Where the block or section that starts at `at` ends: where its checksum is right.
+/// Finds the end of the block or section that starts at `at`, by searching for a matching checksum.
 fn sealed_end(bytes: &[u8], at: usize, uid: u128) -> Option<usize> {
     let mut origin = [0; 24];
     origin[..16].copy_from_slice(&uid.to_le_bytes());
@@ -207,6 +207,7 @@ struct Walk<'a> {
     meta: &'a TableMeta,
     take: Take<'a>,
     last: KeyBuf,
+    /// The version and seq of the last delivered entry; `None` before the first.
     stamp: Option<(Version, Seq)>,
     /// Whether entries may have been skipped since `last`.
     in_gap: bool,

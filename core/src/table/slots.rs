@@ -20,7 +20,7 @@ pub(super) struct BlockSlots {
     /// The partition's unique cache key.
     pub(super) table: u64,
     blocks: Box<[BlockSlot]>,
-    /// Where they are charged.
+    /// The cache shards to which the blocks are charged.
     shards: Arc<Shards>,
 }
 
@@ -145,7 +145,7 @@ const START_BYTES: usize = 6 * LINE_BYTES;
 const END_BYTES: usize = LINE_BYTES + 1;
 
 impl BlockSlots {
-    /// For a table of `blocks` blocks, none of them cached.
+    /// Creates empty slots for a table of `blocks` blocks.
     pub(super) fn new(shards: Arc<Shards>, table: u64, blocks: usize) -> Arc<Self> {
         Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockSlot::default()).collect(), shards })
     }

@@ -67,7 +67,7 @@ impl ValueProfile {
 }
 
 impl<V: Vfs> Table<V> {
-    /// Whether it matters to a size where its separated values are.
+    /// Whether its separated values are large enough that their distribution matters to a size estimate.
     pub(crate) fn has_many_values(&self) -> bool {
         self.value_bytes() > self.meta().file_bytes / ERROR_SHARE
     }

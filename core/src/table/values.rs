@@ -25,23 +25,25 @@ use crate::error::Result;
 use crate::read::point::Value;
 use crate::sync::Lazy;
 
-/// Spare capacity of this size saves a cached value a copy.
+/// The size of a tag. A buffer with this much spare capacity can be cached without a copy.
 pub(crate) const TAG_BYTES: usize = VALUE_PTR_BYTES + 16;
-/// The slots take up to 3 % of the cache's capacity, beside it.
+/// There is one slot for this many bytes of cache. The slots take up to 3 % of the cache's capacity, in
+/// addition to it.
 const CACHE_BYTES_PER_SLOT: usize = 1 << 10;
 /// The slots that are allocated together, at their first use.
 const CHUNK_SLOTS: usize = 256;
 const CHUNKS_MAX: usize = 1 << 16;
 /// The slots among which a value may choose.
 const WAYS: usize = 2;
-/// A larger value would displace a good part of a shard, so it is cached beside them.
+/// The largest value that takes a slot. A larger one would displace a good part of a shard, so it is cached
+/// outside the shards.
 const SLOT_BYTES_MAX: usize = 256 << 10;
 
 pub(super) type Tag = [u8; TAG_BYTES];
 
 /// The cached values of one engine.
 pub(crate) struct CachedValues {
-    /// The engine's first read of the value log fixes their number.
+    /// The chunks of slots. The engine's first read of the value log fixes their number.
     slots: Lazy<Vec<Lazy<Arc<BlockSlots>>>>,
     large: Lazy<LargeOwner>,
 }

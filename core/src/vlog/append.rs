@@ -14,11 +14,11 @@ use crate::error::{Error, IoContext, IoOp, Result};
 use crate::sync::{Arc, Ordering};
 use crate::vfs::{Vfs, VfsFile};
 
-/// No larger buffer is pooled, and no larger value is copied.
+/// The size limit for a pooled buffer, and for a value that is copied into one.
 const SPARE_BUFFER_BYTES: usize = 1 << 20;
 
-/// Adjacent records that have their place in a segment, and are not written yet. Holding the segment keeps
-/// its length from being recorded as final.
+/// Adjacent records whose space in a segment is reserved, and that are not written yet. Holding the segment
+/// keeps its length from being recorded as final.
 struct Extent<V: Vfs> {
     segment: Arc<Segment<V>>,
     offset: u64,
@@ -78,8 +78,8 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
 }
 
 impl<V: Vfs> Drop for BulkAppender<'_, V> {
-    /// Unwritten records leave a hole, at which a scan of the segment ends. So nothing more is appended after
-    /// it.
+    /// Seals the head of each bucket with unwritten records. They leave a hole, at which a scan of the
+    /// segment ends, so nothing more may be appended after it.
     fn drop(&mut self) {
         if crate::sync::is_unwinding() {
             return;
@@ -96,7 +96,7 @@ fn encode_head(ptr: &ValuePtr, record: Record<'_>, out: &mut Vec<u8>) {
 }
 
 impl<V: Vfs> ValueLog<V> {
-    /// As [`ValueLog::append`], for a value that may be compressed.
+    /// Appends a value like [`ValueLog::append`], but one that may be compressed.
     pub(super) fn append_stored(
         &self,
         key: KeyRef<'_>,

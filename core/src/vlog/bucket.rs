@@ -24,7 +24,7 @@ pub(super) struct Bucket<V: Vfs> {
     pub(super) entries: u32,
     /// Marks of the head, ascending.
     marks: Vec<u64>,
-    /// No longer heads, but not synced since their last append.
+    /// Segments that are no longer heads, but have not been synced since their last append.
     pub(super) unsynced: Vec<Arc<Segment<V>>>,
     /// All segments but the head, with their lengths.
     pub(super) sealed: BTreeMap<u32, u64>,

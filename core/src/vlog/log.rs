@@ -65,7 +65,8 @@ pub struct SegmentInfo {
     pub size: u64,
     /// Whether this is the bucket's head segment.
     pub head: bool,
-    /// Takes no appends and was synced since the last: `size` is final, and may be recorded as such.
+    /// Whether the segment takes no appends and was synced since the last one. `size` is then final, and may
+    /// be recorded as such.
     pub settled: bool,
 }
 
@@ -103,16 +104,18 @@ pub struct ValueLog<V: Vfs> {
     creation_locks: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
-    /// Shared with loaders. A panic leaves at most a file closed.
+    /// The open files of sealed segments, shared with loaders. A panic leaves at most a file closed.
     pub(super) sealed: AssertUnwindSafe<Arc<SealedFiles<V>>>,
     pub(super) buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
     /// Segments that the previous process may not have synced, with the offset from which to rewrite them
     /// before a sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
+    /// Whether a failed write or sync has closed the log to appends.
     pub(super) dead: AtomicBool,
-    /// The number of appends whose pointers may enter the WAL, and of those that are durable. The values of
-    /// the previous process count as one.
+    /// The number of appends whose pointers may enter the WAL. The values of the previous process count as
+    /// one.
     pub(super) logged: AtomicU64,
+    /// How many of the `logged` appends are durable.
     pub(super) logged_durable: AtomicU64,
     /// Unreported rotation events, and a lock-free flag for their presence.
     rotations: Mutex<Vec<Rotation>>,
@@ -249,7 +252,8 @@ impl<V: Vfs> ValueLog<V> {
         .inspect(|_| self.note_logged())
     }
 
-    /// Call after an append, before its pointer enters the WAL.
+    /// Counts an append that the WAL will point to. Call it after the append, before its pointer enters the
+    /// WAL.
     pub(crate) fn note_logged(&self) {
         self.logged.fetch_add(1, Ordering::AcqRel);
     }
@@ -380,14 +384,16 @@ impl<V: Vfs> ValueLog<V> {
         self.sealed.open((bucket, segment)).map(Source::Sealed)
     }
 
-    /// The next append of every bucket starts a new segment. For a checkpoint and before collecting a head.
+    /// Seals all heads, so that the next append of every bucket starts a new segment. Used for a checkpoint
+    /// and before collecting a head.
     pub fn seal_heads(&self) {
         for state in &self.buckets {
             state.lock().seal();
         }
     }
 
-    /// The next append of the bucket starts a new segment; false if `segment` is not its head.
+    /// Seals `segment`, so that the bucket's next append starts a new one. Returns false if `segment` is not
+    /// its head.
     pub fn seal_head(&self, bucket: u16, segment: u32) -> bool {
         let Some(state) = self.buckets.get(usize::from(bucket)) else { return false };
         let mut state = state.lock();

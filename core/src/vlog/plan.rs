@@ -65,13 +65,13 @@ pub struct GcLoad {
 /// The GC concurrency allowed under the current load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GcPlan {
-    /// None: flushes and compactions need the disk.
+    /// GC must not run: flushes and compactions need the disk.
     Skip,
     /// GC may run.
     Run {
         /// Number of concurrent jobs; at least 1.
         parallelism: usize,
-        /// Fewer than the options allow, because of the load?
+        /// Whether the load has reduced it below what the options allow.
         reduced: bool,
     },
 }

@@ -18,8 +18,8 @@ type SegmentId = (u16, u32);
 pub(super) struct Reader<V: Vfs> {
     pub file: V::File,
     pub path: String,
-    /// Final, unless another process is the writer: a segment is read through this only after its last
-    /// append.
+    /// The length of the file. It is final unless another process is the writer, since a segment is read
+    /// through this only after its last append.
     pub size: u64,
     /// The [`Open::tick`] at its last use.
     used: AtomicU64,
@@ -43,7 +43,7 @@ pub(super) struct SealedFiles<V: Vfs> {
     dir: String,
     db_id: u64,
     open_max: usize,
-    /// Replaced under the lock of `state`.
+    /// The open readers. Replaced as a whole under the lock of `state`.
     open: ArcCell<Open<V>>,
     state: Mutex<State>,
 }
@@ -138,7 +138,7 @@ impl<V: Vfs> SealedFiles<V> {
     }
 }
 
-/// A segment that was open before. It may be deleted at any time.
+/// A loader for a segment that was open before and is now closed. The segment may be deleted at any time.
 pub(super) struct ClosedSegment<V: Vfs>(Arc<SealedFiles<V>>, SegmentId);
 
 impl<V: Vfs> ClosedSegment<V> {

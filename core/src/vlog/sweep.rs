@@ -37,7 +37,7 @@ pub(crate) struct SweepLimits {
     pub(crate) moved_bytes_max: u64,
     /// The size of the segments that are not offered. They count as live.
     pub(crate) kept_bytes: u64,
-    /// Writes are about to be refused, so the tables are rewritten at any price.
+    /// Whether writes are about to be refused, so that the tables are rewritten at any price.
     pub(crate) is_last_resort: bool,
 }
 
@@ -49,11 +49,13 @@ struct Price {
 }
 
 impl Price {
+    /// Whether the freed bytes are at least `per_mille` thousandths of the freed and written bytes together.
     fn reaches(self, per_mille: u64) -> bool {
         u128::from(self.freed) * 1000
             >= (u128::from(self.freed) + u128::from(self.written)) * u128::from(per_mille)
     }
 
+    /// Whether this sweep writes less per freed byte than `other`.
     fn is_below(self, other: Self) -> bool {
         u128::from(self.written) * u128::from(other.freed)
             < u128::from(other.written) * u128::from(self.freed)

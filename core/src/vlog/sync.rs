@@ -151,7 +151,7 @@ impl<V: Vfs> ValueLog<V> {
     }
 }
 
-/// The caller holds `sync_lock`.
+/// Syncs a segment if it has unsynced appends. The caller holds `sync_lock`.
 fn sync_segment<V: Vfs>(segment: &Segment<V>) -> Result<()> {
     let written = segment.written.load(Ordering::Acquire);
     if written != segment.synced.load(Ordering::Acquire) {

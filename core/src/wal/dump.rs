@@ -20,9 +20,9 @@ use crate::vfs::{Anchor, Vfs};
 /// How a log ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EndState {
-    /// At zeros or at the end of its last segment.
+    /// The log ends at zeros or at the end of its last segment.
     Clean,
-    /// At an append that was interrupted: opening for writing removes it.
+    /// The log ends at an interrupted append, which opening for writing removes.
     TornTail {
         /// The segment.
         segment: u32,
@@ -33,7 +33,7 @@ pub enum EndState {
         /// Valid records after it, which are truncated too.
         whole_records_behind: u64,
     },
-    /// At corruption, which makes opening for writing fail.
+    /// The log ends at corruption, which makes opening for writing fail.
     Damage {
         /// The segment.
         segment: u32,
@@ -129,6 +129,7 @@ pub struct Dump<V: Vfs> {
     end: EndState,
     bytes: Vec<u8>,
     loaded: Option<usize>,
+    /// The index in `segments` of the segment being read.
     which: usize,
     offset: usize,
     ordinal: u64,

@@ -33,7 +33,7 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Reads beyond the header only if that is not a segment's.
+    /// Determines the origin of a file. Reads beyond the header only if that is not a segment's.
     pub fn of<F: VfsFile>(frames: &mut Frames<F>) -> Result<Self> {
         let magic = MAGIC.to_le_bytes();
         let head = frames.bytes(0, HEADER_BYTES)?;

@@ -56,12 +56,12 @@ pub(crate) struct Segment<V: Vfs> {
     header: Mutex<SegmentHeader>,
     /// A lock-free copy of the header field, read on every append.
     first_log_index: AtomicU64,
-    /// Everything before this is durable. Written by the holder of the flush lock only.
+    /// The offset before which everything is durable. Written by the holder of the flush lock only.
     flushed: AtomicU64,
-    /// Zeros were stored up to here. Written under the append lock only.
+    /// The offset up to which zeros were stored. Written under the append lock only.
     zeroed: AtomicU64,
     syncs: AtomicU64,
-    /// Pages were populated up to here; the capacity if that is unsupported.
+    /// The offset up to which pages were populated; the capacity if that is unsupported.
     populated: AtomicU64,
 }
 
@@ -313,7 +313,7 @@ impl<V: Vfs> Segment<V> {
         Ok(())
     }
 
-    /// Seals: data durable, then a header that says so, then the header durable.
+    /// Seals the segment: syncs the data, marks the header as sealed, then syncs the header.
     pub fn seal(&self, end: u64, entries: u64, now_ns: u64) -> Result<()> {
         // ORDER: the header may say "sealed" only about bytes that are durable.
         self.flush(end)?;

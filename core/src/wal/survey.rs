@@ -143,7 +143,7 @@ pub(crate) struct Surveyed {
     pub links: u32,
     pub origin: Origin,
     pub header: core::result::Result<SegmentHeader, Malformed>,
-    /// Was the header damaged, and made up from the records?
+    /// Whether the header was corrupt, and has been rebuilt from the records.
     pub header_rebuilt: bool,
     /// The header's raw first log index, even if its checksum failed.
     pub raw_first_index: u64,
@@ -284,7 +284,8 @@ pub(crate) fn is_old_record(payload: &[u8], at: Position) -> bool {
     Envelope::decode(payload).is_ok_and(|(old, _)| old.at.offset == at.offset && old.at.segment < at.segment)
 }
 
-/// A sealed segment must end where its header says, an active one not before.
+/// Reports damage if the records contradict the header: a sealed segment must end where its header says, an
+/// active one not before.
 fn header_end_mismatch(s: &Surveyed) -> Option<Damage> {
     let header = s.header.as_ref().ok()?;
     let wrong = if header.is_sealed() {
@@ -312,11 +313,11 @@ fn lost_tail(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
 /// Where a log's records end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// At the end of the last segment, or before zeros.
+    /// The records end at the end of the last segment, or before zeros.
     Clean,
-    /// At a torn tail: an unsynced append interrupted by a crash.
+    /// The records end at a torn tail: an unsynced append interrupted by a crash.
     Torn { segment: u32, damage: Damage, behind: u64 },
-    /// At corruption.
+    /// The records end at corruption.
     Corrupt { segment: u32, damage: Damage, behind: u64 },
 }
 

@@ -12,7 +12,7 @@ use nokv_formats::{CfId, KeyRef, Kind, NEVER, Seq, Version};
 use crate::error::{Error, Result};
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// "No write has touched `key` after `since`": checked when the batch is committed.
+/// A condition that is checked when the batch is committed: no write has touched `key` after `since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Precondition<'a> {
     /// The key.
@@ -21,12 +21,12 @@ pub struct Precondition<'a> {
     pub since: Seq,
 }
 
-/// "No write has touched a key of `start..end` after `since`".
+/// A precondition on a range: no write has touched a key of `start..end` after `since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RangeCondition {
     pub(crate) cf: CfId,
     pub(crate) start: Vec<u8>,
-    /// `None`: to the end of the family.
+    /// The exclusive end key; `None` extends the range to the end of the family.
     pub(crate) end: Option<Vec<u8>>,
     pub(crate) since: Seq,
 }
@@ -58,7 +58,8 @@ pub struct WriteBatch {
     family_max: CfId,
     conditions: Vec<KeyCondition>,
     condition_keys: Vec<u8>,
-    /// Boxed, so that other batches pay one word and one comparison.
+    /// The preconditions from range reads. Boxed, so that batches without them pay one word and one
+    /// comparison.
     pub(crate) scans: Option<Box<ScanConditions>>,
     /// See [`WriteBatch::use_reserve`].
     pub(crate) uses_reserve: bool,

@@ -29,7 +29,7 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Everything up to `published` is visible; the next ticket is 0.
+    /// Creates a publisher for which everything up to `published` is visible, and the next ticket is 0.
     pub fn new(published: Seq) -> Self {
         Self {
             done: (0..RING).map(|_| AtomicU64::new(0)).collect::<Vec<_>>().into_boxed_slice(),

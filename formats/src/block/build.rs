@@ -40,7 +40,8 @@ pub struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// A restart every `restart_interval` keys (at least 1), or sooner where entries are long.
+    /// Creates a builder that writes a restart every `restart_interval` keys (at least 1), or sooner where
+    /// entries are long.
     pub fn new(restart_interval: u32) -> Self {
         Self { restart_interval: restart_interval.max(1), ..Self::default() }
     }

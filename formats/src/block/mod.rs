@@ -94,8 +94,8 @@ impl Codec {
     }
 }
 
-/// The checksum that a block's trailer holds: `body` is everything before the trailer's CRC.
-/// The checksum of a block that starts with `body`. [`crc::extend`] adds further bytes.
+/// Computes the checksum that a block's trailer holds, where `body` is everything before the trailer's CRC.
+/// For a block that only starts with `body`, [`crc::extend`] adds the further bytes.
 #[doc(hidden)]
 pub fn checksum(uid: u128, offset: u64, body: &[u8]) -> u32 {
     let mut origin = [0; 24];

@@ -16,7 +16,7 @@ use crate::key::{CfId, KeyRef};
 const END_OF_ENTRIES: u8 = HEADER_BYTES as u8;
 const _: () = assert!(END_OF_ENTRIES & KIND_MASK == 0);
 
-/// The flags and three varints of 32 bits.
+/// The longest head of an entry: the flags and three varints of 32 bits.
 const HEAD_BYTES_MAX: usize = 1 + 3 * 5;
 
 /// A payload whose bytes become known from the start on.
@@ -28,9 +28,9 @@ pub trait LazyPayload {
 
 /// The result of [`find_in_prefix`].
 pub struct Prefix {
-    /// Good only for reading the entries of the key.
+    /// A layout that is valid only for reading the entries of the key.
     pub layout: Layout,
-    /// The first one of those.
+    /// The key's first entry, if the block has the key.
     pub entry: Option<Entry>,
 }
 

@@ -49,14 +49,14 @@ impl Layout {
         Self { entries_end: entries_end as u32, restarts, buckets, ..start }.with_first_entry(payload)
     }
 
-    /// As [`Layout::parse`], without reading the tail. The entries end where they would before the shortest
-    /// tail.
+    /// Parses a layout like [`Layout::parse`], but without reading the tail. The entries end where they would
+    /// before the shortest tail.
     pub(super) fn parse_start(payload: &[u8]) -> Result<Self, Malformed> {
         let start = Self::parse_header(payload)?;
         start.ending_at(payload.len().saturating_sub(4 + TAIL_BYTES)).with_first_entry(payload)
     }
 
-    /// `entries_end` must lie within the payload.
+    /// Returns this layout with another end of the entries. `entries_end` must lie within the payload.
     pub(super) const fn ending_at(self, entries_end: usize) -> Self {
         Self { entries_end: entries_end as u32, ..self }
     }
@@ -107,6 +107,8 @@ pub struct Entry {
     flags: u8,
     kind: Kind,
     meta: u8,
+    /// The family for a restart entry; for another new key, the length of the prefix shared with the previous
+    /// key.
     a: u32,
     key_at: u32,
     value_at: u32,
@@ -193,7 +195,7 @@ fn varint_u32(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
 }
 
 impl<'a> BlockRef<'a> {
-    /// `layout` was parsed from `bytes`.
+    /// Pairs a payload with its layout, which must have been parsed from `bytes`.
     #[inline]
     pub const fn new(bytes: &'a [u8], layout: &'a Layout) -> Self {
         Self { bytes, layout }
@@ -363,7 +365,8 @@ impl<'a> BlockRef<'a> {
         self.fields(at, &self.head_of(flags, [a.into(), b.into()], value_len, fields_at)?).ok()
     }
 
-    /// The `N` bytes that start with the key bytes of `entry`, and the number of those, if they are no more.
+    /// Returns the `N` bytes that start at the key bytes of `entry`, and the length of those key bytes.
+    /// `None` if they are longer than `N`, or the payload ends before `N` bytes.
     #[doc(hidden)]
     #[inline(always)]
     pub fn padded_key_bytes<const N: usize>(&self, entry: &Entry) -> Option<(&'a [u8; N], usize)> {

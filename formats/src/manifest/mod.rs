@@ -71,7 +71,7 @@ pub enum Edit {
     AddTable {
         /// Its level.
         level: u8,
-        /// In the level's ingest set?
+        /// Whether it is in the level's ingest set.
         ingest: bool,
         /// The table.
         meta: Arc<TableMeta>,
@@ -82,7 +82,7 @@ pub enum Edit {
         id: TableId,
         /// The level it was in.
         level: u8,
-        /// Was it in the level's ingest set?
+        /// Whether it was in the level's ingest set.
         ingest: bool,
     },
     /// Log segments below this number are not needed any more.
@@ -138,7 +138,7 @@ pub enum Edit {
         bucket: u16,
         /// The segment.
         segment: u32,
-        /// Takes no more appends: `size` is final.
+        /// Whether the segment takes no more appends, so that `size` is final.
         sealed: bool,
         /// Length of the file in bytes, header included; at least this much if it is not sealed.
         size: u64,
@@ -156,7 +156,7 @@ pub enum Edit {
     RaftRemove {
         /// The group.
         group: u64,
-        /// That WAL position.
+        /// The WAL position before which its records are obsolete.
         before: Position,
     },
     /// Creates or updates a region.

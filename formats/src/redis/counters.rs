@@ -39,7 +39,7 @@ impl Totals {
     /// No keys.
     pub const ZERO: Self = Self { keys: 0, bytes: 0, expiring: 0, expiry_sum: 0, volatile_hashes: 0 };
 
-    /// The share of one expiry time.
+    /// The contribution of one key that expires at `unix_ms` to the totals.
     pub const fn of_expiry(unix_ms: u64) -> Self {
         Self { expiring: 1, expiry_sum: unix_ms as i128, ..Self::ZERO }
     }

@@ -22,12 +22,12 @@ pub const FILE_NAME: &str = "REDIS-REPAIR";
 const FORM: u8 = 1;
 const WHAT: &str = "key ranges that a repair has lost";
 
-/// Keys of which entries may have been lost.
+/// An inclusive key range in which entries may have been lost.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LostRange {
-    /// The first of them.
+    /// The first key of the range.
     pub first: KeyBuf,
-    /// The last of them.
+    /// The last key of the range.
     pub last: KeyBuf,
 }
 

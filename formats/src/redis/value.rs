@@ -1,4 +1,4 @@
-//! The decoder of a Redis key's stored value. It answers the value's type, its size and the rows that it
+//! The decoder of a Redis key's stored value. It reports the value's type, its size and the rows that it
 //! owns.
 //!
 //! Code outside the Redis server's keyspace asks this module, and does not interpret a [`Head`] or a type

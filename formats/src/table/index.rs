@@ -72,14 +72,14 @@ pub struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// A block of `stored_len` bytes, trailer included, was written; its last key is `last`.
+    /// Records a written block of `stored_len` bytes, trailer included, whose last key is `last`.
     pub fn block(&mut self, stored_len: u64, continues: bool, last: KeyRef<'_>) {
         debug_assert!(self.lens.len() == self.ends.len());
         self.lens.push(stored_len << 1 | u64::from(continues));
         joined(last, &mut self.last);
     }
 
-    /// The first key of the block that follows.
+    /// Sets the separator of the last block, given the first key of the block that follows.
     pub fn next_key(&mut self, key: KeyRef<'_>) {
         joined(key, &mut self.next);
         if self.last != self.next {
@@ -175,7 +175,7 @@ pub struct Index {
     rests: Vec<u8>,
     /// Start of each block in the file, and the end of the last.
     offsets: Vec<u64>,
-    /// One bit a block.
+    /// One bit for each block: whether its first key is the last key of the block before.
     continues: Vec<u64>,
 }
 
@@ -191,13 +191,14 @@ struct Run {
     common: Vec<u8>,
     /// The offset, after [`Index::common`], at which the separators first differ.
     skip: usize,
-    /// Eight bytes of each from there on.
+    /// The eight bytes of each separator from `skip` on.
     words: Words,
     /// The long stretches of equal words, in order. Their `common` continues this one.
     nested: Box<[Self]>,
 }
 
-/// Fewer ties are as quick to search by their separators.
+/// The fewest separators with equal words that form a nested run. Fewer are as quick to search by whole
+/// separators.
 const NESTED_SEPARATORS_MIN: usize = 32;
 const NESTED_DEPTH_MAX: u32 = 2;
 
@@ -395,8 +396,8 @@ impl Index {
         self.find_with_prefetch(key, |_| ())
     }
 
-    /// As [`Index::find`]. Before the last step it may pass the likely block numbers to `near`, for
-    /// prefetching.
+    /// Finds a block like [`Index::find`]. Before the last step it may pass the likely block numbers to
+    /// `near`, for prefetching.
     #[inline]
     pub fn find_with_prefetch(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
         let family = (key.cf.0, 4);

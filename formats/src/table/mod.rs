@@ -62,7 +62,7 @@ pub enum FooterError {
 /// The table footer, which locates each section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Footer {
-    /// Chosen when the table was built.
+    /// The table's unique id, chosen when it was built.
     pub uid: u128,
     /// End of the data blocks.
     pub blocks_end: u64,

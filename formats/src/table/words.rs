@@ -31,7 +31,7 @@ fn count_below(words: &[u64], target: u64) -> usize {
 }
 
 impl Words {
-    /// `words` must ascend.
+    /// Builds the tree over `words`, which must ascend.
     pub(super) fn new(mut words: Vec<u64>) -> Self {
         let mut rows = Vec::new();
         let len = words.len();

@@ -11,7 +11,7 @@ use crate::planted::{self, Checksum};
 
 /// Checksum and length in front of a payload.
 pub const FRAME_HEAD_BYTES: usize = 8;
-/// Head and trailer.
+/// The bytes of a frame's head and trailer together.
 pub const FRAME_OVERHEAD_BYTES: usize = FRAME_HEAD_BYTES + TRAILER.len();
 /// The marker that follows every payload.
 pub const TRAILER: [u8; 8] = [0xDE, 0xAD, 0xBE, 0xEF, 0xFE, 0xED, 0xFA, 0xCE];

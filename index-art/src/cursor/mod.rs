@@ -25,6 +25,7 @@ use crate::key::{Branch, TreeKey};
 use crate::node::{Any, InnerRef, LeafRef, Node, NodeRef};
 use crate::tree::Art;
 
+/// The most bytes of a value that are prefetched when the cursor arrives at its key.
 const VALUE_PREFETCH_BYTES: usize = 256;
 /// The depth of a path that needs no second allocation.
 const PATH_STEPS: usize = 12;
@@ -64,7 +65,7 @@ struct Step {
 /// A cursor over an [`Art`].
 pub struct ArtCursor {
     tree: Arc<Art>,
-    /// From the root to the leaf; nodes of `tree`.
+    /// The inner nodes of `tree` from the root to the leaf.
     path: Vec<Step>,
     /// A leaf of `tree`.
     leaf: Option<NonNull<Any>>,

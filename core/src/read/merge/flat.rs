@@ -70,12 +70,12 @@ pub(crate) trait Sources {
 
     fn go(&mut self, n: usize, direction: Direction, to: Move<'_>) -> Result<()>;
 
-    /// Makes [`Move::Key`] in all sources.
+    /// Applies [`Move::Key`] to all sources.
     fn seek_all(&mut self, direction: Direction, key: KeyRef<'_>) -> Result<()>;
 }
 
-/// A source with the start of its key, which decides most comparisons. Backwards, the bits of the key are
-/// inverted, so that the lower slot always comes first.
+/// A source's number and the prefix of its key, which decides most comparisons. In a backward merge, the bits
+/// of the key are inverted, so that the lower slot always comes first.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
     cf: u32,
@@ -118,7 +118,7 @@ pub(crate) struct FlatMerge<S> {
 }
 
 impl<S> FlatMerge<S> {
-    /// An invalid merge.
+    /// Creates a merge that is invalid until the first seek.
     pub(crate) const fn new(sources: S) -> Self {
         Self { sources, slots: Vec::new(), width: 0, direction: Direction::Forward }
     }
@@ -337,7 +337,7 @@ impl<S: Sources> FlatMerge<S> {
         self.width = width;
     }
 
-    /// By key, in the direction of travel.
+    /// Compares two slots by key, in the direction of travel.
     #[inline(always)]
     fn order(&self, a: &Slot, b: &Slot) -> Ordering {
         match (a.cf, a.prefix).cmp(&(b.cf, b.prefix)) {

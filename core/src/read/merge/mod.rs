@@ -26,7 +26,7 @@ pub(crate) use flat::{Direction, FlatMerge, Move, Sources};
 #[derive(Default)]
 pub struct MergeBuffers {
     slots: Vec<Slot>,
-    /// All are reset, so they are only memory.
+    /// Runs kept for their allocations. All have been reset.
     runs: AssertUnwindSafe<Vec<ViewRun>>,
 }
 

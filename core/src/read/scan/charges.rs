@@ -18,7 +18,8 @@ pub(super) struct Switches {
 }
 
 impl Switches {
-    /// Without branches, since the order of the sources is unpredictable.
+    /// Counts a step from source `from` to source `to`. It has no branches, since the order of the sources is
+    /// unpredictable.
     #[inline(always)]
     pub(super) fn note(&mut self, from: usize, to: usize) {
         let is_switch = to < from;
@@ -28,7 +29,8 @@ impl Switches {
 }
 
 impl<V: Vfs, I: MemIndex> Scan<V, I> {
-    /// Call it when the scan ends. The oldest run would be read in any case, and is not charged.
+    /// Charges the upper sources with the cost of this scan; call it when the scan ends. The oldest run would
+    /// be read in any case, and is not charged.
     ///
     /// While nothing is written, one merge removes all upper tables for good, so each is charged with the
     /// whole loss. Under writes, merging that early costs more than it saves.

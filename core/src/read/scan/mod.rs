@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         Self::within(view, range, seq, now_ms, options, None)
     }
 
-    /// As [`Scan::new`]; non-blocking if there is a budget.
+    /// Creates a scan like [`Scan::new`]. It is non-blocking if there is a budget.
     pub(crate) fn within(
         view: Arc<View<V, I>>,
         range: ScanRange,
@@ -246,7 +246,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.step(Backward)
     }
 
-    /// Inlined into both directions, so that each has its own code.
+    /// Moves to the next visible entry in `direction`. Inlined into both directions, so that each has its own
+    /// code.
     #[inline(always)]
     fn step(&mut self, direction: Direction) -> Result<()> {
         let Some(from) = self.visible_source.take() else { return Ok(()) };

@@ -58,9 +58,9 @@ pub(super) struct Row<'a> {
 }
 
 pub(super) struct ViewSources<V: Vfs, I: MemIndex> {
-    /// Empty until [`ViewSources::open`].
+    /// The cursors of the memtables. Empty until [`ViewSources::open`].
     memtables: Vec<I::Cursor>,
-    /// Until then, those of an earlier scan.
+    /// The sorted runs. Before `open`, it holds those of an earlier scan, for their buffers.
     runs: Vec<ViewRun>,
     options: CursorOptions,
     tier: ReadTier,

@@ -63,7 +63,8 @@ pub(in crate::store) fn connect(
     Ok(None)
 }
 
-/// Opening the files converts the raw store. A wrapper that could not read the result must fail before that.
+/// Checks that `CURRENT` reads correctly through the wrapper. Opening the files converts the raw store, so a
+/// wrapper that could not read the result must fail before that.
 fn check_reads_plain_files(fs: &impl Vfs, dir: &str) -> Result<()> {
     let path = join(dir, current::NAME);
     let mut bytes = [0; 256];
@@ -75,7 +76,7 @@ fn check_reads_plain_files(fs: &impl Vfs, dir: &str) -> Result<()> {
 }
 
 impl Client {
-    /// The reply, or `None` if a frame was changed on its way.
+    /// Sends `request` frame by frame and returns the reply, or `None` if a frame was changed on its way.
     fn exchange(&self, request: &[u8]) -> Result<Option<Vec<u8>>> {
         let mut sent = 0;
         let mut reply = Vec::new();
@@ -112,7 +113,8 @@ impl Client {
         outcome.map_err(|error| Error::OutcomeUnknown(error.to_string()))?
     }
 
-    /// The outer error leaves the outcome unknown.
+    /// Writes and syncs a batch, then asks the server for its result. The outer error means that the outcome
+    /// is unknown.
     fn deliver(&self, encoded: &[u8]) -> Result<Result<bool>> {
         let number = self.writes.to_le_bytes();
         let mut message = [&(encoded.len() as u32 + 12).to_le_bytes(), &[0; 4], &number, encoded].concat();

@@ -28,7 +28,7 @@ pub use server::Server;
 
 /// The device file, from the directory of the store. No WAL has a segment 0.
 pub const PATH: &str = "wal/000000000.wal";
-/// The directory has a raw store.
+/// The entry that listing `PATH` returns if the directory has a raw store.
 pub const EXISTING: &str = "existing raw store";
-/// The directory has no database, and can get a raw store.
+/// The entry that listing `PATH` returns if the directory has no database, and can get a raw store.
 pub const NEW: &str = "new raw store";

@@ -8,11 +8,13 @@ use nokv_formats::crc::extend;
 use crate::error::{Error, ErrorKind, IoOp, Result};
 use crate::vfs::{IoError, IoErrorKind};
 
-/// Compressible, so that a compressing wrapper changes it too.
+/// The first bytes written to a new store's file, to detect a wrapper that transforms data. They are
+/// compressible, so that a compressing wrapper changes them too.
 pub const HELLO: &[u8] = &[b'N'; 512];
-/// Beyond all that is written.
+/// The offset at which a read is a call to the server. It lies beyond all that is written.
 pub const CALL_AT: u64 = 1 << 30;
 pub const FRAME_BYTES: usize = 128;
+/// The payload limit of a frame: its size without flags, length and checksum.
 pub const DATA_BYTES_MAX: usize = FRAME_BYTES - 6;
 
 /// Flags of a frame. An empty one without flags fetches more of the reply.

@@ -29,7 +29,8 @@ enum Phase<V: Vfs> {
     Done,
 }
 
-/// No panic leaves a state that a power cut could not.
+/// A raw store with an import in progress. It is unwind-safe, because a panic leaves only states that a power
+/// failure could leave too.
 struct Import<V: Vfs> {
     raw: Box<dyn ImportTarget>,
     files: AssertUnwindSafe<Files<V>>,
@@ -55,7 +56,7 @@ pub fn import<V: Vfs>(
 }
 
 impl<V: Vfs> Import<V> {
-    /// Does steps a and b, or c. False if there is none.
+    /// Does steps a and b, or c. Returns false if the import is already complete.
     fn step(&mut self) -> Result<bool> {
         match &mut *self.phase {
             Phase::Copying { source, position } => {

@@ -6,13 +6,15 @@
 //! | 1/3 | cached indexes and filters, or the cursors of a scan | block, index and filter of the output |
 //! | 1/6 | the list of tables, and the block or log record in use | the list of tables |
 
-/// So many runs are merged. It bounds the cursors of a scan or merge, and the tables that a read searches.
+/// The number of runs that triggers a merge. It bounds the cursors of a scan or merge, and the tables that a
+/// read searches.
 pub(super) const RUNS_MAX: usize = 6;
 /// The usual unit of allocation, for which tables and manifests are sized: a page of a file system, or an
 /// erase block.
 pub(super) const UNIT_BYTES: u64 = 4096;
 
-/// Smaller blocks would spend more than a tenth on their header, trailer and index entry.
+/// The smallest block size. Smaller blocks would spend more than a tenth on their header, trailer and index
+/// entry.
 const BLOCK_BYTES_MIN: u64 = 512;
 
 #[derive(Clone, Copy)]

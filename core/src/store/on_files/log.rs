@@ -36,7 +36,7 @@ pub(super) struct Log<V: Vfs> {
     /// `None` if the segment takes no more records.
     file: Option<V::File>,
     path: String,
-    /// Behind the last record; segment 0 before the first write of a database.
+    /// The position after the last record; segment 0 before the first write of a database.
     end: Position,
     next_record: u64,
 }

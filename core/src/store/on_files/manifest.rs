@@ -31,10 +31,10 @@ pub(super) const RUN_LEVEL: u8 = 0;
 pub(super) const BASE_LEVEL: u8 = LEVELS as u8 - 1;
 /// The id of every database that a store creates: it has no source of random numbers.
 pub(super) const DB_ID: u64 = u64::from_le_bytes(*b"NoKVStor");
-/// No database uses as many file numbers, and adding to a higher one could overflow.
+/// The highest file number accepted. No database uses as many, and adding to a higher one could overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// What stays in memory of a table.
+/// The metadata of a table that stays in memory.
 pub(super) struct Table {
     pub id: TableId,
     pub bytes: u64,
@@ -50,7 +50,7 @@ pub(super) fn bytes_of(tables: &[Table]) -> u64 {
     tables.iter().map(|table| table.bytes).sum()
 }
 
-/// The fold of the edits.
+/// The state that results from applying all manifest edits.
 #[derive(Default)]
 pub(super) struct Tree {
     /// Newest first.
@@ -61,8 +61,9 @@ pub(super) struct Tree {
     pub flushed_seq: Seq,
     pub last_seq: Seq,
     pub next_table: u64,
-    /// Live tables that only the engine can use, and whether there was an edit of that kind.
+    /// Live tables that only the engine can use.
     engine_tables: Vec<TableId>,
+    /// Whether the manifest records other state that only the engine can use.
     has_engine_edits: bool,
 }
 
@@ -223,7 +224,8 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    /// This also notices a last group that is corrupt and not torn: the files that it replaced are gone.
+    /// Checks that every table exists with its recorded length. This also detects a last group that is
+    /// corrupt and not torn: the files that it replaced are gone.
     fn check_tables(&self, files: &Files<V>) -> Result<()> {
         let entries = list_or_empty(&files.fs, &files.path(TABLE_DIR))?;
         for table in self.tree.tables() {

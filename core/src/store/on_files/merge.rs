@@ -106,7 +106,7 @@ pub(crate) struct Scan<'a, V: Vfs> {
     /// `None` after the end or an error.
     merge: Option<Merge<'a, V>>,
     end: Option<Vec<u8>>,
-    /// Has the current key been given? The merge moves on only when the next one is asked for.
+    /// Whether the current key has been returned. The merge advances only when the next one is asked for.
     is_yielded: bool,
 }
 

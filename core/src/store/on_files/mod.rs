@@ -44,7 +44,7 @@ use crate::engine::{open_dir, take_lock};
 use crate::error::{Error, IoOp, Result};
 use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
 
-/// The methods are those of [`Store`](super::Store).
+/// A store on files. Its methods are those of [`Store`](super::Store).
 pub(super) struct FileStore<V: Vfs> {
     files: Files<V>,
     limits: Limits,

@@ -123,7 +123,8 @@ impl<V: Vfs> FileStore<V> {
         Ok(true)
     }
 
-    /// Before the first write, and after a step that ran out of space.
+    /// Makes the recovered state durable and removes unreferenced files. It has work to do before the first
+    /// write, and after a step that ran out of space.
     pub(super) fn begin_writes(&mut self) -> Result<()> {
         if self.is_swept {
             return Ok(());

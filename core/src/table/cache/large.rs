@@ -16,7 +16,8 @@ const SHARE: usize = 8;
 /// A miss is remembered until this many others have followed.
 const MISSES_MAX: usize = 64;
 
-/// A tag is unique only within its engine, and engines can share the cache.
+/// The cache key of a large value. It includes the owner, because a tag is unique only within its engine, and
+/// engines can share the cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::table) struct ValueId {
     pub(in crate::table) owner: u64,
@@ -31,6 +32,7 @@ pub(super) struct LargeValues {
     /// The ids of `values`, oldest first.
     queue: VecDeque<ValueId>,
     bytes: usize,
+    /// The ids of recent misses, newest first.
     missed: VecDeque<ValueId>,
 }
 

@@ -31,6 +31,7 @@ mod large;
 
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
+/// The number of stripes of the hit and miss counters. A thread picks one by its number.
 const COUNTERS: usize = 16;
 /// Time is measured in a shard's rejections. A second miss is *soon* within
 /// `blocks / ADMISSION_WINDOW_DIVISOR` rejections (at least [`ADMISSION_WINDOW_MIN`]), and *late* within
@@ -90,7 +91,9 @@ pub(super) enum Eviction {
 
 #[derive(PartialEq, Eq)]
 enum ClockStep {
+    /// The oldest entry left the queue.
     Left,
+    /// The oldest entry had a hit left, and was requeued.
     Spared,
 }
 
@@ -271,8 +274,8 @@ impl BlockCache {
         shard.admit(slot, memory_bytes + size_of::<Queued>(), &mut freed)
     }
 
-    /// As [`BlockCache::offer`], for a slot that another block may occupy. That one gives way when its hits
-    /// are used up. Returns a refused block as the error.
+    /// Offers a block like [`BlockCache::offer`], for a slot that another block may occupy. That one is
+    /// replaced when its hits are used up. Returns a refused block as the error.
     pub(super) fn offer_shared_slot(
         &self,
         slots: &Arc<BlockSlots>,

@@ -13,31 +13,32 @@ use crate::table::slots::{BlockHint, Part};
 /// reaches.
 const AHEAD_BYTES: usize = 768;
 
-/// As the end of the fetched range: nothing ahead remains to be prefetched, in this block or the next one.
+/// A sentinel for the end of the fetched range: nothing ahead remains to be prefetched, in this block or the
+/// next one.
 const NOTHING_AHEAD: usize = usize::MAX;
 /// The fetched range before the first move. Its bounds are inverted, so a move in either direction
 /// prefetches.
 const NOTHING_FETCHED: Range<usize> = Range { start: usize::MAX, end: 0 };
 
 pub(super) struct Prefetcher {
-    /// The part of the block that was asked for.
+    /// The byte range of the block that has been prefetched.
     fetched: Range<usize>,
     previous_block: BlockHint,
     next_block: BlockHint,
 }
 
 impl Prefetcher {
-    /// For a block that was just decoded, and so is in the CPU's cache.
+    /// A prefetcher that does nothing, for a block that was just decoded and so is in the CPU's cache.
     pub(super) const IDLE: Self =
         Self { fetched: 0..NOTHING_AHEAD, previous_block: BlockHint::NONE, next_block: BlockHint::NONE };
 
-    /// For a block from the block cache.
+    /// Creates a prefetcher for a block from the block cache.
     #[inline]
     pub(super) const fn new(previous_block: BlockHint, next_block: BlockHint) -> Self {
         Self { fetched: NOTHING_FETCHED, previous_block, next_block }
     }
 
-    /// The cursor is about to read forwards from offset `at`.
+    /// Prefetches for a cursor that is about to read forwards from offset `at`.
     #[inline(always)]
     pub(super) fn ahead_of(&mut self, block: &Block, at: usize) {
         if self.fetched.end < at + AHEAD_BYTES / 2 {
@@ -56,7 +57,8 @@ impl Prefetcher {
         }
     }
 
-    /// The cursor moves backwards, and is about to read the entries `interval`, which begin at a restart.
+    /// Prefetches for a cursor that moves backwards and is about to read the entries `interval`, which begin
+    /// at a restart.
     #[inline]
     pub(super) fn behind(&mut self, block: &Block, interval: Range<usize>, is_first_restart: bool) {
         if interval.start >= self.fetched.start {

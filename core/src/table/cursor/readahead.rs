@@ -20,9 +20,9 @@ const BACKGROUND_BYTES_MIN: u64 = 128 << 10;
 const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct Readahead {
-    /// 0 disables reading ahead.
+    /// The maximum readahead in bytes; 0 disables it.
     bytes_max: usize,
-    /// Starts with the bytes `buffered` of the file. Only grows, so that it is zeroed once.
+    /// Holds the file range `buffered` at its start. It only grows, so that it is zeroed once.
     buffer: Vec<u8>,
     buffered: Range<u64>,
     /// Bytes of the next read ahead, at least.

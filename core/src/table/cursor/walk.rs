@@ -58,7 +58,7 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// An invalid position that reads only from `tier`.
+    /// Creates an invalid position that reads only from `tier`.
     pub(crate) const fn new(options: CursorOptions, tier: ReadTier) -> Self {
         Self {
             is_valid: false,
@@ -79,7 +79,7 @@ impl Walk {
         }
     }
 
-    /// Lets go of the table, and keeps the buffers. The walk is invalid, and may be used with another table.
+    /// Releases the table, and keeps the buffers. The walk is invalid, and may be used with another table.
     #[inline]
     pub(crate) fn reset(&mut self) {
         self.is_valid = false;
@@ -88,7 +88,7 @@ impl Walk {
         self.readahead.reset();
     }
 
-    /// As [`Walk::new`], for a walk that was reset.
+    /// Applies the arguments of [`Walk::new`] to a walk that was reset.
     #[inline]
     pub(crate) fn configure(&mut self, options: CursorOptions, tier: ReadTier) {
         debug_assert!(self.block.is_none());
@@ -108,12 +108,12 @@ impl Walk {
         self.is_valid
     }
 
-    /// Whether it has looked for a block in the cache in vain.
+    /// Whether any of its lookups has missed the block cache.
     pub(crate) const fn has_missed_cache(&self) -> bool {
         self.has_missed_cache
     }
 
-    /// The walk must be valid.
+    /// The current key. The walk must be valid.
     #[inline(always)]
     pub(crate) fn key(&self) -> KeyRef<'_> {
         self.key.as_ref()
@@ -150,8 +150,8 @@ impl Walk {
         self.run_move(table, Self::step)
     }
 
-    /// The common case of [`Walk::prev_key`], which needs no table. If it returns false, only that may
-    /// follow.
+    /// The common case of [`Walk::prev_key`], which needs no table. If it returns false, the only valid next
+    /// call is `prev_key`.
     pub(crate) fn prev_in_block(&mut self) -> bool {
         debug_assert!(self.is_valid);
         let (number, before) = self.head();
@@ -315,6 +315,7 @@ impl Walk {
         if self.enter_short(at) { Ok(()) } else { self.enter_any(at) }
     }
 
+    /// Moves to the key at offset `at`, and reports malformed bytes as corruption of the table.
     pub(super) fn enter_or<V: Vfs>(&mut self, open: &Open<'_, V>, at: usize) -> Result<()> {
         self.enter(at).map_err(|m| self.damaged(open, m))
     }
@@ -371,7 +372,7 @@ impl Walk {
         Ok(())
     }
 
-    /// `entry` is the first one of the key that was just built, at offset `at`.
+    /// Positions the walk on `entry`, at offset `at`. It is the first entry of the key that was just built.
     #[inline(always)]
     const fn arrive(&mut self, at: usize, entry: Entry) {
         self.next = entry.next();

@@ -242,7 +242,8 @@ impl<V: Vfs> BatchLog<V> {
         Ok(Appended { start, end: state.end(), segment: start.segment })
     }
 
-    /// A batch that fits neither the rest of the active segment nor the next one.
+    /// Appends a batch in several parts, because it fits neither the rest of the active segment nor the next
+    /// one.
     #[cold]
     fn append_parts(
         &self,
@@ -572,7 +573,7 @@ impl<V: Vfs> BatchLog<V> {
         LogSnapshot::open(&self.tail.fs, &self.tail.config.dir, self.db_id, infos)
     }
 
-    /// No earlier segment has an operation from `seq` on.
+    /// Returns a segment number such that no earlier segment has an operation from `seq` on.
     pub(crate) fn segment_of(&self, seq: Seq) -> u32 {
         self.tail.state().seqs.seek(seq).map_or(0, |start| start.segment)
     }

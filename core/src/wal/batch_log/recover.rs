@@ -100,6 +100,7 @@ pub struct RecoveryReport {
     pub tally: Tally,
 }
 
+/// A multi-part batch whose last part has not been read yet.
 struct Partial {
     first_seq: Seq,
     start: Position,
@@ -108,6 +109,7 @@ struct Partial {
     body: Vec<u8>,
 }
 
+/// Where the chain of records broke, and what was expected there.
 struct Broken {
     at: Position,
     what: &'static str,
@@ -118,13 +120,15 @@ struct Walk {
     db_id: u64,
     /// Number of the next record; `None` until one was seen.
     expected: Option<u64>,
-    /// No record has been seen yet, and an unsealed segment without a first record number may have lost some.
+    /// Whether no record has been seen yet, and an unsealed segment without a first record number may have
+    /// lost some.
     is_open_start: bool,
     partial: Option<Partial>,
     end_before: Option<Position>,
     /// The current end of the chain.
     at: Position,
     broken: Option<Broken>,
+    /// The highest position proven durable so far.
     mark: Position,
     /// The end of the last complete batch, its segment's record count up to there, and the next record
     /// number.

@@ -5,7 +5,8 @@ use alloc::collections::VecDeque;
 use nokv_formats::Seq;
 use nokv_formats::walfs::Position;
 
-/// A reader that seeks reads about this much before the batch that it wants.
+/// The distance between index entries. A reader that seeks reads about this much before the batch that it
+/// wants.
 const STRIDE_BYTES: u64 = 64 << 10;
 
 /// The first seq and the start of some batches, including the first of each segment.
@@ -13,7 +14,7 @@ const STRIDE_BYTES: u64 = 64 << 10;
 pub(crate) struct SeqIndex(VecDeque<(Seq, Position)>);
 
 impl SeqIndex {
-    /// Called for each batch, in order.
+    /// Indexes a batch unless it is near the last entry. Call it for each batch, in order.
     #[inline]
     pub(super) fn add(&mut self, first_seq: Seq, start: Position) {
         let is_near =

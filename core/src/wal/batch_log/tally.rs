@@ -67,11 +67,11 @@ impl AddAssign for RecordCounts {
 /// The records of one group in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupSpan {
-    /// Start of the first batch with one.
+    /// Start of the first batch with a record of the group.
     pub first: Position,
-    /// Start of the last batch with one.
+    /// Start of the last batch with a record of the group.
     pub last: Position,
-    /// How many there are.
+    /// The number of the group's records.
     pub records: u64,
 }
 

@@ -23,6 +23,7 @@ use crate::wal::tail::{index_of, write_whole};
 
 const PROBE_FILE_NAME: &str = "backup-probe.tmp";
 
+/// A registered reader position that protects segments from deletion and truncation until it is dropped.
 struct Pin<'r> {
     readers: &'r Readers,
     slot: Slot,

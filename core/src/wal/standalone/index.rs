@@ -63,7 +63,7 @@ impl Page {
         Some(Position { segment: *self.segments.get(slot)?, offset: *self.offsets.get(slot)? })
     }
 
-    /// Returns 1 if the entry is new.
+    /// Sets the entry of `slot`. Returns 1 if it is new, and 0 otherwise.
     fn set(&mut self, slot: usize, position: Position) -> u64 {
         let is_new = self.used >> slot & 1 == 0;
         self.used |= 1 << slot;

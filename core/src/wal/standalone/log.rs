@@ -77,7 +77,7 @@ pub struct Log<V: Vfs> {
     pub(in crate::wal) options: LogOptions,
     /// Positions by log index; empty unless [`LogOptions::log_index`].
     pub(super) positions: ShardedIndex,
-    /// Segments up to this one are not in `positions` any more.
+    /// The highest segment that has been evicted from `positions`.
     pub(super) cleared_to: AtomicU32,
     /// The most recently used index file, for lookups that miss `positions`.
     pub(super) last_index: Mutex<Option<LastIndex>>,
@@ -203,8 +203,8 @@ impl<V: Vfs> Log<V> {
         Ok(end)
     }
 
-    /// Seals the segments that were rotated away: data durable, header, header durable, index file. The next
-    /// sync does it otherwise.
+    /// Seals the segments that were rotated away: syncs the data, writes and syncs the header, then writes
+    /// the index file. The next sync does it otherwise.
     ///
     /// # Errors
     /// As [`Log::sync`].

@@ -26,7 +26,7 @@ pub(crate) struct Span {
     pub last: u64,
 }
 
-/// Spans of a log, oldest first, rising.
+/// Returns the spans of a log, oldest first. Their indexes ascend.
 pub(crate) fn spans(infos: impl DoubleEndedIterator<Item = SegmentInfo>) -> Vec<Span> {
     let mut ceiling = None;
     let mut spans = Vec::new();
@@ -189,8 +189,8 @@ impl<V: Vfs> Log<V> {
         Ok(entries)
     }
 
-    /// As [`Log::index_entries_of`], remembering the last sealed segment looked into. `epoch` was taken
-    /// before `info` was.
+    /// Returns a segment's record offsets like [`Log::index_entries_of`], and caches those of the last sealed
+    /// segment. `epoch` must have been taken before `info`.
     fn cached_index_entries(&self, info: &SegmentInfo, epoch: u64) -> Result<Arc<[IndexEntry]>> {
         let mut last = self.last_index.lock();
         let is_known = |last: &&LastIndex| {

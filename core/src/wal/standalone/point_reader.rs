@@ -44,6 +44,7 @@ pub struct PointReader<'l, V: Vfs> {
     window_bytes: u64,
     /// The part of the segment that recent reads lie in, no longer than `window_bytes`.
     near: Range<u64>,
+    /// The readahead credit in bytes: see invariant 3.
     earned: u64,
     /// A record outside of the window.
     single: Window,

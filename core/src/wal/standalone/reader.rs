@@ -57,7 +57,7 @@ pub struct LogReader<'l, V: Vfs> {
     /// Bytes to read ahead.
     ahead: u64,
     last: Option<Position>,
-    /// Does it read from the first record on, whichever that is?
+    /// Whether the reader starts at the log's first record, whichever that is.
     from_start: bool,
     /// The cached extent of the current segment, refreshed on reaching its end.
     known: Option<Reach>,
@@ -66,8 +66,11 @@ pub struct LogReader<'l, V: Vfs> {
 }
 
 enum Availability {
+    /// The position is within the records of this segment.
     In(Reach),
+    /// The position is past the end of a segment that is not the newest.
     Past,
+    /// There is no record at the position yet.
     Wait,
 }
 
@@ -164,7 +167,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         Ok(self.step()?.map(|step| step.at))
     }
 
-    /// The next record, or whether there will be none.
+    /// Returns the next record, if any, and whether the log was found to have ended.
     fn step_or_end(&mut self, is_over: impl FnOnce(&Log<V>) -> bool) -> Result<(Option<Step>, bool)> {
         if let Some(step) = self.step()? {
             return Ok((Some(step), false));
@@ -233,7 +236,8 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         }
     }
 
-    /// Moves, unless a truncation began since this reader looked at the log.
+    /// Moves to `to`, unless a truncation began since this reader looked at the log. Returns whether it
+    /// moved.
     fn move_to(&mut self, to: Position) -> bool {
         let stands = self.slot.move_to(&self.log.readers, self.epoch, to);
         if stands {

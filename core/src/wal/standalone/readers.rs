@@ -18,7 +18,7 @@ use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering};
 #[derive(Default)]
 pub(crate) struct Readers {
     epoch: AtomicU64,
-    /// Earlier segments are deleted or being deleted. Changes only under the list lock.
+    /// The segment below which all are deleted or being deleted. Changes only under the list lock.
     floor: AtomicU32,
     state: Mutex<State>,
 }
@@ -60,7 +60,8 @@ impl Readers {
         self.state.lock().slots.remove(&slot.id);
     }
 
-    /// The newest segment and the count of the readers positioned past `end`, if any.
+    /// Finds the readers positioned past `end`. Returns the newest segment that one is in and their count, or
+    /// `None` if there are none.
     pub fn behind(&self, end: Position) -> Option<(u32, usize)> {
         let state = self.state.lock();
         let positions = state.slots.values().map(|slot| *slot.lock()).filter(|at| *at > end);

@@ -75,6 +75,7 @@ pub(in crate::wal) struct State<V: Vfs> {
     pub(super) sealed_in_memory: bool,
     pub(super) delete_pending: bool,
     pub(in crate::wal) removed: bool,
+    /// The error that poisoned the segment, if any.
     pub(in crate::wal) dead: Option<Error>,
 }
 
@@ -298,7 +299,8 @@ impl<V: Vfs> SegmentFile<V> {
         self.poison(synced)
     }
 
-    /// Seals: data durable, header, header durable, index file. Nothing is written any more.
+    /// Seals the segment: syncs the data, writes and syncs the header, then writes the index file. Later
+    /// writes are refused.
     ///
     /// # Errors
     /// As [`SegmentFile::sync`].
@@ -363,7 +365,7 @@ impl<V: Vfs> SegmentFile<V> {
         SegmentReader::new(self)
     }
 
-    /// Number, sizes, records, dates, marker.
+    /// The segment's number, sizes, record count, timestamps and marker.
     pub fn info(&self) -> SegmentInfo {
         self.state.lock().info.clone()
     }

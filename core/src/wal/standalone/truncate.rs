@@ -262,7 +262,7 @@ pub(crate) fn pending<V: Vfs>(fs: &V, dir: &str) -> Result<Option<Truncation>> {
     Truncation::decode(&bytes).map(Some).map_err(|m| Error::malformed(path, 0, m))
 }
 
-/// Steps c to e. Idempotent. Returns the active segment.
+/// Completes a truncation with steps c to e. Idempotent. Returns the active segment.
 pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<Rotated<V>> {
     let keep = match truncation {
         Truncation::Reset => 0,

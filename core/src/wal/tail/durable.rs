@@ -18,7 +18,7 @@ struct Snapshot<V: Vfs> {
 
 /// The result of a sync.
 struct Flushed<V: Vfs> {
-    /// Everything before is durable.
+    /// The position before which everything is durable.
     end: Position,
     active: Rotated<V>,
     /// An error if a full disk prevented a header update. A later sync seals that segment.
@@ -99,7 +99,8 @@ impl<V: Vfs> Tail<V> {
         Ok(end)
     }
 
-    /// The caller holds `flush`. With `closing`, the closed flag is not an error.
+    /// Syncs the log up to its end, and returns that position and the active segment. The caller holds
+    /// `flush`. With `closing`, the closed flag is not an error.
     pub(in crate::wal) fn flush_to_end(&self, closing: bool) -> Result<(Position, Rotated<V>)> {
         let snapshot = self.snapshot(closing)?;
         let Flushed { end, active, sealed } = self.flush_snapshot(snapshot)?;
@@ -118,7 +119,8 @@ impl<V: Vfs> Tail<V> {
         Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end() })
     }
 
-    /// The caller holds `flush`.
+    /// Syncs the segments of `snapshot`, seals the rotated ones, and advances the durable position. The
+    /// caller holds `flush`.
     fn flush_snapshot(&self, snapshot: Snapshot<V>) -> Result<Flushed<V>> {
         let Snapshot { rotated, active, end } = snapshot;
         if planted::is(Bug::EndBeforeBytes) {

@@ -40,9 +40,9 @@ pub(crate) struct Config {
     /// Size of the first segment that is made after a start.
     pub first_segment_bytes: u64,
     pub marker: u32,
-    /// Write an `.idx` beside each sealed segment?
+    /// Whether to write an `.idx` file beside each sealed segment.
     pub write_index: bool,
-    /// Make a changed first log index durable before a record depends on it?
+    /// Whether to make a changed first log index durable before a record depends on it.
     pub strict_first_index: bool,
     /// Whether only headers record the durable position. If so, a sync fails unless a header records it.
     pub only_headers_prove: bool,
@@ -118,9 +118,9 @@ impl Reach {
 
 pub(crate) struct State<V: Vfs> {
     pub active: Rotated<V>,
-    /// Oldest first.
+    /// Segments that were rotated away and are not sealed yet, oldest first.
     pub rotated: VecDeque<Rotated<V>>,
-    /// Sealed, oldest first.
+    /// The sealed segments, oldest first.
     pub settled: VecDeque<SegmentInfo>,
     /// Reusable buffer for the frame being built.
     pub frame: Vec<u8>,
@@ -131,8 +131,10 @@ pub(crate) struct State<V: Vfs> {
     pub seqs: SeqIndex,
     /// [`Segment::favors_recycling`] of the segment that was sealed last.
     favors_recycling: bool,
-    /// Segments before this one hold data that is being erased, so they are deleted instead.
+    /// The first segment that may be recycled. Earlier ones hold data that is being erased, so they are
+    /// deleted instead.
     pub(super) recycles_from: u32,
+    /// The error that poisoned the writer, if any.
     dead: Option<Error>,
     closed: bool,
     panics: PanicFlag,
@@ -165,7 +167,7 @@ impl<V: Vfs> State<V> {
         self.check_usable().is_err()
     }
 
-    /// One segment, without looking at the others.
+    /// Returns the info of segment `number`, without building that of the others.
     pub fn info_of(&self, number: u32) -> Option<SegmentInfo> {
         if number == self.active.segment.number {
             return Some(self.active.info());

@@ -170,7 +170,7 @@ pub struct Group {
     pub read: Option<u64>,
     /// The number of pending entries.
     pub pending: u64,
-    /// The first of them, 0-0 if there is none.
+    /// The id of the first pending entry, 0-0 if there is none.
     pub lowest: Id,
     /// The number of consumers.
     pub consumers: u64,

@@ -42,7 +42,7 @@ pub(crate) fn write_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<usi
     file.write_at(bytes, offset)
 }
 
-/// A descriptor can be synced whatever its access mode.
+/// Syncs a file that was opened read-only. A descriptor can be synced whatever its access mode.
 pub(crate) fn sync_read_only(file: &File) -> IoResult<()> {
     sync_data(file)
 }

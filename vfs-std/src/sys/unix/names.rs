@@ -32,7 +32,7 @@ pub(crate) struct Name {
     /// `None` is the working directory.
     dir: Option<Dir>,
     pub(super) path: String,
-    /// What is created under this name is for its owner only.
+    /// Whether what is created under this name is accessible to its owner only.
     is_private: bool,
 }
 
@@ -109,7 +109,8 @@ pub(crate) fn rename(from: &Name, to: &Name) -> IoResult<()> {
     fs::renameat(from.dir(), &from.path, to.dir(), &to.path).map_err(from_errno)
 }
 
-/// Uses a flag of the rename, or else a second name and the removal of the first.
+/// Renames unless `to` exists. Uses a flag of the rename, or else a hard link and the removal of the first
+/// name.
 pub(crate) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<()> {
     if kernel::rename_noreplace(from, to)? {
         return Ok(());
@@ -173,8 +174,8 @@ pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
     Ok(FileType::from_raw_mode(stat.st_mode).is_file().then_some(stat.st_size as u64))
 }
 
-/// Some file systems cannot sync a single directory: squashfs, autofs, procfs, folders that a virtual machine
-/// shares. There the whole file system is synced instead.
+/// Makes the entries of `dir` durable. Some file systems cannot sync a single directory: squashfs, autofs,
+/// procfs, folders that a virtual machine shares. There the whole file system is synced instead.
 pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
     let dir = File::from(match open_dir(dir) {
         Err(error) if error.kind == IoErrorKind::PermissionDenied => {
@@ -183,7 +184,7 @@ pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
         opened => opened?,
     });
     match kernel::sync_all(&dir) {
-        // Of an open directory the system says these only where its file system has no such call.
+        // For an open directory, these errors mean only that its file system has no such call.
         Err(error) if matches!(error.kind, IoErrorKind::InvalidInput | IoErrorKind::Unsupported) => {
             kernel::sync_file_system(&dir)
         }
@@ -216,7 +217,7 @@ pub(crate) fn is_named(file: &File, name: &Name) -> IoResult<bool> {
     }
 }
 
-/// A crash leaves nothing to clean up: renames and deletions take one step.
+/// Does nothing: a crash leaves nothing to clean up, because renames and deletions take one step.
 pub(crate) const fn recover_names(_lock: &Name) -> IoResult<()> {
     Ok(())
 }

@@ -26,12 +26,13 @@ pub(crate) fn sync_data(file: &File) -> IoResult<()> {
     sync_all(file)
 }
 
-/// There is no such call. Names are as durable as the file system makes them.
+/// Does nothing, because these systems have no call that syncs one file system. Names are as durable as the
+/// file system makes them.
 pub(super) const fn sync_file_system(_dir: &File) -> IoResult<()> {
     Ok(())
 }
 
-/// A directory that cannot be opened cannot be synced.
+/// Returns false: a directory that cannot be opened cannot be synced.
 pub(super) const fn sync_unreadable_dir(_dir: &Name) -> IoResult<bool> {
     Ok(false)
 }

@@ -40,7 +40,7 @@ fn wide(path: &Path) -> io::Result<Vec<u16>> {
     Ok(text)
 }
 
-/// What the file itself says, as opposed to a directory entry.
+/// A file's metadata, read from its handle and not from a directory entry.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Information {
     pub(super) len: u64,

@@ -8,11 +8,12 @@ use std::time::Duration;
 use nokv_core::vfs::{IoError, IoErrorKind};
 use windows_sys::Win32::Foundation::*;
 
-/// Pauses double from 1 ms. Eleven of them take 2 s, and five take 31 ms.
+/// The most retries after a sharing violation. Pauses double from 1 ms, so eleven take 2 s.
 const SHARING_PAUSES: u32 = 11;
+/// The most retries after access was denied or a deletion was pending. Five pauses take 31 ms.
 const DENIED_PAUSES: u32 = 5;
 
-/// In UTF-16 code units.
+/// The longest file name, in UTF-16 code units.
 const NAME_LEN_MAX: usize = 255;
 
 /// The Win32 code of an error; 0 if it has none.

@@ -69,7 +69,8 @@ impl Dir {
     }
 }
 
-/// The engine joins names with `/`, which is no separator in a verbatim path such as `canonicalize` returns.
+/// Converts a path to its native form. The engine joins names with `/`, which is no separator in a verbatim
+/// path such as `canonicalize` returns.
 fn native(path: &str) -> Cow<'_, Path> {
     match path.split_once('/') {
         Some((start, rest)) if path.starts_with(r"\\?\") => Path::new(start).join(rest).into(),
@@ -123,7 +124,8 @@ pub(crate) fn sync_read_only(file: &File) -> IoResult<()> {
     }
 }
 
-/// A file has clusters for its whole length, unless it is sparse or compressed; then this returns false.
+/// Reserves space by growing the file, which has clusters for its whole length. Returns false for a sparse or
+/// compressed file, which does not.
 pub(crate) fn reserve(file: &File, offset: u64, len: u64) -> IoResult<bool> {
     let meta = file.metadata().map_err(from_io)?;
     if meta.file_attributes() & (FILE_ATTRIBUTE_SPARSE_FILE | FILE_ATTRIBUTE_COMPRESSED) != 0 {

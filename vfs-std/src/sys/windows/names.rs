@@ -43,7 +43,8 @@ fn hidden(path: &Path, prefix: &str, suffix: &str) -> PathBuf {
     path.with_file_name(format!("{prefix}{:016x}{suffix}", RandomState::new().hash_one(std::process::id())))
 }
 
-/// Asks the file at `path`. A handle without access rights conflicts with no other handle.
+/// Returns the metadata of the file at `path`. It opens a handle without access rights, which conflicts with
+/// no other handle.
 pub(super) fn information(path: &Path) -> io::Result<Information> {
     let flags = FILE_FLAG_OPEN_REPARSE_POINT | FILE_FLAG_BACKUP_SEMANTICS;
     api::information(&OpenOptions::new().access_mode(0).custom_flags(flags).open(path)?)

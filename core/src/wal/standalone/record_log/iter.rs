@@ -30,6 +30,7 @@ struct Slot {
     slot: u64,
     /// Id of the next record; `None` while the iterator waits for its first one.
     next_id: Option<u64>,
+    /// Whether a truncation or trim has removed the iterator's position.
     is_lost: bool,
 }
 
@@ -44,7 +45,7 @@ impl Shared {
         }
     }
 
-    /// Records at the start were removed.
+    /// Advances the epoch after records at the start were removed, which invalidates cached positions.
     pub(super) fn trimmed(&mut self) {
         self.epoch += 1;
     }
@@ -68,7 +69,7 @@ pub struct RecordIter<'l, V: Vfs> {
     log: &'l RecordLog<V>,
     slot: u64,
     next_id: u64,
-    /// Is the next record known to be `next_id`? If not, it is the first one from there on.
+    /// Whether the next record is known to be `next_id`. If not, it is the first one from there on.
     is_positioned: bool,
     location: Option<RecordLocation>,
     reader: PointReader<'l, V>,

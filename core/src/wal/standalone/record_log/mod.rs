@@ -75,8 +75,9 @@ pub struct Record<'a> {
 /// A durable log of records with consecutive ids.
 pub struct RecordLog<V: Vfs> {
     log: Log<V>,
-    /// Id of the last record, 0 for none.
+    /// The append lock. It guards the id of the last record, 0 for none.
     appending: Mutex<u64>,
+    /// Held during a truncation or trim.
     cutting: Mutex<()>,
     shared: Mutex<iter::Shared>,
 }
@@ -200,7 +201,8 @@ impl<V: Vfs> RecordLog<V> {
     }
 }
 
-/// The id of the last of `records`, which are not empty and follow `last` (0 for none).
+/// Checks that the ids of `records`, which must not be empty, follow `last` (0 for none). Returns the last of
+/// them.
 fn check_sequence(last: u64, records: &[Record<'_>]) -> Result<u64> {
     let first = match (last, records.first()) {
         (0, Some(first)) => first.id.max(1),
