@@ -90,7 +90,7 @@ pub(crate) struct Chip<D: ?Sized = dyn Driver + Send> {
     pub geometry: Geometry,
     pub read_bytes: usize,
     pub erase_bytes: usize,
-    /// A unit that reads as erased may be programmed, even if a torn program has touched it.
+    /// Whether a unit that reads as erased may be programmed, even if a torn program has touched it.
     pub is_multiwrite: bool,
     pub driver: D,
 }

@@ -102,7 +102,7 @@ impl Volume {
         if stored <= HEAD_BYTES { 0 } else { stored - stored % self.chip.geometry.unit_bytes }
     }
 
-    /// Returns the length of `bytes`.
+    /// Appends `bytes` to the stored part of the file, and returns their length.
     fn append(&mut self, slot: usize, bytes: &[u8]) -> IoResult<usize> {
         let block_bytes = self.chip.geometry.block_bytes;
         let new_end = self.in_blocks(self.entries[slot].stored() + bytes.len());
@@ -146,7 +146,7 @@ impl Volume {
         Ok(bytes.len())
     }
 
-    /// Returns the length of `bytes`.
+    /// Overwrites bytes in the file's head, which is kept in the journal, and returns their length.
     fn overwrite_head(&mut self, slot: usize, offset: usize, bytes: &[u8]) -> IoResult<usize> {
         if self.entries[slot].head.is_none() {
             let mut head = Box::new(Head { bytes: [0; HEAD_BYTES], changed: u64::MAX });

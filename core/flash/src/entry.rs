@@ -15,7 +15,7 @@ use crate::chip::{CHUNK_BYTES, Geometry};
 use crate::format::{self, ESCAPED, Op, PATH_BYTES_MAX, number};
 use crate::pool::{AVOIDED, Pool};
 
-/// The engine rewrites this much at the start of a log segment after every sync.
+/// The size of a file's head. The engine rewrites this much at the start of a log segment after every sync.
 pub(crate) const HEAD_BYTES: usize = 64;
 pub(crate) const FILE_BYTES_MAX: usize = i32::MAX as usize;
 /// Lists are cut into ops with this much data.
@@ -45,16 +45,17 @@ pub(crate) enum Kind {
 /// Replaces the first bytes of the first block, so that rewriting them costs no erase.
 pub(crate) struct Head {
     pub bytes: [u8; HEAD_BYTES],
-    /// One bit for each byte.
+    /// A mask with one bit for each byte that changed since the last commit.
     pub changed: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Entry {
     pub kind: Kind,
-    /// From the root, without a leading slash.
+    /// The path from the root, without a leading slash.
     pub path: Box<str>,
     pub len: usize,
+    /// The number of bytes that are stored in `blocks`.
     pub end: usize,
     pub tail: Vec<u8>,
     pub head: Option<Box<Head>>,
@@ -62,7 +63,8 @@ pub(crate) struct Entry {
     pub blocks: Vec<u16>,
     /// The file can grow to so many blocks without running out of space.
     pub reserved: u16,
-    /// This mount erased the last block and programmed nothing behind `end`.
+    /// Whether the last block can be appended to in place: this mount erased it and programmed nothing behind
+    /// `end`.
     pub can_append: bool,
     pub is_locked: bool,
     pub handles: u32,
@@ -70,6 +72,7 @@ pub(crate) struct Entry {
     pub changed_blocks: core::ops::Range<u16>,
 }
 
+/// A callback that receives the tag, argument and data of each journal op.
 pub(crate) type Emit<'a> = dyn FnMut(u8, usize, &[u8]) -> IoResult<()> + 'a;
 
 impl Entry {

@@ -35,7 +35,7 @@ pub(crate) fn first_record_at(geometry: Geometry) -> usize {
 /// A position in the journal.
 #[derive(Clone, Copy)]
 pub(crate) struct Cursor {
-    /// Into the header's list.
+    /// The index into the header's list of blocks.
     pub index: usize,
     pub offset: usize,
 }
@@ -58,7 +58,7 @@ impl Cursor {
 
 #[derive(Default)]
 pub(crate) struct Journal {
-    /// After a mount, its generation is above all on the chip.
+    /// The header of the current journal. After a mount, its generation is above all on the chip.
     pub header: Header,
     /// Where the next record goes. `None` in a journal that an earlier mount wrote.
     end: Option<Cursor>,

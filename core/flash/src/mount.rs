@@ -66,9 +66,10 @@ impl Volume {
         Ok(())
     }
 
-    /// Each checkpoint that may be torn keeps all blocks of its predecessors, so repeated cuts can leave none
-    /// for the next one. Only the oldest of those journals was acknowledged. Another one must give way, and
-    /// not the blocks of files.
+    /// Frees the newest unproven journal if the next checkpoint lacks blocks. Each checkpoint that may be
+    /// torn keeps all blocks of its predecessors, so repeated power cuts can leave none for the next one.
+    /// Only the oldest of those journals was acknowledged, so another one is released, and not the blocks of
+    /// files.
     fn release_unproven(&mut self, headers: &[Header]) {
         let pool = &self.pool;
         let kept = headers
@@ -85,7 +86,8 @@ impl Volume {
         }
     }
 
-    /// All `headers` have generations above `floor`.
+    /// Replays the newest journal that has a complete checkpoint. All `headers` have generations above
+    /// `floor`.
     fn open_journal(&mut self, mut headers: Vec<Header>, floor: u32) -> Result<(), MountError> {
         let generation_max = headers.iter().map(|header| header.generation).max().unwrap_or(floor);
         let mut newer = Vec::new();
@@ -179,7 +181,7 @@ impl Volume {
         Ok(is_complete)
     }
 
-    /// `None` if the op is malformed.
+    /// Replays one op. `slot` is the selected entry. Returns `None` if the op is malformed.
     fn apply(&mut self, op: Op<'_>, slot: &mut usize) -> Option<()> {
         match op.tag {
             format::SELECT if op.arg < ENTRIES_MAX => {

@@ -14,7 +14,7 @@ pub(crate) const fn fail<T>(kind: IoErrorKind) -> IoResult<T> {
     Err(IoError::new(kind))
 }
 
-/// The path from the root, which is the empty string.
+/// Normalizes `path` to be relative to the root, which is the empty string. Rejects `..` and overlong paths.
 pub(crate) fn normalize(path: &str) -> IoResult<String> {
     let mut normal = String::with_capacity(path.len());
     for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
@@ -29,7 +29,7 @@ pub(crate) fn normalize(path: &str) -> IoResult<String> {
     Ok(normal)
 }
 
-/// Directory and name.
+/// Splits `path` into its directory and its name.
 pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
@@ -41,7 +41,7 @@ pub(crate) fn below<'a>(path: &'a str, dir: &str) -> Option<&'a str> {
 }
 
 pub(crate) enum Found {
-    /// Its directory exists.
+    /// The path does not exist, but its parent directory does.
     Nothing,
     File(usize),
     Directory,

@@ -29,7 +29,7 @@ pub(crate) const STORE: u8 = 128;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Prefer {
     LeastWorn,
-    /// For data that does not change.
+    /// The most worn block, for data that does not change.
     MostWorn,
 }
 
@@ -41,8 +41,8 @@ pub(crate) struct Pool {
     pub wear_min: u32,
     /// Blocks of equal wear are taken in turn, from this one on.
     pub turn: u16,
-    /// An open has erased it. It is taken first, so that a write after a reset needs no more erases than
-    /// before.
+    /// A block that an open has already erased. It is taken first, so that a write after a reset needs no
+    /// more erases than before.
     pub next: Option<u16>,
     /// Journals up to this generation are void. Every block of a store records it.
     pub journal_floor: u32,
@@ -116,8 +116,8 @@ impl Pool {
         self.wear_min.saturating_add(self.excess(block).into())
     }
 
-    /// Data that does not change should leave blocks with at most this excess: all free blocks are well ahead
-    /// of them.
+    /// Returns the excess wear up to which static data should be moved out of a block, because all free
+    /// blocks are worn much more. `None` if no block qualifies.
     pub fn cold_excess(&self) -> Option<u8> {
         // A quarter keeps the most worn block within 1.3 times the mean, and makes moves rarer as the chip
         // ages.

@@ -6,16 +6,17 @@ use alloc::vec::Vec;
 use crate::chip::Geometry;
 use crate::store::block::{BlockHeader, Kind, Layout};
 
-/// The RAM limit of a store is unknown until it is opened. This is the largest batch with 32 KiB.
+/// The batch size that is assumed for a store until it is opened and its RAM limit is known. This is the
+/// largest batch with 32 KiB of RAM.
 const ASSUMED_BATCH_BYTES: usize = 8 << 10;
 
 /// The needs of one store, in blocks.
 #[derive(Clone, Copy)]
 pub(crate) struct Reserve {
     pub store_id: u32,
-    /// To replace a leaf or the log. The old blocks become free, so all stores share these.
+    /// The blocks needed to replace a leaf or the log. The old blocks become free, so all stores share these.
     pub rewrite: usize,
-    /// For the log to reach its largest size.
+    /// The blocks needed for the log to reach its largest size.
     pub log_growth: usize,
 }
 

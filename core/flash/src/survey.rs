@@ -13,7 +13,8 @@ use crate::reserve::Reserves;
 use crate::store::block::{BlockHeader, Kind, Layout, Mark, correct};
 use crate::{MountError, claim};
 
-/// A claim that was torn may read as whole at times, so the next mount adds another.
+/// The number of claims at which a mount adds no more. A torn claim may read as whole at times, so the next
+/// mount adds a second one.
 const CLAIMS_MAX: usize = 2;
 
 /// Do `bytes` start with the magic, but for one bit?
@@ -58,7 +59,7 @@ pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> 
     Ok(())
 }
 
-/// Sorts by seq first.
+/// A block of a store and its sequence number. It sorts by seq first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct StoreBlock {
     seq: u32,
@@ -67,7 +68,7 @@ struct StoreBlock {
 
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// Those above the floor.
+    /// The journal headers whose generation is above `journal_floor`.
     pub journals: Vec<Header>,
     pub journal_floor: u32,
     /// For each block: flags for the pool, and the recorded erase count.
@@ -83,7 +84,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Only reads.
+    /// Reads the header of every block. It writes nothing.
     pub fn of(chip: &mut Chip<impl Driver + ?Sized>) -> Result<Self, MountError> {
         let geometry = chip.geometry;
         let mut survey =

@@ -22,7 +22,7 @@ use crate::names::{below, split};
 use crate::pool::{Pool, Prefer, STORE};
 use crate::store::STAGING_NAME;
 
-/// Bounds the memory that a journal can ask for.
+/// The maximum number of files and directories. It bounds the memory that a journal can ask for.
 pub(crate) const ENTRIES_MAX: usize = 1024;
 
 /// The paths in its directory that may use the reserve of a database.
@@ -110,6 +110,7 @@ impl Volume {
         self.journal.header.count > 0 || !self.entries.is_empty()
     }
 
+    /// Returns the reserved blocks that a file at `path` must leave free for stores and other databases.
     fn reserved_from(&self, path: &str) -> usize {
         let is_database_file =
             |rest: &str| rest.is_empty() || DATABASE_PREFIXES.iter().any(|prefix| rest.starts_with(prefix));

@@ -52,14 +52,15 @@ struct Chunk {
 struct Chunks {
     last: *mut Chunk,
     next_bytes: usize,
-    /// Memory for the next chunk. It is not in `memory_bytes` until then.
+    /// Prefaulted memory for the next chunk. It is not counted in `memory_bytes` until it is used.
     ready: Option<ReadyPage>,
 }
 
 /// A chunked bump allocator. See the module's rules.
 pub struct Arena {
     current: AtomicPtr<Chunk>,
-    /// Larger items get a chunk of their own, so that they do not waste the rest of the current one.
+    /// The largest item that shares a chunk. Larger items get a chunk of their own, so that they do not waste
+    /// the rest of the current one.
     item_bytes_max: usize,
     chunk_bytes_max: usize,
     memory_bytes: AtomicUsize,

@@ -29,7 +29,7 @@ impl ReadyPage {
         Some(Self(page))
     }
 
-    /// The caller must [`unmap`] the page.
+    /// Releases ownership of the page. The caller must [`unmap`] it.
     pub fn into_raw(self) -> NonNull<u8> {
         core::mem::ManuallyDrop::new(self).0
     }

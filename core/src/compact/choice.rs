@@ -9,7 +9,7 @@ use nokv_formats::TableId;
 pub struct LevelSet {
     /// The level.
     pub level: u8,
-    /// Its ingest set?
+    /// Whether this is the level's ingest set rather than its sorted run.
     pub ingest: bool,
 }
 
@@ -36,7 +36,7 @@ impl Ord for LevelSet {
 pub struct Input {
     /// Its level.
     pub level: u8,
-    /// In the level's ingest set?
+    /// Whether the table is in the level's ingest set.
     pub ingest: bool,
     /// The table.
     pub id: TableId,

@@ -54,7 +54,7 @@ pub(super) fn is_too_wide<'a, T: TableInfo>(
 /// The limits on outputs besides their size.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
-    /// Ascending.
+    /// The cut points, in ascending order.
     pub(crate) keys: Vec<Cut>,
     /// Ascending key ranges that each get outputs of their own. The output around them continues. No range
     /// delete may touch them, and there may be no other limits.

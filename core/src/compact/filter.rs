@@ -44,11 +44,13 @@ pub trait Older {
 pub struct Filter<'a> {
     /// Snapshot seqs, ascending.
     horizon: &'a [Seq],
+    /// The expiry cutoff: entries that expired by this time are treated as tombstones.
     cut_ms: u64,
     /// The lowest version in any input.
     inputs_version_min: Version,
+    /// The version and seq of the current key's previous entry.
     previous: Option<(Version, Seq)>,
-    /// Descending.
+    /// The seqs of the current key's tombstones and expired entries so far, in descending order.
     deletes: Vec<Seq>,
     /// The highest seq of a tombstone, purge or expired entry that was dropped as obsolete.
     dropped: Seq,

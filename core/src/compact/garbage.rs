@@ -10,7 +10,7 @@ use nokv_formats::{TableProps, Version as Mvcc};
 
 use crate::level::{TableInfo, Version};
 
-/// What an entry takes in a block beside its key and value, about.
+/// The approximate overhead of an entry in a block, besides its key and value.
 pub(crate) const ENTRY_BYTES: u64 = 8;
 /// The number of points by which a survey describes a table's expiry times.
 const EXPIRY_POINTS: usize = 16;
@@ -20,9 +20,10 @@ const EXPIRY_POINTS: usize = 16;
 pub(crate) struct Garbage {
     /// Expired entries. Any rewrite of the table frees them.
     pub(crate) expired: u64,
-    /// Entries of dropped column families, and old values that a snapshot has kept, likewise.
+    /// Entries of dropped column families, and old values that a snapshot has kept. Any rewrite frees them
+    /// too.
     pub(crate) dropped: u64,
-    /// The table's tombstones, and the older entries that it hides. They go as the table moves down.
+    /// The table's tombstones, and the older entries that it hides. They are freed as the table moves down.
     pub(crate) hidden: u64,
 }
 
@@ -35,7 +36,8 @@ impl Garbage {
         self.own().saturating_add(self.hidden)
     }
 
-    /// At least the garbage of a table, if no entry of the tree has more than `entry_bytes_max`.
+    /// Returns an upper bound on the garbage of a table, if no entry of the tree has more than
+    /// `entry_bytes_max`.
     pub(crate) fn upper_bound(table: &impl TableInfo, entry_bytes_max: EntryBytes, now_ms: u64) -> Self {
         let props = &table.meta().props;
         let deleted = (props.deletes + props.purges).saturating_mul(entry_bytes_max.single);
@@ -74,9 +76,10 @@ impl Garbage {
 /// How large the entries of a tree are.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EntryBytes {
-    /// The highest mean of a table's entries, or of its values in the value log.
+    /// The highest mean size, over all tables, of a table's entries or of its values in the value log.
     pub(crate) mean: u64,
-    /// The same, but at least the size of the largest value that a table can hold itself.
+    /// The assumed size of a single large entry: `mean`, but at least the largest value that a table stores
+    /// inline.
     pub(crate) single: u64,
 }
 
@@ -102,7 +105,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// With `may_wait`, expired entries do not count while many more are about to expire.
+    /// Returns the garbage at `now_ms`. With `may_wait`, expired entries do not count while many more are
+    /// about to expire.
     pub(crate) fn at(&self, now_ms: u64, may_wait: bool) -> Garbage {
         let waits = may_wait && self.expiries.is_half_near(now_ms);
         let expired = if waits { 0 } else { self.expiries.bytes_at(now_ms) };

@@ -19,9 +19,9 @@ const BONUS_MAX: u64 = 250;
 /// For each level set, how many thousandths of the hot keys its ranges hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LevelHeat {
-    /// Levels.
+    /// The share of hot keys that each level's tables cover.
     pub level: [u16; LEVELS],
-    /// Their ingest sets.
+    /// The share of hot keys that each level's ingest set covers.
     pub ingest: [u16; LEVELS],
 }
 

@@ -71,7 +71,7 @@ pub trait Relocate {
     }
 }
 
-/// Moves nothing.
+/// A relocator that leaves every value where it is.
 pub struct Stay;
 
 impl Relocate for Stay {
@@ -82,7 +82,7 @@ impl Relocate for Stay {
 
 /// Makes output files.
 pub trait Outputs {
-    /// Its files.
+    /// The file type of the outputs.
     type File: VfsFile;
     /// A builder for the next output.
     fn create(&mut self) -> Result<TableBuilder<Self::File>>;
@@ -104,10 +104,11 @@ pub trait Outputs {
 
 /// Tables that are not inputs and may be older than them.
 pub struct OlderTables<V: Vfs> {
-    /// By their smallest keys, once `is_sorted`.
+    /// The tables, sorted by smallest key once `is_sorted` is set.
     tables: Vec<Arc<Table<V>>>,
     is_sorted: bool,
-    /// The number of tables that start at or before the last key, and those of them that may reach it.
+    /// The number of tables that start at or before the last key. `near` indexes those of them that may reach
+    /// it.
     started: usize,
     near: Vec<usize>,
 }
@@ -345,10 +346,11 @@ struct Writer<'a, O: Outputs> {
     ranges: &'a RangeSet,
     /// Where the open output starts; `None`: at the very beginning.
     lower: Option<KeyBuf>,
+    /// The size in bytes at which an output is closed.
     split: u64,
-    /// Those that are still ahead.
+    /// The cut points that the writer has not reached yet.
     cuts: &'a [Cut],
-    /// Those that have not ended.
+    /// The key ranges that get output tables of their own, without those that the writer has passed.
     separate: &'a [RangeInclusive<KeyBuf>],
     separate_bytes: u64,
     /// Inside a separate range: `builder` and `reported_bytes` of the output around it.

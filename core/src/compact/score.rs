@@ -21,7 +21,7 @@ pub struct Scores {
     pub base_level: u8,
     /// Bytes that a level may hold; 0 for level 0 and those above the base level.
     pub target_bytes: [u64; LEVELS],
-    /// Bytes that it holds, ingest included, without inputs of running compactions.
+    /// Bytes that each level holds, including its ingest set, without inputs of running compactions.
     pub level_bytes: [u64; LEVELS],
     /// Score of each level; 0 for the last one, which cannot be too large.
     pub level: [u64; LEVELS],

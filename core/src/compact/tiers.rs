@@ -10,7 +10,8 @@ use core::ops::Range;
 /// Rewriting this many bytes costs less than creating and syncing a file.
 const NEGLIGIBLE_BYTES: u64 = 16 << 10;
 
-/// Returns two or more neighbours with at most `limit` bytes in total, if there are any.
+/// Picks two or more adjacent files to merge, with at most `limit` bytes in total. Returns their indexes in
+/// `sizes`, if there are any.
 pub(crate) fn neighbours_to_merge(sizes: &[u64], limit: u64) -> Option<Range<usize>> {
     let pairs = sizes.iter().zip(sizes.iter().skip(1)).enumerate();
     let (mut taken, mut step, start) =

@@ -25,15 +25,16 @@ use crate::index::MemIndex;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
 pub const NOTES_FILE: &str = "BACKUP-NOTES";
-/// Says which of the database's files are stored. A repair removes it.
+/// The file that lists which of the database's files the backup has stored. A repair removes it.
 pub const STORED_FILES_FILE: &str = "BACKUP-FILES";
-/// The most that is kept for an absent destination, of the log and its values. The next open reads all of
-/// that log.
+/// The limit on the bytes of WAL and values that are retained while the backup's destination is unreachable.
+/// The next open reads all of that log.
 pub const RETAINED_BYTES: u64 = 1 << 30;
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// How long after an open a backup may claim the retained log.
 const CLAIM_NS: u64 = 60_000_000_000;
 
-/// The log is kept for a backup that has not started yet.
+/// The state of a log that is retained for a backup that has not started yet.
 #[derive(Clone, Copy)]
 pub(super) struct Unclaimed {
     last_at_open: Seq,
@@ -58,7 +59,7 @@ pub fn parse(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     .fuse()
 }
 
-/// A missing file counts as empty.
+/// Reads the file `name` in `dir`, up to `FILE_BYTES_MAX`. A missing file counts as empty.
 pub fn read(fs: &impl Vfs, dir: &str, name: &str) -> Result<Vec<u8>> {
     let path = join(dir, name);
     let file = match fs.open(&path, OpenMode::Read) {
@@ -131,8 +132,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// The values that a backup keeps get what its part of the log leaves of the limit. Called when either
-    /// has grown.
+    /// Limits the value-log segments that are retained for a backup to what its WAL segments leave of the
+    /// retention limit. Called when either has grown.
     pub(super) fn limit_backup_values(&self) {
         let limit = self.wal.retention.backup_bytes();
         if let Some(log) = self.wal.log()
@@ -144,7 +145,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Keeps the log that the open has kept, and returns the notes.
+    /// Claims the log that the open has retained, so that it is not released, and returns the backup's notes.
     pub fn claim_backup(&self) -> Result<Vec<u8>> {
         self.unclaimed.lock().take();
         read(self.fs(), self.dir(), NOTES_FILE)
@@ -161,7 +162,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Called at each idle check, and at close. Nobody has recorded the time of a write since the open.
+    /// Releases the retained log if no backup has claimed it in time. Called at each idle check, and at
+    /// close. A close releases it if there was a write since the open, because no backup has recorded that
+    /// write's time.
     pub(super) fn review_unclaimed_backup(&self, is_closing: bool) -> Result<()> {
         let is_over = self.unclaimed.lock().is_some_and(|of| {
             if is_closing {

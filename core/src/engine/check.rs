@@ -44,7 +44,7 @@ pub(super) struct Checker<'e, V: Vfs> {
     directory: &'e Directory<V>,
     vlog: &'e ValueLog<V>,
     cursor_options: CursorOptions,
-    /// Values outside this bucket and segment are not read.
+    /// If set, only the values in this bucket and segment are read.
     only: Option<(u16, u32)>,
 }
 

@@ -26,7 +26,8 @@ use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 
-/// After this time, a backup that still needs older files gets a gap.
+/// How long an erasure waits for a backup that still needs older files. After this time, the backup gets a
+/// gap.
 const BACKUP_WAIT_NS: u64 = 30_000_000_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -48,8 +49,8 @@ enum Stage {
 pub struct Erasure {
     stage: Stage,
     up_to: Seq,
-    /// The merges choose tables by their seqs. If a later write replaced the entry that hides an old value,
-    /// they would miss its table.
+    /// A snapshot pin at `up_to`. The merges choose tables by their seqs. If a later write replaced the entry
+    /// that hides an old value, they would miss its table.
     hold: Option<Hold>,
     first_log_segment: u32,
     /// The last write that an older file may hold.
@@ -58,12 +59,13 @@ pub struct Erasure {
     backup_deadline_ns: u64,
     /// Tables from this id on were written without older readers.
     first_table: Option<TableId>,
-    /// The value-log segments from before, in order.
+    /// The sorted ids of the value-log segments that may hold data to erase.
     segments: Vec<SegmentId>,
 }
 
 impl Erasure {
-    /// All log segments before this one have to go. The owner of typed records must release them.
+    /// The first WAL segment that may stay. All earlier ones must be deleted, so the owner of typed records
+    /// must release them.
     pub const fn first_log_segment(&self) -> u32 {
         self.first_log_segment
     }
@@ -75,7 +77,7 @@ impl Erasure {
 pub enum ErasureStep {
     /// Step again.
     Again,
-    /// Step again later: this is in the way.
+    /// Step again later. The text names what the erasure waits for.
     Wait(&'static str),
     /// No file has the data any more.
     Done,
@@ -144,7 +146,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Fails with [`Error::Busy`] if it has to wait.
+    /// Runs one step of the current stage. Fails with [`Error::Busy`] if it has to wait.
     fn advance_erasure(
         &self,
         erasure: &mut Erasure,

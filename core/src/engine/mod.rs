@@ -151,14 +151,15 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     compaction_counters: stats::compaction::CompactionCounters,
     space: space::Space,
     log_trim: wal::trim::LogTrim,
-    /// Taken before all other locks. Keeps two checkpoints out of one directory.
+    /// Keeps two checkpoints out of one directory. It is taken before all other locks.
     checkpointing: crate::sync::Mutex<()>,
     unclaimed: crate::sync::Mutex<Option<backup_notes::Unclaimed>>,
     counters: stats::Counters,
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,
     open_report: OpenReport,
-    /// Last, so that the file lock and the anchor outlive all open files.
+    /// The database's directory. It is the last field, so that the file lock and the anchor outlive all open
+    /// files.
     directory: Directory<V>,
 }
 
@@ -173,7 +174,7 @@ pub(crate) struct Install<V: Vfs> {
 /// The right to append to the WAL.
 pub(crate) struct Appending;
 
-/// What the commit leader owns.
+/// The write state that the commit leader owns, under the `commit` lock.
 pub(crate) struct Commit<I> {
     pub(crate) next_seq: Seq,
     pub(crate) next_ticket: u64,
@@ -193,12 +194,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.publisher.published()
     }
 
-    /// Every logged write up to here survives power loss.
+    /// The highest seq up to which every logged write survives a power failure.
     pub fn durable_seq(&self) -> Seq {
         self.watermarks.durable()
     }
 
-    /// Every write up to here is in tables.
+    /// The highest seq up to which every write is in tables.
     pub fn flushed_seq(&self) -> Seq {
         self.watermarks.flushed()
     }

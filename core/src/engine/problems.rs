@@ -17,11 +17,12 @@ use crate::index::MemIndex;
 use crate::read::faults::{DataFile, QUIET_NS, is_damage};
 use crate::vfs::Vfs;
 
-/// A stop of all writes is a problem after this time.
+/// The duration after which a stop of all writes is reported as a problem.
 const LONG_STALL_MS: u64 = 5000;
 /// Less free space than this is worth a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
-/// A database that has space for a write of this size is writable, even if it has refused a larger one.
+/// The largest write size that is probed for. A database that has space for a write of this size is writable,
+/// even if it has refused a larger one.
 const PROBE_BYTES_MAX: u64 = 1 << 20;
 
 /// One thing that is wrong with the storage.

@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::Error;
 
-/// Follows the file name in the message of [`Error::Corrupt`].
+/// The text that follows the file name in the message of [`Error::Corrupt`].
 const DAMAGED: &str = " is damaged";
 
 /// Whether corruption has made the database read-only. The released variant keeps only the message of its

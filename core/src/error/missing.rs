@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use super::Error;
 
-/// Occurs in every message of this module.
+/// The word that occurs in every message of this module, and identifies them.
 const MARK: &str = "missing";
 
 pub(crate) const TABLE: &str = "the manifest lists this table, but it is missing";

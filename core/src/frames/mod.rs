@@ -134,7 +134,7 @@ impl<F: VfsFile> Frames<F> {
         Ok(rest.get(..len).unwrap_or(rest))
     }
 
-    /// What the window holds from `at` on; fewer bytes than a head only at the end of the file.
+    /// Returns the window's bytes from `at` on. They are fewer than a frame head only at the end of the file.
     fn rest(&mut self, at: u64) -> Result<&[u8]> {
         self.bytes(at, FRAME_HEAD_BYTES)?;
         let from = at.checked_sub(self.start).and_then(|from| usize::try_from(from).ok());

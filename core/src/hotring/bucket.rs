@@ -187,7 +187,7 @@ impl<'r> Bucket<'r> {
         if was_removed { Entered::New(at) } else { Entered::Instead(at) }
     }
 
-    /// The node of the lowest rank, the first of equals.
+    /// Returns the node with the lowest rank, and that rank. Of several, it returns the first.
     fn coldest(self, tick: u32) -> Option<(u64, At<'r>)> {
         let mut coldest: Option<(u64, At<'r>)> = None;
         self.each(|at| {
@@ -222,7 +222,7 @@ impl<'r> Bucket<'r> {
         self.admission.coldest.store(0, Ordering::Relaxed);
     }
 
-    /// Shifts every count.
+    /// Shifts every count right by `shift` bits.
     pub(super) fn decay(self, shift: u32) {
         // Block replacements, so that each decay applies to one key's count.
         let _claim = self.admission.claim.lock();

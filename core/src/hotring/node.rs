@@ -39,7 +39,7 @@ pub const REPORTED_KEY_BYTES_MAX: usize = 1024;
 pub(super) struct Fingerprint {
     /// The tag: neither 0 nor [`BUSY`]. Its low bits decide sampling, those from bit 32 on choose the bucket.
     pub(super) tag: u64,
-    /// The other half, not 0.
+    /// The other half of the fingerprint, which is never 0.
     pub(super) check: u64,
 }
 
@@ -223,7 +223,7 @@ impl<'r> At<'r> {
         (Fingerprint::of(key, seed) == fingerprint).then(|| visit(key))
     }
 
-    /// Shifts the counts.
+    /// Shifts the key's counts right by `shift` bits.
     pub(super) fn decay(self, shift: u32) {
         let node = self.node();
         if self.window().is_none() {
@@ -237,7 +237,7 @@ impl<'r> At<'r> {
         Window { words: core::slice::from_ref(&node.head_start), slots: 1 }.decay(shift);
     }
 
-    /// All touches since the key came.
+    /// The number of touches since the key was admitted.
     pub(super) fn touches(self) -> u64 {
         self.node().touches.load(Ordering::Relaxed) + self.window().all()
     }

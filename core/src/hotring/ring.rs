@@ -34,7 +34,7 @@ pub struct HotRing {
     /// Nodes that a bucket may have.
     ways: usize,
     sample_mask: u64,
-    /// The number of the window slot that was last asked for.
+    /// The cached number of the window slot of the last call, which saves a division.
     tick: AtomicU64,
     counters: Counters,
     /// When the next decay is due.

@@ -31,7 +31,7 @@ pub(super) const fn counted(word: u64, tick: u32, slots: u32) -> u32 {
 /// The words of one key.
 #[derive(Clone, Copy)]
 pub(super) struct Window<'r> {
-    /// A power of two of them, at least `slots`; none without a window.
+    /// The counters. Their number is a power of two, at least `slots`. Empty without a window.
     pub(super) words: &'r [AtomicU64],
     /// Length of the window; 0: there is none.
     pub(super) slots: u32,

@@ -18,7 +18,7 @@ pub(crate) fn key(text: &str) -> KeyBuf {
     KeyBuf { cf: CfId::DEFAULT, user_key: text.as_bytes().to_vec() }
 }
 
-/// A table by its word.
+/// Parses one table from its text form.
 pub(crate) fn table(word: &str) -> Arc<TableMeta> {
     let mut parts = word.split(',');
     let mut head = parts.next().unwrap();
@@ -65,7 +65,7 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
     Arc::new(TableMeta { id, file_bytes: bytes, checksum: 0, global_seq: None, props })
 }
 
-/// A tree by its lines.
+/// Parses a tree from its text form.
 pub(crate) fn tree(text: &str) -> Tree {
     let mut tables = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {

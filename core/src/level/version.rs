@@ -65,7 +65,7 @@ impl<T> Default for Level<T> {
 pub struct Source<'a, T> {
     /// Its level.
     pub level: u8,
-    /// In the level's ingest set?
+    /// Whether the table is in the level's ingest set.
     pub ingest: bool,
     /// The table.
     pub table: &'a T,

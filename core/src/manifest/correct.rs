@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::frames::Frames;
 use crate::vfs::VfsFile;
 
-/// No more than this is read from the place of the damage on.
+/// The most bytes that are read after the offset of the damage.
 const READ_BYTES_MAX: usize = 64 << 20;
 /// The reflected polynomial of CRC-32C.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

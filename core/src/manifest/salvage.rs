@@ -40,7 +40,7 @@ pub(crate) struct Found {
     pub clean: Option<CleanClose>,
     /// The database id, if `CURRENT` is readable.
     pub db_id: Option<u64>,
-    /// The state is older than the files: a manifest was cut or is lost.
+    /// Whether the state is older than the files, because a manifest was truncated or is lost.
     pub cut: bool,
     /// Whether the manifest has a torn tail.
     pub torn: bool,

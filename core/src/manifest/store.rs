@@ -61,6 +61,8 @@ pub struct Manifest<V: Vfs> {
     read_only: bool,
     /// Rewrite before appending, because the file may not be durable or has other hard links.
     rewrite_first: bool,
+    /// Whether the open found a torn tail, or a repair wrote this manifest. Older manifest files are then
+    /// kept.
     torn: bool,
     len: u64,
     /// How much of `len` is known to be synced.
@@ -73,6 +75,7 @@ pub struct Manifest<V: Vfs> {
     rewrite_bytes: u64,
     /// Length after the last rewrite: a state that is longer than the threshold is not rewritten each time.
     base_len: u64,
+    /// The text of the error that poisoned the manifest, if any.
     dead: Option<String>,
 }
 
@@ -430,7 +433,7 @@ impl<V: Vfs> Manifest<V> {
 
     /// Rewrites the file if most of it is history, which every open has to replay.
     pub(crate) fn shrink(&mut self) -> Result<()> {
-        /// Replaying this much takes about as long as a rewrite.
+        /// The size of history whose replay takes about as long as a rewrite.
         const HISTORY_BYTES: u64 = 8 << 10;
         self.check_alive()?;
         if self.len > HISTORY_BYTES && self.len > HISTORY_BYTES + 2 * self.encode_state().len() as u64 {

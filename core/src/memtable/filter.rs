@@ -13,7 +13,7 @@ use crate::sync::{AtomicU64, Lazy, Mutex, Ordering};
 
 /// Memtable bytes per filter byte.
 const SHARE: usize = 64;
-/// Capped because the filter is allocated and zeroed while writers wait.
+/// The largest filter. It is capped because the filter is allocated and zeroed while writers wait.
 const BYTES_MAX: usize = 4 << 20;
 /// The size of the first filter, and the writes that it takes.
 const FIRST_BYTES: usize = 4 << 10;
@@ -21,7 +21,7 @@ const FIRST_WRITES: usize = 1024;
 
 pub(super) struct KeyFilter {
     first: Box<[AtomicU64]>,
-    /// What `first` holds, until `full` has it too.
+    /// The hashes that were added to `first`. They are kept until `full` is built from them.
     hashes: Mutex<Vec<u64>>,
     full: Lazy<Box<[AtomicU64]>>,
     full_bytes: usize,
@@ -53,7 +53,7 @@ const fn bits_of(hash: u64) -> u64 {
 }
 
 impl KeyFilter {
-    /// For entries of about `bytes` together.
+    /// Creates a filter for a memtable of about `bytes`.
     pub(super) fn new(bytes: usize) -> Self {
         let full_bytes = (bytes / SHARE).clamp(8, BYTES_MAX);
         let first = zeroed(full_bytes.min(FIRST_BYTES));

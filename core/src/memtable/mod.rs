@@ -65,7 +65,7 @@ pub struct Memtable<I> {
     sealed_at_ns: AtomicU64,
     /// Referenced value-log bytes per segment.
     live: Mutex<BTreeMap<(u16, u32), u64>>,
-    /// Their sum.
+    /// The sum of the bytes in `live`.
     value_bytes: AtomicU64,
     sample: WriteSample,
 }
@@ -336,7 +336,7 @@ impl<I: MemIndex> Memtable<I> {
         self.last_seq.store(last.0, Ordering::Release);
     }
 
-    /// For statistics: it was sealed at `ns` of the monotonic clock.
+    /// Records when the memtable was sealed, on the monotonic clock, for statistics.
     pub(crate) fn note_sealed_at(&self, ns: u64) {
         self.sealed_at_ns.store(ns, Ordering::Relaxed);
     }

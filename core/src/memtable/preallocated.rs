@@ -3,7 +3,8 @@
 
 use crate::sync::{AtomicUsize, Ordering};
 
-/// Half of the smallest memtable, and more than an empty built-in index holds.
+/// The smallest size of an empty index that counts as preallocated. It is half of the smallest memtable, and
+/// more than an empty built-in index holds.
 const EMPTY_BYTES_MIN: usize = 32 << 10;
 /// The assumed size of an entry's metadata and links.
 const ENTRY_OVERHEAD_BYTES: usize = 64;

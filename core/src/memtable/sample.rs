@@ -46,14 +46,14 @@ pub(crate) struct WriteSample(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Those that were not yet taken.
+    /// The sampled writes that the engine has not taken yet.
     writes: Vec<SampledWrite>,
     taken_at: Seq,
     hidden_bytes: u64,
 }
 
 impl WriteSample {
-    /// Offers a write that `earlier` writes of its kind preceded.
+    /// Offers a write to the sample. `earlier` is the number of writes of its kind that preceded it.
     #[inline]
     pub(super) fn offer(&self, key: KeyRef<'_>, entry: &EntryRef<'_>, earlier: u64) {
         let weight = (earlier / (2 * PER_DOUBLING) + 1).next_power_of_two();

@@ -19,7 +19,7 @@ mod tests;
 
 pub use pacer::{Pacer, Priority, Turn};
 
-/// Added to every pace, so that little work ends soon even if writes only trickle.
+/// A base rate that is added to every pace, so that little work ends soon even if writes only trickle.
 pub const BASE_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// One kind of pending work.
@@ -40,7 +40,7 @@ pub struct Backlog {
     pub compaction: Debt,
     /// The values that the running sweep of the value log has to move.
     pub sweep: Debt,
-    /// Somebody waits for background work, or is about to.
+    /// Whether a caller waits for background work, or is about to. That lifts the rate limit.
     pub is_urgent: bool,
 }
 

@@ -12,7 +12,8 @@ const SLEEP_NS_MAX: u64 = 10_000_000;
 const CREDIT_BYTES: u64 = 256 << 10;
 /// The shortest interval over which the write rate is measured.
 const SAMPLE_NS: u64 = 100_000_000;
-/// A database is idle if a second brings less. A cluster node writes a little without any client.
+/// A database counts as idle if fewer bytes than this are written in a second. A cluster node writes a little
+/// without any client.
 const IDLE_BYTES: u64 = 4 << 10;
 
 /// The order in which jobs get the pace.
@@ -120,7 +121,7 @@ impl Pacer {
         Some(pace)
     }
 
-    /// Returns what is left of `bytes`.
+    /// Grants a budget of `bytes` to the queues in priority order, and returns what is left of it.
     fn cover(&mut self, mut bytes: u64) -> u64 {
         for queue in &mut self.queues {
             let part = bytes.min(queue.reported_bytes - queue.covered_bytes);

@@ -16,6 +16,7 @@ use crate::files::Files;
 use crate::names::{fail, normalize, split};
 use crate::store::{exists_on_volume, open_on_volume};
 
+/// Whether the store `name` has a view: it exists, is closed, and no database on files has its name.
 fn is_shown(files: &Files, name: &str) -> IoResult<bool> {
     let is_hidden = {
         let volume = files.shared.lock();
@@ -28,7 +29,7 @@ fn file(name: String, len: usize) -> DirEntry {
     DirEntry { name, size: len as u64, is_dir: false, links: 1 }
 }
 
-/// Folds the bytes of the segment.
+/// Encodes the store as a WAL segment, and passes the bytes to `fold` piece by piece.
 fn fold_log<T: Default>(files: &Files, name: &str, fold: fn(&mut T, &[u8])) -> IoResult<T> {
     with_enough_ram(files, &|limits| {
         let store = open_on_volume(files, name, limits)?;
@@ -38,7 +39,7 @@ fn fold_log<T: Default>(files: &Files, name: &str, fold: fn(&mut T, &[u8])) -> I
     })
 }
 
-/// The entries that a view has in `dir`, if that is one of its directories.
+/// Lists the entries of `dir`, or returns `None` if it is not a directory of a view.
 pub(crate) fn list(files: &Files, dir: &str) -> IoResult<Option<Vec<DirEntry>>> {
     let dir = normalize(dir)?;
     Ok(match split(&dir) {
@@ -59,7 +60,7 @@ fn log_len(files: &Files, name: &str) -> IoResult<usize> {
 /// A file of a view.
 pub(crate) enum Computed {
     Metadata(Vec<u8>),
-    /// Of the store with this name.
+    /// The WAL segment of the store with this name.
     Log(String),
 }
 

@@ -29,7 +29,7 @@ use crate::format::{HEADER_BYTES, HEADER_CRC_AT, MAGIC, number};
 
 pub(super) const MARK: [u8; 4] = [0x00, 0x5a, 0x00, 0xa5];
 pub(super) const FRAME_HEAD_BYTES: usize = 4;
-/// Head and checksum.
+/// The overhead of a frame: its head and its checksum.
 pub(super) const FRAME_BYTES: usize = FRAME_HEAD_BYTES + 4;
 pub(super) const BODY_BYTES_MAX: usize = (1 << 24) - 1;
 
@@ -53,7 +53,7 @@ impl Layout {
         self.data_at + self.data_bytes
     }
 
-    /// What frames of `bytes` take with their mark.
+    /// Returns the space that `bytes` of frames take, with padding and their mark.
     pub const fn marked(self, bytes: usize) -> usize {
         bytes.next_multiple_of(self.unit) + self.unit
     }
@@ -95,12 +95,13 @@ pub(crate) struct BlockHeader {
     /// The lowest erase count on the chip.
     pub erases_min: u32,
     pub journal_floor: u32,
-    /// The files of an earlier release were not removed yet.
+    /// Whether the store is still importing the files of an earlier release, which were not removed yet.
     pub is_importing: bool,
 }
 
 impl BlockHeader {
-    /// Its unused fields stay erased, so that little foreign data resembles a torn claim.
+    /// The header of a claim. Its unused fields stay erased, so that little foreign data resembles a torn
+    /// claim.
     pub const CLAIM: Self = Self {
         kind: Kind::Claim,
         seq: u32::MAX,

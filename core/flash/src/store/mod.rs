@@ -122,7 +122,8 @@ struct Tree<D> {
     id: u32,
     limits: Limits,
     buffers: Buffers,
-    /// In key order. Their ranges are read from the chip, so the RAM does not depend on the length of keys.
+    /// The leaves in key order. Their ranges are read from the chip, so the RAM does not depend on the length
+    /// of keys.
     leaves: Vec<Leaf>,
     log: Option<Segment>,
     /// The log may hide a torn program, so the next write replaces it: see [`Tail::Sealed`].

@@ -57,7 +57,8 @@ impl Device for Shared<Volume> {
     }
 }
 
-/// No panic leaves the chip in a state that a power cut could not.
+/// An open store on a shared volume. It is unwind-safe: no panic leaves the chip in a state that a power cut
+/// could not.
 pub(crate) struct Mounted {
     tree: AssertUnwindSafe<Tree<Shared<Volume>>>,
     name: String,

@@ -32,9 +32,9 @@ fn intact<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
 type Candidate = ([u8; 4], u16);
 
 impl Buffers {
-    /// At the peak, a scan holds a page and a value while a get holds a frame and a value, or a write holds a
-    /// page, a frame and its batch. Either has up to eight keys. What that leaves is for entries that a
-    /// larger RAM limit has written.
+    /// Divides the RAM limit among the buffers. At the peak, a scan holds a page and a value while a get
+    /// holds a frame and a value, or a write holds a page, a frame and its batch. Either has up to eight
+    /// keys. The remaining RAM is for entries that were written under a larger RAM limit.
     fn new(limits: Limits, list_bytes: usize, block_bytes: usize) -> Self {
         let free = limits.heap_bytes.saturating_sub(list_bytes + 1024);
         let key_bytes = limits.key_bytes().max(free / 64).min(u16::MAX.into());
@@ -210,7 +210,8 @@ impl<D: Device> Tree<D> {
         Ok(())
     }
 
-    /// Goes down the key space. A complete leaf counts unless a newer one covers the end of its range.
+    /// Selects the live leaves among `candidates`, from the highest keys down. A complete leaf is live unless
+    /// a newer one covers the end of its range.
     fn choose_leaves(&mut self, candidates: Vec<Candidate>) -> Outcome<()> {
         let mut above = None::<(Vec<u8>, u32)>;
         let mut newest = 0;
@@ -247,6 +248,8 @@ impl<D: Device> Tree<D> {
         Ok(())
     }
 
+    /// Finishes recovery: finds the end of each segment, rewrites those with a torn tail, and replays a
+    /// logged batch.
     fn settle(&mut self, log: Option<u16>) -> Outcome<()> {
         for leaf in &mut self.leaves {
             let (segment, tail, _) = self.flash.inspect(leaf.segment.head, self.buffers.frame_bytes)?;
@@ -286,7 +289,8 @@ impl<D: Device> Tree<D> {
         if batch.is_empty() { Ok(()) } else { self.finish(&batch) }
     }
 
-    /// Without this, a store whose only leaf is destroyed would open as a new one.
+    /// Fails if the store has a retired block, which proves earlier writes. Without this check, a store whose
+    /// only leaf is destroyed would open as a new one.
     fn check_never_written(&self) -> Outcome<()> {
         for block in 0..self.flash.geometry.blocks as u16 {
             if intact(self.flash.header(block))?.is_some_and(|header| header.store_id == self.id)

@@ -18,7 +18,7 @@ pub(super) struct Ops<'a> {
 }
 
 impl<'a> Ops<'a> {
-    /// The `order` of a batch.
+    /// Computes the `order` of a batch: the offset of each key's last operation, sorted by key.
     pub fn sort(encoded: &'a [u8]) -> Outcome<Vec<u32>> {
         let mut order = Vec::new();
         let mut all = batch::Ops::new(encoded);
@@ -46,7 +46,7 @@ impl<'a> Ops<'a> {
         self.order.iter().map(move |offset| self.at(*offset))
     }
 
-    /// Those below `key`, or all without one, and the others.
+    /// Splits the operations into those below `key` and the others. Without a key, all are in the first part.
     pub fn split(self, key: Option<&[u8]>) -> (Self, Self) {
         let is_below = |offset: &u32| key.is_none_or(|key| self.at(*offset).0 < key);
         let (below, others) = self.order.split_at(self.order.partition_point(is_below));

@@ -71,7 +71,7 @@ impl Framer {
         (shared, stored_len(shared, (key, Some(value))))
     }
 
-    /// Returns whether the entry ends its frame.
+    /// Adds an entry of `len` stored bytes, and returns whether it ends its frame.
     fn push(&mut self, key: &[u8], len: usize) -> bool {
         self.key.clear();
         self.key.extend_from_slice(key);

@@ -17,7 +17,7 @@ pub(super) fn entry(bytes: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     Some((key, value, HEAD_BYTES + key.len() + value.len()))
 }
 
-/// Never reallocates its entries.
+/// A sorted buffer with the lowest keys of a leaf that fit. It never reallocates its entries.
 pub(super) struct Page {
     /// Entries in key order.
     pub bytes: Vec<u8>,

@@ -10,8 +10,8 @@ use super::page::{Page, entry};
 use super::segment::{Device, Tail};
 use super::{Fault, Leaf, Outcome, Range, Tree, copy, reserve};
 
-/// Gets each operation or piece of damage, and whether it is in the base. Returns false to skip the rest of
-/// the base.
+/// A callback for the replay of a leaf. It gets each operation or corruption error, and whether that is in
+/// the base. It returns false to skip the rest of the base.
 type Replay<'a> = dyn FnMut(Outcome<Op<'_>>, bool) -> Outcome<bool> + 'a;
 
 impl<D: Device> Tree<D> {
@@ -60,7 +60,8 @@ impl<D: Device> Tree<D> {
         Ok((from, found))
     }
 
-    /// The leaf of `key`, and its end. There is none if its header is destroyed.
+    /// Returns the index of the leaf that covers `key`, and the end of its range. Fails if that leaf's header
+    /// is destroyed.
     pub(super) fn find(&self, key: &[u8]) -> Outcome<(usize, Option<Vec<u8>>)> {
         match self.search(key)? {
             (index, Some(Range { low, high })) if &low[..] <= key => Ok((index, high)),
@@ -116,7 +117,7 @@ impl<D: Device> Tree<D> {
         Ok(())
     }
 
-    /// After a failed write, the leaves may show half a batch.
+    /// Fails if a write has failed halfway, because the leaves may then show half a batch.
     fn check_readable(&self) -> Outcome<()> {
         match self.failure {
             Some(fault) if self.is_half_done => Err(fault),

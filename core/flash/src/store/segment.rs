@@ -32,7 +32,7 @@ pub(super) trait Device {
     fn with<T>(&self, work: impl FnOnce(&mut Chip<Self::Driver>, &mut Pool) -> T) -> T;
     /// How many blocks `take` can give.
     fn available(&self) -> usize;
-    /// How many of them the store `id` must give back.
+    /// How many of the available blocks the store `id` may use only temporarily.
     fn on_loan(&self, _id: u32) -> usize {
         0
     }
@@ -45,7 +45,7 @@ pub(super) struct Segment {
     /// Its first block.
     pub head: u16,
     pub blocks: u16,
-    /// After the last mark that counts.
+    /// The offset after the last valid mark, where the next append goes.
     pub end: u32,
 }
 
@@ -135,7 +135,8 @@ impl<D: Device> Flash<D> {
         Ok((self.block(head, at / data_bytes)?, data_at + at % data_bytes))
     }
 
-    /// False if the bytes are unreadable.
+    /// Reads from offset `at` of the segment that starts at block `head`. Returns false if the bytes are
+    /// unreadable.
     fn read(&self, head: u16, mut at: usize, mut buf: &mut [u8]) -> Outcome<bool> {
         while !buf.is_empty() {
             let (block, offset) = self.locate(head, at)?;
@@ -357,7 +358,7 @@ impl<D: Device> Flash<D> {
 pub(super) struct Writer<'a, D> {
     flash: &'a Flash<D>,
     head: u16,
-    /// The position of `chunk`.
+    /// The offset in the segment at which `chunk` will be programmed.
     at: usize,
     end: usize,
     chunk: [u8; CHUNK_BYTES],

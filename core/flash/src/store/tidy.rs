@@ -18,12 +18,12 @@ const EMPTY_LEAVES_MAX: usize = 16;
 const SMALL_BLOCK_BYTES_MAX: usize = 8192;
 
 impl<D: Device> Tree<D> {
-    /// One step of what is due. False if nothing is.
+    /// Runs one step of due maintenance. Returns false if nothing is due.
     pub(super) fn maintain(&mut self) -> Outcome<bool> {
         Ok(self.make_room()? || self.move_weak_block()? || self.join_sparse()? || self.move_cold()?)
     }
 
-    /// After a write that was more than an append.
+    /// Runs a bounded amount of maintenance after a write that was more than an append.
     pub(super) fn tidy(&mut self, has_split: bool, ops: usize) -> Outcome<()> {
         // Optional work starts only while the write has taken at most so many blocks.
         let taken_max = if self.flash.geometry.block_bytes <= SMALL_BLOCK_BYTES_MAX { 2 } else { 1 };
@@ -134,8 +134,8 @@ impl<D: Device> Tree<D> {
         })
     }
 
-    /// [`Leaf::live`](super::Leaf::live). It is 0 only for an empty leaf, and huge for one that cannot be
-    /// read.
+    /// Returns [`Leaf::live`](super::Leaf::live), and measures the leaf if needed. It is 0 only for an empty
+    /// leaf, and huge for one that cannot be read.
     fn live(&mut self, index: usize) -> Outcome<usize> {
         if self.leaves[index].live == UNMEASURED {
             self.attempt(index, &mut |tree| {

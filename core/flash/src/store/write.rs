@@ -35,7 +35,7 @@ pub(super) struct Plan {
     pub bytes: usize,
     /// Set if it needs more room than one leaf has.
     pub split: Option<Split>,
-    /// It gets more data and is too full for that.
+    /// Whether the leaf gets more data and is too full to take it without a split.
     must_split: bool,
 }
 
@@ -128,7 +128,7 @@ impl<D: Device> Tree<D> {
         Ok(fits.then_some(len))
     }
 
-    /// False if the leaf has no room.
+    /// Appends `ops` to a leaf as one frame. Returns false if the leaf has no room.
     fn append(&mut self, index: usize, ops: Ops<'_>) -> Outcome<bool> {
         let Some(len) = self.appendable(index, ops)? else { return Ok(false) };
         let leaf = &mut self.leaves[index];
@@ -151,7 +151,8 @@ impl<D: Device> Tree<D> {
         Ok(true)
     }
 
-    /// A split is planned if one leaf would have less than `room`, or less than a quarter of a block.
+    /// Plans the rewrite of a leaf with `ops` applied. It plans a split if one leaf would have less free
+    /// space than `room`, or than a quarter of a block.
     pub(super) fn plan(&self, index: usize, ops: Ops<'_>, room: usize) -> Outcome<Plan> {
         let range = self.range(index)?;
         let layout = self.flash.layout;
@@ -177,7 +178,7 @@ impl<D: Device> Tree<D> {
         Ok(Plan { range, bytes, split, must_split })
     }
 
-    /// The blocks that `ops` cannot do without.
+    /// Returns the number of additional blocks that the unavoidable splits of `ops` need.
     pub(super) fn blocks_needed(&self, mut ops: Ops<'_>) -> Outcome<usize> {
         let mut needed = 0;
         let is_logged = ops.order.len() > 1;
@@ -200,7 +201,7 @@ impl<D: Device> Tree<D> {
         Ok(needed)
     }
 
-    /// Makes the blocks that `ops` need spare, and gives their number.
+    /// Joins leaves until there are enough spare blocks for `ops`, and returns the number that they need.
     fn admit(&mut self, ops: Ops<'_>) -> Outcome<usize> {
         loop {
             let needed = self.blocks_needed(ops)?;
@@ -213,7 +214,8 @@ impl<D: Device> Tree<D> {
         }
     }
 
-    /// Splits that can wait leave the `promised` blocks to those that cannot.
+    /// Applies `ops` to each leaf, by an append or a rewrite. Optional splits leave the `promised` blocks to
+    /// the unavoidable ones.
     pub(super) fn apply(&mut self, mut ops: Ops<'_>, mut promised: usize) -> Outcome<()> {
         while let Some((index, group, rest)) = self.first_group(ops)? {
             if !self.append(index, group)? {

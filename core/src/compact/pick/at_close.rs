@@ -20,7 +20,7 @@ const SMALL_TABLES_MAX: usize = 4;
 /// More small tables than this of at least [`APPENDED_SHARE`] come from appends in many places, not from
 /// short runs. [`Picker::join_small`] limits those.
 const APPENDED_TABLES_MIN: usize = 16;
-/// A fraction of the usual size of a table.
+/// A small table counts as appended if it has at least `1 / APPENDED_SHARE` of the usual table size.
 const APPENDED_SHARE: u64 = 1024;
 /// The bytes of tables that one written key pays to have rewritten, on the chance that it replaced a large
 /// value.
@@ -42,7 +42,8 @@ pub(crate) struct AtClose<'a, T> {
     pub(crate) table_bytes: u64,
     /// For each table in source order, the garbage that its survey found.
     pub(crate) found: &'a [u64],
-    /// Tables from this one on were written by this close. Rewriting one alone again would free nothing.
+    /// The id of the first table that this close has written. Rewriting such a table alone again would free
+    /// nothing.
     pub(crate) first_new: TableId,
     /// The most bytes that the compaction may read.
     pub(crate) budget: u64,

@@ -52,7 +52,7 @@ pub struct Pressure {
     /// The time at which expiry is judged, in Unix milliseconds: the engine's, or that of the oldest
     /// snapshot.
     pub now_ms: u64,
-    /// Seq of the oldest snapshot; [`Seq::MAX`] if there is none. Newer deletes cannot go yet.
+    /// Seq of the oldest snapshot; [`Seq::MAX`] if there is none. Newer tombstones cannot be dropped yet.
     pub oldest_snapshot: Seq,
     /// Writes are stalled on level 0, so prefer a trivial move to a merge.
     pub writers_wait: bool,
@@ -97,7 +97,8 @@ pub(crate) struct Picker<'a, T> {
     /// Whether the caller cuts its outputs at [`super::cuts::overlap_cuts`], so that a rewrite splits a wide
     /// table.
     splits: bool,
-    /// Garbage is left alone if the outputs are expected to be larger.
+    /// The size limit of a compaction that only frees garbage. It is skipped if its outputs are expected to
+    /// be larger.
     output_bytes_max: u64,
 }
 
@@ -202,7 +203,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             .filter_map(move |(score, level_set)| self.pick_for_level(level_set, score, pressure))
     }
 
-    /// Takes the oldest tables of level 0 down, whatever its score.
+    /// Picks a compaction of the oldest tables of level 0, whatever the level's score.
     pub(crate) fn drain_level0(&self) -> Option<Choice> {
         self.drain(LevelSet { level: 0, ingest: false }, Reason::LevelZero, |_| true)
     }

@@ -28,7 +28,7 @@ const SEEK_BYTES: u64 = 256;
 const EXTRA_SEEKS_MIN: u64 = 16 << 10;
 
 impl<'a, T: TableInfo> Picker<'a, T> {
-    /// A compaction that gains at least `percent` of its cost.
+    /// Picks a compaction whose dead bytes are at least `percent` of its cost.
     pub(crate) fn reclaim(
         &self,
         pressure: &Pressure,
@@ -81,7 +81,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// What a snapshot still sees would be written out again, and chosen again.
+    /// Whether the table's garbage can be dropped now: it is not being compacted, and no snapshot is older
+    /// than it. Entries that a snapshot still sees would be written out again, and the table chosen again.
     fn is_settled(&self, table: &T, pressure: &Pressure) -> bool {
         !self.busy.holds(table.meta().id) && table.meta().props.seq_max <= pressure.oldest_snapshot
     }
@@ -94,7 +95,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         sum(inputs.iter().map(|meta| meta.file_bytes)).saturating_add(files)
     }
 
-    /// A compaction that costs no more than scans have already lost for the lack of it.
+    /// Picks a compaction that speeds up scans, and costs no more than they have already lost without it.
     pub(crate) fn for_scans(&self, pressure: &Pressure) -> Option<Choice> {
         self.version.sources().find_map(|source| {
             let reason = self.skip_reason(&source, pressure).or_else(|| self.seek_reason(&source))?;
@@ -102,8 +103,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// Even a few clustered tombstones slow scans. Compacts once scans have skipped as many entries as the
-    /// compaction would read.
+    /// Returns a reason to compact the table once scans have skipped as many entries as the compaction would
+    /// read. Even a few clustered tombstones slow scans.
     fn skip_reason(&self, source: &Source<'a, T>, pressure: &Pressure) -> Option<Reason> {
         let meta = source.table.meta();
         let steps = source.table.skipped();

@@ -9,14 +9,14 @@ use super::{LAST, Picker, key_span, merge};
 use crate::compact::choice::{Choice, LevelSet, Reason};
 use crate::level::TableInfo;
 
-/// Up to this many cost less than writing their data again.
+/// The number of small tables that is tolerated. Up to this many cost less than writing their data again.
 const SMALL_TABLES_MAX: usize = 2048;
 /// A table is small below this fraction of the usual size.
 const SMALL_SHARE: u64 = 8;
 const INPUTS_MAX: usize = 64;
 
 impl<T: TableInfo> Picker<'_, T> {
-    /// Merges the longest row of small neighbours into one table, if there are too many.
+    /// Merges the longest run of adjacent small tables into one, if the last level has too many.
     pub(crate) fn join_small(&self, table_bytes: u64) -> Option<Choice> {
         let last = LevelSet { level: LAST, ingest: false };
         let is_small =

@@ -24,8 +24,8 @@ use crate::vfs::Vfs;
 
 /// A job reports its writes in steps of at least this size.
 pub(in crate::engine) const STEP_BYTES: u64 = 64 << 10;
-/// A job with time to spare syncs its output after this many bytes. A write-back only reaches the disk's own
-/// cache, and reads and WAL syncs wait while the next sync empties that.
+/// A job that is being rate-limited syncs its output after this many bytes. A write-back only reaches the
+/// disk's own cache, and reads and WAL syncs wait while the next sync empties that.
 const SYNC_BYTES: u64 = 1 << 20;
 /// About what a memtable needs for an entry besides its key and value.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;

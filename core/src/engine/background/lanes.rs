@@ -16,19 +16,19 @@ use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 
-/// A collection may wait for writers that are in flight. Their end signals no event, so it is polled this
-/// often.
+/// The polling interval while a collection is pending. It may wait for writers that are in flight, whose end
+/// signals no event.
 const COLLECTION_POLL: Duration = Duration::from_millis(10);
 
-/// A share of the background work.
+/// A class of background work that a thread can ask for.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Space ahead of the writers: WAL preallocation, and the reserve file.
+    /// Preallocation of the WAL and of the reserve file.
     Log,
-    /// That, flushes, and the other short steps.
+    /// The work of `Log`, plus flushes and the other short steps.
     Flush,
-    /// Those, compactions, and reviews of the disk space.
+    /// The work of `Flush`, plus compactions and reviews of the disk space.
     Compaction,
     /// Value-log GC.
     Collection,

@@ -141,8 +141,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.finish_step(stamp, result)
     }
 
-    /// As [`Engine::finish_work`], for a step that began at `stamp` and is handed out again if it fails. If
-    /// it has run out of space and another attempt may fit, no writer hears of that.
+    /// As [`Engine::finish_work`], for a step that began at `stamp` and is scheduled again if it fails. If it
+    /// has run out of space and another attempt may fit, the error is not reported to writers.
     pub(super) fn finish_step(&self, stamp: ReserveStamp, result: Result<()>) -> Result<()> {
         if result.as_ref().is_err_and(Error::is_no_space) && self.learn_from_no_space(stamp) {
             return Ok(());
@@ -187,7 +187,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         install.flushing.is_none_or(|first| first > seq) && !self.has_sealed_up_to(seq)
     }
 
-    /// Is anything sealed?
+    /// Whether any sealed memtable awaits a flush.
     pub fn has_flush_work(&self) -> bool {
         !self.view.load().sealed.is_empty()
     }

@@ -30,8 +30,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.schedule.pages_due.clear();
     }
 
-    /// Prepared chunks are not counted until they are used, so they must fit in the rest of the memtable's
-    /// budget.
+    /// Whether to prepare more memory for `memtable`. Prepared chunks are not counted until they are used, so
+    /// they must fit in the rest of the memtable's budget.
     fn wants_memory(&self, memtable: &Memtable<I>) -> bool {
         memtable.index().wants_memory()
             && memtable.memory_bytes() + 2 * CHUNK_BYTES_MAX <= self.options.memtable_bytes

@@ -12,10 +12,12 @@ use crate::sync::{Arc, Mutex};
 pub(super) const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two steps of freeing a deleted file.
 const DELETION_PAUSE: Duration = Duration::from_millis(20);
-/// A flush or compaction moves hot keys to uncached blocks. They are warmed again, but at most this often.
+/// The minimum time between two warmings of the hot keys, which a flush or compaction moves to uncached
+/// blocks.
 const WARMING_PAUSE: Duration = Duration::from_millis(100);
-/// Shorter intervals, and checks that outlast theirs, would keep a loop over all due work from ending. So a
-/// check is followed by a rest of [`REST_FACTOR`] times its duration, up to [`REST_MAX`].
+/// The shortest interval of a timer. Shorter intervals, and checks that outlast theirs, would keep a loop
+/// over all due work from ending. So a check is also followed by a pause of [`REST_FACTOR`] times its
+/// duration, up to [`REST_MAX`].
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const REST_FACTOR: u64 = 4;
 const REST_MAX: Duration = Duration::from_millis(500);
@@ -24,7 +26,8 @@ const REST_MAX: Duration = Duration::from_millis(500);
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct Cadence {
-    /// Measures the intervals. Threads sleep by the real time, even if the database's own clock stands still.
+    /// The clock that measures the intervals. Threads sleep by the real time, even if the database's own
+    /// clock stands still.
     pub clock: Arc<dyn Clock>,
     /// How often GC looks for victims, besides when the value log has grown. `None` turns automatic GC off.
     pub gc_interval: Option<Duration>,
@@ -61,7 +64,7 @@ pub(super) enum Check {
     Idle,
 }
 
-/// What else than the time makes a check due.
+/// The conditions besides the time that make a check due.
 #[derive(Clone, Copy)]
 pub(super) struct Triggers {
     pub has_deleted_files: bool,
@@ -92,7 +95,7 @@ struct State {
     idle: Timer,
     gc: Option<Timer>,
     watchdog: Option<Timer>,
-    /// The last pass has left many obsolete segments.
+    /// Whether the watchdog's last pass has left many obsolete segments, so that the next one is due at once.
     is_watchdog_behind: bool,
     heat: Option<Timer>,
     /// The view whose hot keys were warmed, and the end of the pause after that.
@@ -168,7 +171,8 @@ impl Timers {
         Self { clock: cadence.clock.clone(), state: Mutex::new(state) }
     }
 
-    /// The most overdue check. It is handed out once, and its timer goes on whether it succeeds or not.
+    /// Claims the most overdue check. It is handed out once, and its timer advances whether it succeeds or
+    /// not.
     pub(super) fn claim(&self, triggers: Triggers) -> Option<Check> {
         let now_ns = self.clock.monotonic_ns();
         let mut state = self.state.lock();
@@ -181,7 +185,7 @@ impl Timers {
         Some(check)
     }
 
-    /// Runs a claimed check, and gives it its rest.
+    /// Runs a claimed check, and delays its next run in proportion to the time that it took.
     pub(super) fn time<T>(&self, check: Check, run: impl FnOnce() -> T) -> T {
         let started_ns = self.clock.monotonic_ns();
         let result = run();
@@ -200,8 +204,8 @@ impl Timers {
         self.state.lock().is_watchdog_behind = true;
     }
 
-    /// Skips the next idle check, so that a host that makes its own never gets two in a row. Those would pass
-    /// for a pause.
+    /// Skips the next idle check, so that a host that runs its own never gets two in a row. Those would be
+    /// mistaken for a pause in the writes.
     pub(super) fn postpone_idle_check(&self) {
         let now_ns = self.clock.monotonic_ns();
         self.state.lock().idle.due_ns = now_ns.saturating_add(2 * nanos(IDLE_CHECK_INTERVAL));

@@ -132,8 +132,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.run_idle_check();
     }
 
-    /// Notices what no event announces. An error that matters makes the database read-only, which writers
-    /// report.
+    /// Looks for work and failures that no event announces. A fatal error makes the database read-only, which
+    /// writers report.
     #[inline(never)]
     fn run_idle_check(&self) {
         if self.health.check_writable().is_err() {

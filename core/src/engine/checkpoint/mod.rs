@@ -102,8 +102,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         sync_parents(fs, target)
     }
 
-    /// Fails with [`Error::Busy`] while garbage makes room for the files that a checkpoint in `target` cannot
-    /// link. That must happen first, because a checkpoint keeps the garbage.
+    /// Fails with [`Error::Busy`] while garbage is being reclaimed to make space for the files that a
+    /// checkpoint in `target` cannot link. That must happen first, because a checkpoint pins the garbage.
     #[doc(hidden)]
     pub fn poll_space_for_checkpoint(&self, target: &str) -> Result<()> {
         let plan = self.measure_space();

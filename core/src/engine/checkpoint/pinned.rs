@@ -27,9 +27,9 @@ use crate::vlog::{SampleLimit, segment_path};
 /// A table or a value-log segment.
 #[derive(Debug, Clone)]
 pub struct PinnedFile {
-    /// Relative to the database's directory.
+    /// The path relative to the database's directory.
     pub path: String,
-    /// How much of it a copy needs.
+    /// The number of leading bytes that a copy needs.
     pub bytes: u64,
     /// False if it can still grow.
     pub is_immutable: bool,
@@ -37,8 +37,8 @@ pub struct PinnedFile {
 }
 
 impl PinnedFile {
-    /// Tells a table from another one that has had its number. The numbers of sealed segments are never used
-    /// again.
+    /// Returns a checksum that distinguishes a table from another one that has had its number. The numbers of
+    /// sealed segments are never used again.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> u32 {
         nokv_formats::crc::crc32c(alloc::format!("{:?}", self.content).as_bytes())
@@ -52,11 +52,11 @@ enum Content {
     Values(u16, u32),
 }
 
-/// A complete database, without a WAL.
+/// The pinned files and the manifest of a complete database, without a WAL.
 pub struct PinnedFiles<V: Vfs> {
-    /// The last write that it has.
+    /// The seq of the last write that the files contain.
     pub seq: Seq,
-    /// Ordered by path.
+    /// The tables and value-log segments, ordered by path.
     pub files: Vec<PinnedFile>,
     /// For [`write_manifest`]: the format number of `CURRENT` as u16, little-endian, and one group of edits.
     pub manifest: Vec<u8>,
@@ -77,8 +77,8 @@ pub fn write_manifest<V: Vfs>(fs: &V, dir: &str, manifest: &[u8]) -> Result<()> 
     Manifest::create_in(fs.clone(), dir, &group.edits, format).map(drop)
 }
 
-/// Without a WAL floor, the first open creates a new WAL. A copy has no Raft records, so it must not belong
-/// to any group: it would have lost its vote.
+/// Whether `edit` is left out of a copy's manifest. Without a WAL floor, the first open creates a new WAL. A
+/// copy has no Raft records, so it must not belong to any group: it would have lost its vote.
 const fn is_source_only(edit: &Edit) -> bool {
     matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
 }
@@ -110,7 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })
     }
 
-    /// The caller flushes first.
+    /// Pins the files of all flushed data, and builds a manifest for them. The caller flushes first.
     #[doc(hidden)]
     pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
         self.health.check_open()?;

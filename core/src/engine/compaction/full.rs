@@ -82,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.claim_old_table(up_to, first_new)
     }
 
-    /// A table that only moved, or lay at the bottom already, still has its tombstones and expired entries.
+    /// Claims an in-place rewrite of a table that is older than `first_new`. A table that only moved, or lay
+    /// at the bottom already, still has its tombstones and expired entries.
     pub(in crate::engine) fn claim_old_table(&self, up_to: Seq, first_new: TableId) -> Result<Option<Claim>> {
         let view = self.view();
         let is_old = |meta: &TableMeta| meta.id < first_new && meta.props.seq_min <= up_to;
@@ -95,7 +96,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Some(Claim::new(Choice::Merge { inputs: Vec::from([input]), to, reason: Reason::Manual }, token)))
     }
 
-    /// The victims of one sweep. Fails if even the cheapest does not fit.
+    /// Selects the victims of one sweep that fit the free disk space. Fails if even the cheapest does not
+    /// fit.
     pub(in crate::engine) fn limit_to_free_space(
         &self,
         mut victims: Vec<SegmentUse>,

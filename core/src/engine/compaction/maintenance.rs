@@ -74,7 +74,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Returns what is left of the budget.
+    /// Compacts tables within `budget` bytes, and returns what is left of the budget.
     fn maintain_tables(&self, mut budget: u64) -> Result<u64> {
         let first_new = self.directory.next_table_id();
         if self.install.lock().busy.running() > 0 {

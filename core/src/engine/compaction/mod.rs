@@ -50,12 +50,13 @@ pub struct Claim {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Task {
     Compact,
-    /// Scans pay for every moment that this compaction takes, so it is not paced.
+    /// A compaction that speeds up scans. They are slow until it ends, so it is not rate-limited.
     CompactForScans,
     /// Only sample this input, to learn whether the compaction is worthwhile.
     Survey(TableId),
     RemoveDeadTables,
-    /// Writers wait for space, and no compaction was left at this [`Engine::review_stamp`].
+    /// A review of the disk space. Writers wait for space, and no compaction was left at this
+    /// [`Engine::review_stamp`].
     ReviewSpace(u64),
 }
 
@@ -91,14 +92,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         is_claimed.then_some(Claim { choice, token: None, task })
     }
 
-    /// Whether [`Engine::claim_compaction`] may find something. It is taken for granted while the manifest is
-    /// written.
+    /// Whether [`Engine::claim_compaction`] may find something. Returns true without checking while the
+    /// manifest is being written.
     pub(super) fn is_compaction_due(&self) -> bool {
         let Some(install) = self.install.try_lock() else { return true };
         self.pick_compaction(&self.view.load(), &install.busy).is_some()
     }
 
-    /// The caller holds `install`.
+    /// Picks the next compaction, survey or other task for the tree. The caller holds `install`.
     fn pick_compaction(&self, view: &View<V, I>, busy: &BusySet) -> Option<(Choice, Task)> {
         let has_run_out = self.space.has_merge_run_out();
         let pressure = self.pressure(view);

@@ -11,9 +11,10 @@ use crate::index::MemIndex;
 use crate::read::view::View;
 use crate::vfs::Vfs;
 
-/// A large level 0 has more than this fraction of the bytes of all tables.
+/// Level 0 counts as large if it has more than `1 / TREE_SHARE` of the bytes of all tables.
 const TREE_SHARE: u64 = 9;
-/// It also has this fraction of a memtable, so that a small database does not flush and merge at each pause.
+/// A large level 0 also has at least `1 / MEMTABLE_SHARE` of a memtable, so that a small database does not
+/// flush and merge at each pause.
 const MEMTABLE_SHARE: u64 = 4;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -29,8 +30,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && self.is_merge_likely_to_succeed()
     }
 
-    /// Nothing needs this merge yet, so it must not be retried again and again, or stop the writes by meeting
-    /// known damage.
+    /// Whether the disk has space for the merge, and no read has failed. Nothing needs this merge yet, so it
+    /// must not be retried again and again, or stop the writes by running into known corruption.
     fn is_merge_likely_to_succeed(&self) -> bool {
         self.is_disk_roomy() && !self.space.has_merge_run_out() && self.directory.read_faults.is_empty()
     }

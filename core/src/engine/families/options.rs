@@ -14,7 +14,7 @@ use crate::table::family::{ByFamily, CfOptions};
 use crate::vfs::Vfs;
 
 pub(in crate::engine) struct FamilyOptions {
-    /// A leaf lock.
+    /// The options of each column family that has its own. A leaf lock.
     all: Mutex<Arc<ByFamily>>,
     /// See [`Engine::separate_at_flush`]. A leaf lock.
     flush_thresholds: Mutex<BTreeMap<CfId, usize>>,
@@ -81,7 +81,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.family_options.flush_thresholds.lock().insert(cf, bytes.max(1));
     }
 
-    /// No shorter value goes to the value log when it is written.
+    /// The lowest value threshold since the open. No shorter value goes to the value log when it is written.
     #[doc(hidden)]
     #[inline]
     pub fn value_threshold_min(&self) -> usize {

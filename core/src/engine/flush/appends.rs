@@ -36,7 +36,7 @@ const MARKERS_MAX: usize = 8;
 
 type Run = RangeInclusive<KeyBuf>;
 
-/// A run, and the place that is reserved for its table.
+/// A run of appended keys, and the level that is reserved for its table.
 pub(in crate::engine) struct Append {
     pub(in crate::engine) keys: Run,
     pub(in crate::engine) level: u8,
@@ -148,8 +148,8 @@ fn next_stored_key<V: Vfs>(tables: &Tables<V>, from: KeyRef<'_>, limit: KeyRef<'
     Ok(next)
 }
 
-/// Steps from `edge` past a few overwritten keys. They will be written again, and later runs go between them
-/// and this one.
+/// Steps from `edge` past a few overwritten keys, such as progress markers, and returns the new edge. They
+/// will be written again, and later runs go between them and this one.
 fn skip_markers<C: Cursor>(own: &mut C, edge: &KeyBuf, step: fn(&mut C) -> Result<()>) -> Result<KeyBuf> {
     own.seek(edge.as_ref())?;
     for _ in 0..=MARKERS_MAX {

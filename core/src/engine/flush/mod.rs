@@ -99,7 +99,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    /// Tries again at once if the engine can make room, because a caller takes success for a durable table.
+    /// Flushes the memtable. If the disk is full and the engine can free space, it retries at once, because a
+    /// caller takes success to mean a durable table.
     fn flush_with_reserve(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
         let is_pending = || self.view.load().sealed.iter().any(|sealed| Arc::ptr_eq(sealed, memtable));
         loop {

@@ -21,8 +21,9 @@ use crate::vfs::Vfs;
 /// A sweep should rewrite at most this many bytes of tables for each byte that it frees.
 const SWEEP_PRICE_MAX: u64 = 4;
 
-/// A failed flush cannot take its values back. And if most data is in tables, values are cheaper there too,
-/// unless the disk can hold the garbage that pays for a sweep.
+/// Whether the disk has enough space for a flush to move values to the value log. A failed flush cannot take
+/// its values back. And if most data is in tables, values are cheaper there too, unless the disk can hold the
+/// garbage that pays for a sweep.
 fn has_space_to_separate<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> bool {
     let table_bytes = engine.view().tables.file_bytes();
     !engine.health.is_out_of_space()
@@ -36,7 +37,7 @@ pub(in crate::engine) struct FlushValues<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     pub(in crate::engine) paced: &'e PacedJob<'e, V, I>,
     thresholds: BTreeMap<CfId, usize>,
-    /// Set from the first value on.
+    /// The appender and the guard against GC. Both are created for the first separated value.
     started: Option<(Separator<'e, V, I>, Uninstalled<'e, V, I>)>,
     /// The bytes that the rate limit has yet to count.
     unreported_bytes: u64,

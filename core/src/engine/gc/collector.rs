@@ -25,7 +25,7 @@ pub(crate) struct Collector {
     unmoved_bytes: AtomicU64,
     /// Whether the engine starts passes by itself.
     pub(in crate::engine) is_automatic: bool,
-    /// A pass is due as soon as none runs.
+    /// Whether a pass was requested. It is due as soon as none runs.
     is_pick_requested: AtomicBool,
 }
 

@@ -100,6 +100,7 @@ pub(crate) struct Job {
     pub(crate) buckets: Vec<u16>,
     /// Victims not yet removed.
     pub(crate) victims: Vec<Victim>,
+    /// Identifies the writers that were in flight when the victims were sealed. The job waits for them.
     barrier: u64,
     verified: bool,
     is_automatic: bool,
@@ -158,7 +159,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Collection { job, later: picked.iter().map(SegmentUse::id).collect() })
     }
 
-    /// A head segment would keep receiving values, among them those that its own collection moves.
+    /// Seals those of `segments` that are heads. A head would keep receiving values, among them those that
+    /// its own collection moves.
     fn seal_heads(&self, segments: &[SegmentUse]) {
         for s in segments.iter().filter(|s| s.head) {
             self.vlog.seal_head(s.bucket, s.segment);
@@ -264,7 +266,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.gc.refusals()
     }
 
-    /// Value-log collection at this moment.
+    /// Returns the current statistics of value-log GC.
     pub fn gc_stats(&self) -> GcStats {
         let counters = self.counters.shared.values();
         let mut uses = self.segment_uses();
@@ -381,7 +383,7 @@ impl core::fmt::Display for ValueLogStep {
 }
 
 impl ValueLogStep {
-    /// As text.
+    /// Formats the event as text.
     pub fn describe(&self) -> String {
         self.to_string()
     }

@@ -41,7 +41,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         GcLoad { score: scores.max(), backlog: self.view.load().sealed.len() + scores.due() }
     }
 
-    /// Compactions come first, unless they may be waiting for the space that GC frees.
+    /// Decides how many GC jobs may run. Compactions come first, unless they may be waiting for the space
+    /// that GC frees.
     fn gc_plan(&self) -> GcPlan {
         let is_urgent =
             self.lacks_spare_space() || self.space.has_merge_run_out() || self.space.slowdown() > 0.0;

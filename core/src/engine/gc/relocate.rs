@@ -26,7 +26,8 @@ use crate::vlog::BulkAppender;
 const MOVED_PER_TABLE_BYTE: u64 = 16;
 const MOVED_SEGMENTS: u64 = 2;
 
-/// Keep it until the merge's tables are in the view, or given up.
+/// Moves the values of victim segments during one merge. Keep it until the merge's tables are in the view, or
+/// given up.
 pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     is_cancelled: &'e dyn Fn() -> bool,
@@ -38,12 +39,13 @@ pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
     record: Vec<u8>,
     paced: PacedJob<'e, V, I>,
     appender: BulkAppender<'e, V>,
-    /// Set from the first value on.
+    /// The guard that keeps GC away from the moved values. It is created for the first one.
     uninstalled: Option<Uninstalled<'e, V, I>>,
 }
 
 impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
-    /// Takes the `candidates` in their order, as far as the bound allows. A step of GC takes at least one.
+    /// Selects victims from `candidates` in their order, up to the limit on moved bytes. A step of GC takes
+    /// at least one.
     pub(in crate::engine) fn new(
         engine: &'e Engine<V, I>,
         inputs: &[Input],

@@ -25,7 +25,7 @@ use crate::write::WriteBatch;
 /// No further value is copied into a batch of this size.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
 
-/// Beyond this many, a backup copies the values.
+/// The maximum number of reused records that are tracked. A backup copies the values of any others.
 const REUSED_MAX: usize = 64 << 10;
 
 /// The records that were reused in the writes that a backup has yet to read. The log does not tell them from

@@ -32,8 +32,9 @@ pub(super) fn live_bytes<V: Vfs, I: MemIndex>(view: &View<V, I>) -> BTreeMap<Seg
     live
 }
 
-/// Held by a flush or merge from its first append until its tables are in the view. Until then its values
-/// would pass for garbage, so automatic GC considers only the segments that were sealed before.
+/// A guard that a flush or merge holds from its first value-log append until its tables are in the view.
+/// Until then its values would look like garbage, so automatic GC considers only the segments that were
+/// sealed before.
 pub(crate) struct Uninstalled<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     sealed: Arc<Vec<SegmentId>>,

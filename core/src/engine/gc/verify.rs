@@ -233,7 +233,7 @@ fn live_in<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> u64 {
     live_counts(view, id).fold(0, u64::saturating_add)
 }
 
-/// The same for each table and memtable.
+/// The segment's live bytes according to each table and each memtable.
 fn live_counts<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> impl Iterator<Item = u64> {
     let in_memtables = view.memtables().filter_map(move |m| m.live().get(&id).copied());
     table_counts(view, id).chain(in_memtables)

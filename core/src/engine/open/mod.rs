@@ -55,16 +55,18 @@ use crate::write::publish::Publisher;
 pub(super) mod links;
 pub(super) mod replay;
 
-/// A higher table number can only come from corruption, and incrementing it could overflow.
+/// The highest valid table number. A higher one can only come from corruption, and incrementing it could
+/// overflow.
 const TABLE_NUMBER_MAX: u64 = 1 << 62;
 
 /// Appended to the name of an orphan table that a repair must ignore.
 const VOID_SUFFIX: &str = ".void";
 
-/// The first WAL segment on a full disk leaves the rest of the reserve file to the flush of its deletes.
+/// The size of the first WAL segment on a full disk. It leaves the rest of the reserve file's space to the
+/// flush of its deletes.
 const SEGMENT_BYTES_ON_FULL_DISK: u64 = 16 << 10;
 
-/// How often a read-only open starts over beside a writer.
+/// The maximum number of retries of a read-only open that races with a writer.
 const READ_ONLY_RETRIES_MAX: u32 = 64;
 
 /// Recovery details from opening the database.
@@ -108,7 +110,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// The least that a host supplies. No key is hot, and no event is reported.
+    /// Creates an environment with only a clock. No key is hot, and no event is reported.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, heat: Arc::new(NoHeat), signals: Arc::new(NoSignals) }
     }
@@ -239,7 +241,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// An earlier attempt has run out of space, so this one uses that of the reserve file.
+    /// Whether an earlier attempt has run out of space, so that this one uses the space of the reserve file.
     const fn is_disk_full(&self) -> bool {
         self.first_segment_bytes == SEGMENT_BYTES_ON_FULL_DISK
     }
@@ -548,7 +550,8 @@ pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     Ok(())
 }
 
-/// A copy of a database without tables may have lost the empty directory.
+/// Creates the table directory if it is missing. A copy of a database without tables may have lost the empty
+/// directory.
 fn make_table_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     let table_dir = join(dir, TABLE_DIR);
     match fs.list(&table_dir) {

@@ -50,7 +50,7 @@ pub(in crate::engine) struct Replay<'o, I: MemIndex> {
     pub(in crate::engine) ops: u64,
     /// Record counts of the WAL.
     pub(in crate::engine) tally: Tally,
-    /// Where it ends.
+    /// The position at which the WAL ends.
     pub(in crate::engine) end: Position,
 }
 

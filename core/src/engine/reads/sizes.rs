@@ -20,8 +20,8 @@ fn is_within(key: KeyRef<'_>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> bool {
     key.cf == lower.cf && lower <= key && upper.is_none_or(|upper| key.user_key < upper)
 }
 
-/// The separated values of a table in `lower..upper`. One block can point to very much, so those at the
-/// bounds are read.
+/// Estimates the bytes of a table's separated values in `lower..upper`. One block can point to very many
+/// bytes, so the blocks at the bounds are read.
 fn value_bytes_in<V: Vfs>(table: &Arc<Table<V>>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<u64> {
     let mut blocks = table.blocks_in(lower, upper)?;
     let mut sum = 0;

@@ -48,9 +48,10 @@ impl End {
 /// Shadowing state of the current key.
 #[derive(Debug, Default)]
 struct Hidden {
-    /// Its last entry had this version.
+    /// The version of the key's previous entry.
     version: Option<Version>,
-    /// The newest delete so far, of any kind: all versions so far were at least as high as those that follow.
+    /// The seq of the newest delete so far, of any kind. It hides the later entries with lower seqs, because
+    /// all versions so far were at least as high as those that follow.
     below: Seq,
 }
 

@@ -37,7 +37,8 @@ pub(super) struct DeadTables<V: Vfs> {
 }
 
 impl<V: Vfs> DeadTables<V> {
-    /// Does no I/O. No read is older than `oldest`, or evaluates expiry before `cut_ms`.
+    /// Finds the dead tables, without I/O. No read is older than `oldest`, or evaluates expiry before
+    /// `cut_ms`.
     pub(super) fn find(
         tables: &Tables<V>,
         busy: &BusySet,

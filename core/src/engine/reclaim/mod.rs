@@ -95,9 +95,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Usually the level targets bound what is overwritten. The upper tables count if their separated values
-    /// exceed the space for garbage, because GC needs time and room for those. Before a write is refused, all
-    /// tables do.
+    /// Returns the sorted ids of the tables whose overwrites count as garbage. Usually there are none,
+    /// because the level targets bound what is overwritten. The upper tables count if their separated values
+    /// exceed the space for garbage, because GC needs time and free space for those. Before a write is
+    /// refused, all tables count.
     fn overwriting(&self, tables: &Tables<V>) -> Vec<TableId> {
         if self.is_disk_roomy() {
             return Vec::new();
@@ -139,8 +140,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         DeadTables::find(tables, busy, &self.families(), oldest, pressure.now_ms).needs_work()
     }
 
-    /// A compaction that is worth its cost. If that rests on upper bounds, the task is to survey its inputs
-    /// instead.
+    /// Picks a compaction that frees enough garbage for its cost. If the estimate rests on upper bounds, the
+    /// task is to survey its inputs instead.
     pub(super) fn pick_reclaim(
         &self,
         tables: &Tables<V>,

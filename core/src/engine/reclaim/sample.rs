@@ -26,7 +26,7 @@ use crate::vfs::Vfs;
 /// The blocks that are read of a table, and of its part below a range delete.
 const TABLE_BLOCKS: usize = 24;
 const RANGE_BLOCKS: usize = 4;
-/// The deletes, and the puts, that are looked up. Sizes vary far more if there is a value log.
+/// The number of deletes, and of puts, that a survey looks up. Sizes vary far more if there is a value log.
 const LOOKUPS: usize = 24;
 const LOOKUPS_WITH_VALUE_LOG: usize = 256;
 /// The range deletes for which the partly covered tables are read.
@@ -143,7 +143,8 @@ impl<V: Vfs> Sampler<'_, V> {
         Ok(bytes)
     }
 
-    /// Tables that are only partly covered count `weight` times, or not at all.
+    /// Estimates the bytes that one range delete hides. Tables that are only partly covered count `weight`
+    /// times, or not at all if that is `None`.
     fn hidden_by_range(&self, range: &Fragment, weight: Option<u64>) -> Result<u64> {
         let seq = range.seqs.first().copied().unwrap_or_default();
         let end = KeyRef::new(range.cf, &range.end);

@@ -17,7 +17,7 @@ use crate::table::import::set_global_seq;
 use crate::vfs::Vfs;
 use crate::vlog::list_segments;
 
-/// The uid of any other table ends with its number.
+/// Whether the table was ingested. The uid of any other table ends with its number.
 const fn is_ingested(meta: &TableMeta) -> bool {
     meta.props.uid as u64 != meta.id.0
 }

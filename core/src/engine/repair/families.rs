@@ -17,7 +17,7 @@ use crate::manifest::{Family, ManifestState};
 #[derive(Default)]
 pub(super) struct SeenFamilies(BTreeMap<CfId, [bool; NAMES.len()]>);
 
-/// A family that has got a name.
+/// A column family that the repair has named.
 pub(super) struct Named {
     pub id: CfId,
     pub name: String,

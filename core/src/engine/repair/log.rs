@@ -19,7 +19,8 @@ use crate::wal::{BatchLogConfig, BatchLogRecord, Cut, RecoverFrom, replay_read_o
 pub(super) struct LogEnd {
     /// The end of the last delivered batch.
     pub end: Option<Position>,
-    /// How far it is proved to have been durable; only known if it can be replayed.
+    /// The position up to which the log is proved to have been durable. It is known only if the log can be
+    /// replayed.
     pub durable_mark: Position,
     /// The torn tail that the next open truncates.
     pub cut: Option<Cut>,
@@ -29,7 +30,7 @@ pub(super) struct LogEnd {
     pub batches: u64,
     /// Typed records in those batches.
     pub typed: u64,
-    /// The first seq in it.
+    /// The first seq in the log.
     pub first_seq: Option<Seq>,
     /// The seq of its last [`Marker::Receipt`].
     pub flushed: Seq,

@@ -14,9 +14,9 @@ use crate::index::MemIndex;
 use crate::manifest::current_file::read_whole;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join, sync_parent};
 
-/// Further ranges widen the last one.
+/// The maximum number of ranges. Further ranges widen the last one.
 const RANGES_MAX: usize = 1 << 16;
-/// Longer keys are kept as a range that contains them.
+/// The longest key that is stored. Longer keys are kept as a range that contains them.
 const KEY_BYTES_MAX: usize = 512;
 const FILE_BYTES_MAX: u64 = (RANGES_MAX * 2 * (KEY_BYTES_MAX + 16)) as u64;
 

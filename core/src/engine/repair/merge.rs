@@ -22,7 +22,7 @@ use crate::vfs::Vfs;
 
 const OUTPUT_BYTES: u64 = 32 << 20;
 const OPEN_FILES_MAX: usize = 64;
-/// For all inputs of a merge together.
+/// The read-ahead budget, which all inputs of a merge share.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// The tables in key order, in groups that do not overlap one another.

@@ -88,9 +88,9 @@ struct Work {
     /// The format number for `CURRENT`. It follows from the values, because the old file may be lost.
     format: u16,
     rewrites: Vec<Rewrite>,
-    /// The tables are in no valid order.
+    /// Whether the tables must be merged, because they are in no valid order.
     merges: bool,
-    /// The log as it was, when it is replaced by a table.
+    /// The bounds of the old WAL, if it is to be replaced by a table.
     fold: Option<LogBounds>,
     /// Value-log segments whose header is written anew.
     headers: Vec<(u16, u32)>,

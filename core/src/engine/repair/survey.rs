@@ -152,7 +152,7 @@ fn id_of_log<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
     Ok(None)
 }
 
-/// The engine's own tables have the database's number in their uid.
+/// Recovers the database id from a table. The engine's own tables have it in the upper half of their uid.
 fn id_of_tables<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
     for (id, _) in tables_of(fs, dir)? {
         if let Ok(meta) = Table::<V>::read_meta(fs, &table_path(dir, id)) {
@@ -222,7 +222,7 @@ pub(super) struct Survey<'a, V: Vfs> {
     shared: Arc<TableShared>,
     /// Column families seen in adopted tables and in the WAL.
     pub(super) families: SeenFamilies,
-    /// No manifest is left at all.
+    /// Whether the state was rebuilt from scratch, because no manifest is left.
     pub(super) rebuilt: bool,
 }
 
@@ -355,7 +355,7 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// Does the table stay as it is?
+    /// Verifies a table and its values, and plans its repair if needed. Returns whether it stays as it is.
     fn check_table(&mut self, level: u8, ingest: bool, meta: &Arc<TableMeta>) -> Result<bool> {
         let path = table_path(self.dir, meta.id);
         match self.table(meta).verify() {
@@ -466,7 +466,7 @@ impl<V: Vfs> Survey<'_, V> {
     }
 }
 
-/// Entries, counted, with the first keys as text.
+/// A count of lost entries, with their first few keys for the report.
 #[derive(Default)]
 pub(super) struct LostKeys {
     pub(super) count: u64,

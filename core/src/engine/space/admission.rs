@@ -17,7 +17,7 @@ const BUDGET_SHARE: u64 = 64;
 const SAME_DISK_SHARE: u64 = 32;
 
 pub(super) const RECLAIMING: Error = Error::Busy("background work is about to free space");
-/// A write has run out of space, and its next attempt is decided by a better plan.
+/// The error for a write that has run out of space and may retry under a corrected space plan.
 pub(in crate::engine) const FULLER_THAN_IT_SEEMED: Error = Error::Busy("the disk was fuller than it seemed");
 
 #[doc(hidden)]
@@ -50,8 +50,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(());
         }
         match self.admit_file(bytes) {
-            // Garbage has yielded in case the file is under the database's quota. Whether it is, only writing
-            // it shows.
+            // Garbage has been reclaimed in case the file counts against the database's quota. Only writing
+            // the file shows whether it does.
             Err(error) if error.is_no_space() && reading.is_limited() => Ok(()),
             admitted => admitted,
         }
@@ -78,7 +78,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// For `bytes` that do not fit now.
+    /// Requests space for `bytes` that do not fit now. Fails with `Busy` while space is being reclaimed for
+    /// them.
     fn poll_request(&self, bytes: u64) -> Result<()> {
         let space = &self.space;
         // Garbage is limited to about the free space, so a much larger request is hopeless.
@@ -140,7 +141,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         left.map(drop).ok_or_else(|| self.refusal())
     }
 
-    /// If the free space is unknown, all fits, and the write itself fails.
+    /// Returns the unreserved free space that `bytes` would leave, or `None` if they do not fit. If the free
+    /// space is unknown, everything fits, and the write itself fails.
     fn left_after(&self, bytes: u64) -> Option<u64> {
         self.left_without_spares(bytes).or_else(|| {
             self.recheck_for_refusal();

@@ -38,7 +38,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Call it before the failure is recorded, which releases space for the next attempt.
+    /// Records whether a flush has run out of space. Call it before the failure is recorded, which releases
+    /// space for the next attempt.
     pub(in crate::engine) fn note_flush_ended(&self, result: &Result<()>) {
         let failed = &self.space.failed_flush;
         if result.as_ref().is_err_and(|error| error.is_no_space()) {

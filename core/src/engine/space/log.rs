@@ -33,7 +33,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.load().memtables().map(|m| m.memory_bytes().saturating_sub(m.filter_bytes()) as u64).sum()
     }
 
-    /// Called by a writer, so that the reserve also holds while no background step looks at it.
+    /// Checks the free space when a writer starts a new WAL segment, so that the reserve also holds while no
+    /// background step looks at it.
     pub(in crate::engine) fn note_new_segment(&self) {
         if self.measure_space().left_after(0).is_none() {
             self.space.log_is_short.store(true, Ordering::Relaxed);
@@ -135,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.drop_spare_segments();
     }
 
-    /// A spare that cannot be deleted is kept, and the close reports the error.
+    /// Deletes the spare WAL segments. One that cannot be deleted is kept, and the close reports the error.
     pub(super) fn drop_spare_segments(&self) {
         if let Some(log) = self.wal.log() {
             let _ = log.drop_spares();

@@ -37,7 +37,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         bytes.sum::<u64>() <= self.output_bytes_max()
     }
 
-    /// Leaves space for the flushes that run beside a compaction.
+    /// The size limit of a compaction's outputs. It leaves space for the flushes that run beside the
+    /// compaction.
     pub(in crate::engine) fn output_bytes_max(&self) -> u64 {
         self.space.last_free_bytes() / 4 * 3
     }
@@ -72,7 +73,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.retry_from_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// From now on only merges that surely fit are tried, until the free space has doubled.
+    /// Records that a merge has run out of space. From now on only merges that surely fit are tried, until
+    /// the free space has doubled.
     pub(in crate::engine) fn note_merge_ran_out(&self) {
         let retry_from = self.measure_space().free_bytes.saturating_mul(2).max(1);
         self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);

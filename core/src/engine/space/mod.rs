@@ -44,7 +44,7 @@ pub(crate) struct Space {
     spare_bytes: AtomicU64,
     slowdown: AtomicU64,
 
-    /// The bytes of the value log that GC could not free when it last looked. Later values are taken for
+    /// The bytes of the value log that GC could not free when it last looked. Later values are assumed to be
     /// overwrites.
     live_value_bytes: AtomicU64,
     /// The free bytes that GC needs, if it then found no victim that fits; otherwise 0.
@@ -154,8 +154,9 @@ impl Space {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// For a host that itself refuses new data below `bytes` of free space. Garbage then leaves that much,
-    /// and the writes that the host has accepted do not wait in [`Engine::poll_space`].
+    /// Tells the engine that the host itself refuses new data below `bytes` of free space. Garbage then
+    /// leaves that much free, and the writes that the host has accepted do not wait in
+    /// [`Engine::poll_space`].
     #[doc(hidden)]
     pub fn set_host_reserve(&self, bytes: u64) {
         self.space.host_reserve_bytes.store(bytes, Ordering::Relaxed);
@@ -174,7 +175,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Some(self.read_disk_with(occupied_bytes).free_bytes).filter(|bytes| *bytes != u64::MAX)
     }
 
-    /// What can be added to the disk before writers wait.
+    /// Returns the bytes that can be added to the disk before writers wait.
     #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
         // A request that waits for garbage does not count.
@@ -191,7 +192,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.plan().room >= Room::Roomy
     }
 
-    /// What writers may add until all pending work should be done, so that its inputs are deleted in time.
+    /// Returns the bytes that writers may add until all pending work should be done, so that its inputs are
+    /// deleted in time.
     pub(super) fn space_runway_bytes(&self) -> u64 {
         if self.is_disk_small() || self.is_short_of_space() { 0 } else { self.space.plan().runway_bytes }
     }

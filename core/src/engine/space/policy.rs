@@ -18,13 +18,15 @@
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
+/// The working space is at least this fraction of the volume (rule 2).
 const WORKING_SHARE_MIN: u64 = 14;
 /// The margin should have this fraction of the disk. Writers do not slow down for more.
 const DEFENDED_SHARE: u64 = 8;
+/// A margin below this fraction of the disk shrinks towards zero (rule 2).
 const FADING_SHARE: u64 = 10;
 /// Writers are slowest after taking this fraction of the margin.
 const OVERRUN_SHARE: u64 = 8;
-/// In thousandths: see [`Plan::slowdown`].
+/// The largest slowdown, in thousandths: see [`Plan::slowdown`].
 pub(super) const SLOWDOWN_MAX: u64 = 4000;
 
 /// A table or value-log segment takes at most this fraction of the volume.
@@ -40,7 +42,7 @@ const STEP_TABLES: u64 = 8;
 const STEP_SEGMENTS: u64 = 2;
 /// A compaction reads up to this many times `base_bytes`.
 const STEP_BASES: u64 = 4;
-/// For the manifest and the first WAL segment of the next open.
+/// The space that is reserved for the manifest and the first WAL segment of the next open.
 const OPEN_BYTES: u64 = 1 << 20;
 
 /// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a
@@ -48,14 +50,14 @@ const OPEN_BYTES: u64 = 1 << 20;
 const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 /// The reserve file of a small database has this fraction, up to [`OPEN_BYTES`].
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
-/// Enough to open with the smallest WAL segment, and to flush some deletes.
+/// The smallest reserve file. It is enough to open with the smallest WAL segment, and to flush some deletes.
 const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
-/// It also covers one flush, unless the disk is known to have room for this many memtables.
+/// The reserve file also covers one flush, unless the disk is known to have room for this many memtables.
 const WARNING_MEMTABLES: u64 = 64;
-/// It takes at most this fraction of the working space.
+/// The reserve file takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
-/// To cover the collection of one segment beside two flushes, it may take this fraction of the working space
-/// above its minimum.
+/// To cover the collection of one segment beside two flushes, the reserve file may take this fraction of the
+/// working space above its minimum.
 const WAY_OUT_WORKING_SHARE: u64 = 3;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
@@ -72,7 +74,7 @@ pub(super) struct Sizes {
 /// What was measured, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Usage {
-    /// [`u64::MAX`] if it is unknown.
+    /// The free disk space; [`u64::MAX`] if it is unknown.
     pub free: u64,
     /// The size of the whole disk, with the files of other programs; 0 if it is unknown.
     pub disk: u64,
@@ -97,11 +99,12 @@ pub(super) struct Usage {
     pub needed_for_gc: u64,
     /// The host itself refuses new data below this free space.
     pub host_reserve: u64,
-    /// A cluster node must apply what is committed, so only its host can reserve a step.
+    /// Whether this is a cluster node. It must apply what is committed, so only its host can reserve space
+    /// for a step.
     pub is_replica: bool,
 }
 
-/// How much a freed byte is worth.
+/// How much spare disk space there is, which decides how aggressively garbage is reclaimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::engine) enum Room {
     /// Nothing is spare, so garbage goes at any price.
@@ -110,11 +113,11 @@ pub(in crate::engine) enum Room {
     Tight,
     /// The database could double.
     Roomy,
-    /// It could triple, so GC also copies values that a checkpoint keeps.
+    /// The database could triple, so GC also copies values that a checkpoint keeps.
     Ample,
 }
 
-/// What follows from a [`Usage`].
+/// The space limits and write delays that follow from a [`Usage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) struct Plan {
     pub room: Room,
@@ -137,15 +140,15 @@ pub(in crate::engine) struct Plan {
     pub sweep_bytes_max: u64,
     /// The same for a sweep of one segment, which cannot be divided.
     pub victim_bytes_max: u64,
-    /// What such a sweep leaves for the flushes and for one table.
+    /// The space that a sweep of one segment leaves for the flushes and for one table.
     beside_victim_bytes: u64,
-    /// What any sweep needs for them, with tables of the planned size.
+    /// The space that any sweep must leave for the flushes and for one table of the planned size.
     beside_sweep_bytes: u64,
     /// A segment with more live bytes should be split while it still fits.
     pub split_bytes: u64,
-    /// Obsolete files keep enough space for writers to wait for them.
+    /// Whether readers and backups keep so many obsolete bytes that writers should wait for their release.
     pub is_much_held: bool,
-    /// They keep so much that backups and running checkpoints lose them.
+    /// Whether they keep so many that the pins of backups and running checkpoints are revoked.
     pub revokes_holds: bool,
 
     /// The free space that one compaction or collection needs.
@@ -162,7 +165,7 @@ pub(in crate::engine) struct Plan {
     pub look_ahead_bytes: u64,
     /// The size of the reserve file on a disk that has room for it.
     pub reserve_file_bytes: u64,
-    /// What it may take of the working space.
+    /// The most that the reserve file may take of the working space.
     pub reserve_file_bytes_max: u64,
 }
 
@@ -290,7 +293,7 @@ impl Room {
     }
 }
 
-/// Below `from`, the result falls three times as fast as `bytes`.
+/// Returns `bytes`, reduced if it is below `from`: there the result falls three times as fast as `bytes`.
 const fn fade(bytes: u64, from: u64) -> u64 {
     bytes.saturating_sub(2 * from.saturating_sub(bytes))
 }
@@ -306,8 +309,8 @@ fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {
     if usage.wanted > spare || (1..=usage.free).contains(&usage.needed_for_gc) { 0 } else { spare }
 }
 
-/// Files that were sized for a large disk may be as large as the data, and so may the step that first
-/// rewrites them.
+/// Returns the free space that the engine probes for ahead of its next steps. Files that were sized for a
+/// large disk may be as large as the data, and so may the step that first rewrites them.
 fn look_ahead_bytes(usage: &Usage, table_step: u64, value_step: u64) -> u64 {
     if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
         return 0;
@@ -323,7 +326,7 @@ fn unclaimed_bytes(usage: &Usage) -> u64 {
     free.saturating_sub(usage.host_reserve).max(usage.host_reserve.min(free))
 }
 
-/// Rule 3.
+/// Computes the delay of writers by rule 3, in thousandths.
 fn slowdown(usage: &Usage, margin: u64) -> u64 {
     let missing = margin.saturating_sub(usage.free.saturating_sub(usage.unmoved));
     // If another program took the margin, moderate writers do not pay for that.

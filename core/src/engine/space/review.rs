@@ -13,7 +13,7 @@ use crate::vfs::Vfs;
 
 /// A review flushes a memtable that has this fraction of its limit.
 const FLUSHED_SHARE: u64 = 4;
-/// Writers are told this often to wait for a reader or another writer, which may never finish.
+/// The number of times that writers are told to wait for a reader or another writer, which may never finish.
 const POLLS_MAX: u64 = 20;
 
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.review.is_due.swap(false, Ordering::AcqRel)
     }
 
-    /// Names the state that a review is about: the tree, the oldest snapshot in it, the memtable's deletes,
-    /// and whether the headroom is used up.
+    /// Returns a nonzero hash of the state that a review depends on: the tree, the oldest snapshot in it, the
+    /// memtable's deletes, and whether the headroom is used up.
     pub(in crate::engine) fn review_stamp(&self) -> u64 {
         let view = self.view.load();
         let oldest = self.snapshots.oldest().0.min(self.flushed_seq());
@@ -116,7 +116,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             || schedule.removing.is_set()
     }
 
-    /// A flush releases the WAL, and shows what the memtable has overwritten.
+    /// Whether the active memtable is large enough to flush for space. A flush releases the WAL, and shows
+    /// what the memtable has overwritten.
     fn is_flush_worthwhile(&self) -> bool {
         self.unflushed_bytes(&self.view.load().active) >= self.space_share() / FLUSHED_SHARE
     }
@@ -153,7 +154,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Followers lose their log last, just before a write would be refused.
+    /// Releases the WAL that is retained for followers. This is the last resort, just before a write would be
+    /// refused.
     fn release_retained_log(&self) -> Result<()> {
         if self.is_short_of_space() && self.wal.retention.bytes() > 0 {
             self.wal.retention.release_before(self.flush_floor(None));

@@ -32,7 +32,7 @@ impl InFlight {
         debug_assert!(was_running, "a writer left twice");
     }
 
-    /// Writers that enter from now on have at least this id.
+    /// Returns the next writer id. Writers that enter from now on have at least this id.
     pub(crate) fn barrier(&self) -> u64 {
         self.0.lock().next
     }

@@ -4,7 +4,8 @@ use crate::sync::Mutex;
 use crate::vfs::Vfs;
 use crate::wal::BatchLog;
 
-/// Garbage takes most of the free space of a tight disk, and yields it to a backup that is behind.
+/// A backup may retain this many bytes of WAL for each free byte. Garbage takes most of the free space of a
+/// tight disk, and yields it to a backup that is behind.
 const BACKUP_PER_FREE_BYTE: u64 = 4;
 
 #[derive(Default)]
@@ -12,15 +13,18 @@ pub(crate) struct Retention(Mutex<RetentionLimits>);
 
 #[derive(Default, Clone, Copy)]
 struct RetentionLimits {
+    /// The retention size that the host has set, if any.
     stated_bytes: Option<u64>,
     backup_bytes: u64,
-    /// A review of the space releases the log before a write is refused.
+    /// Whether space reviews are enabled. They release the log before a write is refused.
     is_reviewed: bool,
-    /// Set once somebody follows the log.
+    /// The retention size if the host has set none. It is set once a follower reads the log.
     default_bytes: Option<u64>,
-    /// No more is retained than is free, so that followers cannot fill the disk.
+    /// The free disk space. No more is retained for followers than is free, so that they cannot fill the
+    /// disk.
     free_bytes: u64,
-    /// An erasure needs the segments before this one to go, or a backup has read them.
+    /// The segments before this one are not retained, because an erasure must delete them or a backup has
+    /// read them.
     released_before: u32,
 }
 
@@ -29,7 +33,7 @@ impl Retention {
         self.0.lock().stated_bytes = Some(bytes);
     }
 
-    /// Returns whether a size was stated.
+    /// Records that a follower reads the log. Returns whether the host has set a retention size.
     pub(crate) fn note_follower(&self, default_bytes: u64) -> bool {
         let mut limits = self.0.lock();
         limits.default_bytes = Some(default_bytes);

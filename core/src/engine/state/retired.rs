@@ -35,7 +35,7 @@ struct Lists<V: Vfs, I> {
     memtables: Vec<Arc<Memtable<I>>>,
     /// Collected value-log segments, deleted once no retired table or memtable references them.
     segments: Vec<Segment>,
-    /// A backup has read the log up to here.
+    /// The seq up to which a backup has read the log; `Seq::MAX` without a backup.
     followed: Seq,
     pins: Vec<PinSlot<V>>,
 }
@@ -44,7 +44,7 @@ struct Lists<V: Vfs, I> {
 struct Segment {
     id: SegmentId,
     bytes: u64,
-    /// No later log record points to it.
+    /// The seq after which no log record points to this segment.
     logged_up_to: Seq,
 }
 
@@ -98,7 +98,7 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().memtables.push(memtable);
     }
 
-    /// Takes ids and sizes.
+    /// Retires value-log segments, given as ids and sizes. No log record after `logged_up_to` points to them.
     pub(crate) fn add_segments(&self, segments: impl Iterator<Item = (SegmentId, u64)>, logged_up_to: Seq) {
         self.lists.lock().segments.extend(segments.map(|(id, bytes)| Segment { id, bytes, logged_up_to }));
     }
@@ -120,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().followed = seq;
     }
 
-    /// [`Seq::MAX`] without a backup.
+    /// The seq up to which a backup has read the log; [`Seq::MAX`] without a backup.
     pub(crate) fn followed(&self) -> Seq {
         self.lists.lock().followed
     }
@@ -131,7 +131,8 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         }
     }
 
-    /// Keeps at most `bytes` of segments for a backup. It is least likely to need the oldest.
+    /// Keeps at most `bytes` of segments for a backup. It releases the oldest first, which the backup is
+    /// least likely to need.
     pub(crate) fn limit_followed_segments(&self, bytes: u64) {
         let lists = &mut *self.lists.lock();
         let mut followed =

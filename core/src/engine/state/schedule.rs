@@ -58,9 +58,9 @@ pub(crate) struct Schedule {
     opened_at: Seq,
     /// The published seq at the last idle check.
     idle_at: AtomicU64,
-    /// The checks in a row that have found that seq.
+    /// The number of consecutive idle checks that have found that seq.
     idle_checks: AtomicU64,
-    /// How many of them make the database quiet.
+    /// The number of such checks after which the database counts as quiet.
     quiet_checks: AtomicU64,
     /// The count of written bytes at the last idle check, and the number of checks in a row that found much
     /// written.

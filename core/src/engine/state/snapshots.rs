@@ -117,7 +117,7 @@ impl Snapshots {
         self.now_ms().min(oldest_ms).min(kept_from.saturating_sub(1))
     }
 
-    /// Registers a merge.
+    /// Registers a merge, and returns the snapshots and the expiry cutoff that it must respect.
     pub(crate) fn horizon(&self, publisher: &Publisher) -> Horizon<'_> {
         let mut list = self.list.lock();
         let mut seqs: Vec<Seq> = list.open.values().map(|h| h.seq).collect();
@@ -140,7 +140,7 @@ impl Snapshots {
     }
 }
 
-/// Makes merges keep what is visible at `seq`.
+/// A snapshot pin, which makes merges keep what is visible at `seq`.
 pub(crate) struct Hold {
     list: Arc<Mutex<SnapshotList>>,
     id: u64,

@@ -58,7 +58,7 @@ impl<V: Vfs> Wal<V> {
         self.wal_floor.load(Ordering::Acquire)
     }
 
-    /// The caller holds the install lock, and has written `floor` to the manifest.
+    /// Caches the WAL floor. The caller holds the install lock, and has written `floor` to the manifest.
     pub(crate) fn set_recorded_floor(&self, floor: u32) {
         self.wal_floor.store(floor, Ordering::Release);
     }
@@ -162,7 +162,7 @@ impl<V: Vfs> Wal<V> {
         }
     }
 
-    /// `end_at_open` is reported when read-only.
+    /// Returns the WAL's statistics. A read-only database reports `end_at_open` as the end.
     pub(crate) fn stats(&self, directory: &Directory<V>, end_at_open: Position) -> LogStats {
         if let Some(log) = &self.batch_log {
             let segments = log.segments();

@@ -24,7 +24,7 @@ impl Watermarks {
         }
     }
 
-    /// Every logged write up to here survives power loss.
+    /// The highest seq up to which every logged write survives a power failure.
     #[inline]
     pub(crate) fn durable(&self) -> Seq {
         Seq(self.synced.load(Ordering::Acquire)).max(self.flushed())
@@ -35,7 +35,7 @@ impl Watermarks {
         self.synced.fetch_max(seq.0, Ordering::AcqRel);
     }
 
-    /// Every write up to here is in tables.
+    /// The highest seq up to which every write is in tables.
     #[inline]
     pub(crate) fn flushed(&self) -> Seq {
         Seq(self.flushed.load(Ordering::Acquire))
@@ -50,7 +50,7 @@ impl Watermarks {
         Seq(self.unlogged.load(Ordering::Acquire))
     }
 
-    /// The caller holds the commit lock.
+    /// Records the last seq of a write that bypassed the WAL. The caller holds the commit lock.
     #[inline]
     pub(crate) fn note_unlogged(&self, seq: Seq) {
         debug_assert!(seq >= self.unlogged(), "a watermark must not fall");
@@ -63,7 +63,8 @@ impl Watermarks {
         Seq(self.dropped.load(Ordering::SeqCst))
     }
 
-    /// A merge calls this before it installs its outputs, because conflict checks depend on it.
+    /// Records that a merge has dropped tombstones up to `seq`. The merge calls this before it installs its
+    /// outputs, because conflict checks depend on it.
     pub(crate) fn note_dropped(&self, seq: Seq) {
         self.dropped.fetch_max(seq.0, Ordering::SeqCst);
     }

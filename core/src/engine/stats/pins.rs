@@ -149,7 +149,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         (sources * self.options.table.block_bytes) as u64
     }
 
-    /// Each write since a snapshot hides at most one entry that is kept for it.
+    /// Estimates the bytes that each open snapshot retains. Each write since a snapshot hides at most one
+    /// entry that is kept for it.
     fn snapshot_pins(&self, current: &View<V, I>) -> Vec<PinStats> {
         let mut entries = 0u64;
         let mut bytes = 0u64;

@@ -16,8 +16,9 @@ use crate::index::MemIndex;
 use crate::sync::Mutex;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, split};
 
+/// The bytes that one truncation frees.
 const STEP_BYTES: u64 = 4 << 20;
-/// Further files are freed at once.
+/// The maximum number of files that are freed in steps. Further files are freed at once.
 const FILES_MAX: usize = 16;
 
 struct DeletedFile<V: Vfs> {

@@ -35,11 +35,11 @@ pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     made: Vec<TableId>,
     unfinished: Vec<TableId>,
     done: Vec<TableMeta>,
-    /// Those whose values all have an expiry time.
+    /// The outputs whose values all have an expiry time.
     expiring: Vec<TableId>,
     /// Its part of the engine's count of unfinished table bytes.
     written_bytes: u64,
-    /// `None` for the tables of a writer.
+    /// The job whose rate limit applies; `None` for the tables of a writer.
     pub(in crate::engine) paced: Option<&'e PacedJob<'e, V, I>>,
 }
 

@@ -15,7 +15,7 @@ use crate::vfs::Vfs;
 use crate::wal::BatchLogRecord;
 use crate::write::WriteBatch;
 
-/// Unless it states a size, a follower may be this fraction of a segment behind.
+/// The fraction of a WAL segment that is retained for followers, unless the host sets a size.
 const DEFAULT_RETAINED_SHARE: u64 = 4;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -47,8 +47,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal.retention.state(bytes);
     }
 
-    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most
-    /// `bytes` of log and values. [`Seq::MAX`] and 0 end that.
+    /// Keeps the writes after `seq` readable for a backup, in at most `bytes` of log and values. The backup
+    /// must be the only follower. [`Seq::MAX`] and 0 end the retention.
     #[doc(hidden)]
     pub fn retain_changes(&self, seq: Seq, bytes: u64) {
         self.keep_for_backup(seq, bytes);

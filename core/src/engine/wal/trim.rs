@@ -25,7 +25,7 @@ const QUIET_BYTES: u64 = 256 << 10;
 const KEPT_BYTES: u64 = 8 << 20;
 /// A smaller WAL is never trimmed.
 const KEPT_BYTES_MIN: u64 = 2 << 20;
-/// The last segment of a small database that is closed holds no record.
+/// The size of the last segment when a small database is closed. That segment holds no record.
 const CLOSED_SEGMENT_BYTES: u64 = 4096;
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub(crate) struct LogTrim {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Called at each idle check.
+    /// Trims a large WAL if the database is quiet. Called at each idle check.
     pub(in crate::engine) fn trim_log_if_quiet(&self) -> Result<()> {
         let trim = &self.log_trim;
         let Some(log) = self.wal.log() else { return Ok(()) };

@@ -335,7 +335,7 @@ pub(in crate::engine) struct RetainedRecords {
 }
 
 impl RetainedRecords {
-    /// Of one group, or of all.
+    /// Selects the retained records of the group `only`, or of all groups.
     pub(in crate::engine) fn of(state: &ManifestState, only: Option<u64>) -> Self {
         let floor = Position::start_of(state.wal_floor);
         let mut kept = Self { only, from: floor, pointers: BTreeMap::new(), removed: BTreeMap::new() };

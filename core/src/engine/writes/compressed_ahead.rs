@@ -12,7 +12,7 @@ use crate::index::MemIndex;
 use crate::table::compress::Compression;
 use crate::vfs::Vfs;
 
-/// Bounds the search for an offer.
+/// The maximum number of offers of a thread, which bounds the search for one.
 const OFFERS_MAX: usize = 64;
 
 thread_local! {

@@ -41,6 +41,7 @@ pub struct ReplacedRange {
     pub end: Vec<u8>,
 }
 
+/// A callback of the host that runs a step, and repeats it while it fails with `Busy`.
 type Retry<'r> = &'r dyn Fn(&dyn Fn() -> Result<Seq>) -> Result<Seq>;
 
 /// While this exists, other writers get [`Error::Busy`].
@@ -247,7 +248,8 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
         }
     }
 
-    /// Writes are paused, and everything before `seq` is flushed.
+    /// Completes the copies with their seq, and commits them. Writes must be paused, and everything before
+    /// `seq` flushed.
     fn commit(&self, replace: Option<&ReplacedRange>, seq: Seq, ticket: u64) -> Result<()> {
         let engine = self.engine;
         for (cf, path) in &self.families {

@@ -34,8 +34,8 @@ pub(crate) enum Marker {
 }
 
 impl Marker {
-    /// As [`Marker::of`], but fails for the receipt of a commit that `manifest`, whose tables end at
-    /// `flushed`, lacks.
+    /// As [`Marker::of`], but fails if the record is the receipt of a commit that the manifest lacks.
+    /// `flushed` is the manifest's flushed seq, and `manifest` is its path.
     pub(crate) fn check(record: &BatchLogRecord<'_>, flushed: Seq, manifest: &str) -> Result<Option<Self>> {
         let what = "the log confirms a commit of tables that are not listed: the end of the manifest is lost";
         match Self::of(record) {
@@ -82,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.append_receipt(&appending)
     }
 
-    /// The manifest must have durably recorded that tables hold all writes.
+    /// Appends the receipt of a commit to the WAL. The manifest must have durably recorded that tables hold
+    /// all writes.
     pub(in crate::engine) fn append_receipt(&self, appending: &Appending) -> Result<()> {
         match self.append_sections(appending, &[EMPTY, EMPTY]) {
             // The commit is durable and visible, so a full disk can no longer fail it.

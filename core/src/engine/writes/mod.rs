@@ -139,7 +139,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// `bytes` is the size of the result.
+    /// Copies `batch` with its large values moved to the value log. `bytes` is the size of the copy.
     fn separate<'b>(&self, batch: &WriteBatch, bytes: usize) -> Result<Prepared<'b, '_, V, I>> {
         let guard = self.register_in_flight();
         let mut separator = Separator::new(self);

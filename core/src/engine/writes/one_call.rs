@@ -45,7 +45,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(self.commit_alone(batch)?.map_or_else(|| self.published(), |ticket| ticket.last))
     }
 
-    /// Returns `None` for an empty batch.
+    /// Prepares, logs and applies `batch`, and waits until it is visible. Returns `None` for an empty batch.
     fn commit_alone(&self, batch: &WriteBatch) -> Result<Option<Ticket<I>>> {
         self.health.check_writable()?;
         if batch.is_empty() {
@@ -79,7 +79,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Some(ticket))
     }
 
-    /// Takes the place of a writer's delay.
+    /// Handles a write stall by running background work, where another host would delay the writer.
     fn work_off_stall(&self) -> Result<()> {
         if self.is_reserve_due() || matches!(self.stall(), Stall::Slow { .. }) {
             // The write does not depend on this step, and may be the delete that ends its failure. The error
@@ -121,7 +121,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Returns whether there was a step.
+    /// Runs one step of the work that writers may wait for. Returns whether there was a step.
     fn run_backlog_step(&self) -> Result<bool> {
         let Some(work) = self.next_work_in(Lane::Backlog) else { return Ok(false) };
         let _full_speed = self.full_speed();

@@ -57,8 +57,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.vlog.write_back().inspect_err(|error| self.note_value_log_error(error))
     }
 
-    /// A failed value log stays failed, even if the cause was transient or another thread has yet to report
-    /// it.
+    /// Makes the database read-only if `error` is fatal or the value log has failed. A failed value log stays
+    /// failed, even if the cause was transient or another thread has yet to report it.
     pub(in crate::engine) fn note_value_log_error(&self, error: &Error) {
         if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }
     }
@@ -75,12 +75,13 @@ pub(in crate::engine) struct Separator<'e, V: Vfs, I: MemIndex> {
 }
 
 impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
-    /// Writes each value at once.
+    /// Creates a separator that writes each value at once.
     pub(in crate::engine) fn new(engine: &'e Engine<V, I>) -> Self {
         Self::buffered(engine, 0)
     }
 
-    /// Needs [`Separator::write_out`] before its pointers are used.
+    /// Creates a separator that buffers its values. Call [`Separator::write_out`] before its pointers are
+    /// used.
     pub(in crate::engine) fn buffered(engine: &'e Engine<V, I>, buffer_bytes: usize) -> Self {
         let appender = BulkAppender::new(&engine.vlog, buffer_bytes);
         let families = engine.family_options.all();

@@ -95,7 +95,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         Ok(last)
     }
 
-    /// Returns the last seq that the tables use.
+    /// Writes `ops` into tables with seqs from `first` on. Returns the last seq that the tables use.
     fn write_tables<'a>(
         &self,
         ops: impl Iterator<Item = Op<'a>>,

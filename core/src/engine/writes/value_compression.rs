@@ -23,7 +23,8 @@ pub(in crate::engine) struct ValueCompression {
     is_allowed: AtomicBool,
     /// Whether step a is done.
     has_format: AtomicBool,
-    /// A leaf lock. Concurrent writers may overwrite each other's updates.
+    /// The state that skips compression after failed attempts. A leaf lock. Concurrent writers may overwrite
+    /// each other's updates.
     backoff: Mutex<Backoff>,
 }
 

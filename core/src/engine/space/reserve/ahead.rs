@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.reserve.capacity().record.limit_bytes.is_some()
     }
 
-    /// Asks for half as much again as is needed, so that the number of probes grows slowly with the data.
+    /// Probes for 1.5 times the needed space, so that the number of probes grows slowly with the data.
     pub(super) fn probe_ahead(&self, probing: &mut Probing, reading: &Reading, ahead: &LookAhead) {
         // Writing filler only to doubt a report would cost every roomy disk.
         let fallback = if reading.reported_bytes() == u64::MAX { Fallback::Filler } else { Fallback::Length };

@@ -17,9 +17,9 @@ const REPORT_ERROR_BYTES: u64 = 256 << 10;
 /// How far the reported free space is believed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Report {
-    /// It has had this value since the open.
+    /// The report has had this value since the open.
     Unchanged(u64),
-    /// It has kept this value while a file grew, so it means nothing.
+    /// The report has kept this value while a file grew, so it is ignored.
     Stuck(u64),
     Moving,
 }

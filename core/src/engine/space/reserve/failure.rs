@@ -29,8 +29,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         may_retry
     }
 
-    /// Repeats an `attempt` that leaves no trace on a full disk, as long as [`Engine::learn_from_no_space`]
-    /// gives hope.
+    /// Runs `attempt`, and repeats it after a full disk as long as [`Engine::learn_from_no_space`] says that
+    /// a retry may succeed. A failed attempt must have no effect.
     pub(in crate::engine) fn retry_with_reserve<T>(
         &self,
         mut attempt: impl FnMut() -> Result<T>,

@@ -30,14 +30,14 @@ const PRECISION_SHARE: u64 = 128;
 /// What is remembered between runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Record {
-    /// Files of this total size have fitted.
+    /// The total file size that is known to have fitted.
     pub proven_bytes: u64,
-    /// No more did, although the file system reported room.
+    /// The total file size beyond which an allocation failed, although the file system reported free space.
     pub limit_bytes: Option<u64>,
 }
 
 impl Record {
-    /// Two measurements of one disk differ a little.
+    /// Whether both records agree within 1/64. Two measurements of one disk differ a little.
     fn is_close_to(self, other: Self) -> bool {
         let is_close = |a: u64, b: u64| a.abs_diff(b) <= a.min(b) / 64;
         is_close(self.proven_bytes, other.proven_bytes)
@@ -111,7 +111,7 @@ impl ReserveFile {
         Ok(this)
     }
 
-    /// The default if the file is missing, or its record is invalid.
+    /// Reads the record. Returns the default if the file is missing, or its record is invalid.
     pub fn read_record<V: Vfs>(&mut self, fs: &V) -> Result<Record> {
         if self.len >= RECORD_BYTES {
             let mut bytes = [0; RECORD_BYTES as usize];
@@ -155,7 +155,8 @@ impl ReserveFile {
         Err(error).at(IoOp::Allocate.name(), &self.path)
     }
 
-    /// Halving the request after each failure finds the end of the disk.
+    /// Grows the open file towards `len`. It halves the request after each failure, to find the end of the
+    /// disk.
     fn grow_open(
         &mut self,
         file: &impl VfsFile,

@@ -56,9 +56,9 @@ pub(super) struct Reserve {
     /// Something has run out of space, and no flush or merge has succeeded since. The file does not grow
     /// again before that, so that retries end.
     has_run_out: AtomicBool,
-    /// A call on the file has failed for good.
+    /// Whether a call on the reserve file has failed permanently.
     is_broken: AtomicBool,
-    /// One has failed for a transient cause since the last idle check.
+    /// Whether a call on it has failed with a transient error since the last idle check.
     is_suspended: AtomicBool,
 
     /// [`Engine::written_bytes`] at the last probe.
@@ -67,7 +67,8 @@ pub(super) struct Reserve {
     log_budget_bytes: AtomicU64,
     /// [`Engine::tend_reserve`] has work.
     is_due: AtomicBool,
-    /// Writers wait for that, or they would use up the space that is known to exist.
+    /// Whether writers must wait for that work, because they would otherwise use up the space that is known
+    /// to exist.
     is_overdue: AtomicBool,
 }
 
@@ -122,7 +123,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// [`u64::MAX`] if the report says nothing.
+    /// The free space by the file system's report; [`u64::MAX`] if the report is missing or meaningless.
     pub fn reported_bytes(&self) -> u64 {
         self.capacity.reported_free(self.report).unwrap_or(u64::MAX)
     }
@@ -153,7 +154,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.read_disk_size();
     }
 
-    /// For an open that has run out of space. The caller has locked the directory.
+    /// Empties the reserve file in `dir`, for an open that has run out of space. The caller has locked the
+    /// directory.
     pub(in crate::engine) fn empty_reserve_of(fs: &V, dir: &str) -> Result<()> {
         ReserveFile::find(fs, dir)?.shrink(fs, 0)
     }
@@ -223,7 +225,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.signals.work_ready();
     }
 
-    /// Take it before an operation that may run out of space.
+    /// Returns a stamp that shows later whether the reserve file was resized. Take it before an operation
+    /// that may run out of space.
     #[inline]
     pub(in crate::engine) fn reserve_stamp(&self) -> ReserveStamp {
         ReserveStamp(self.space.reserve.resizes.load(Ordering::Acquire))

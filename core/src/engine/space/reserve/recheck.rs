@@ -12,7 +12,8 @@ use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
-/// Enough to change any report that follows the files.
+/// The size of a probe that tests the reported free space. It is enough to change any report that follows the
+/// files.
 const REPORT_TEST_BYTES: u64 = 64 << 10;
 /// A limit is tested with this fraction more, and at least [`BEYOND_LIMIT_BYTES_MIN`].
 const BEYOND_LIMIT_SHARE: u64 = 8;
@@ -23,7 +24,8 @@ const TURNOVERS: u64 = 2;
 /// The first refusals each get a probe, if that writes nothing. Later, one in [`REFUSALS_PER_PROBE`] does.
 const EAGER_REFUSALS: u64 = 64;
 const REFUSALS_PER_PROBE: u64 = 256;
-/// Any refusal does after this pause, or after one that keeps filler to about a MiB a second.
+/// Any refusal gets a probe after this pause, or after a longer one that limits filler to about a MiB a
+/// second.
 const PAUSE_NS: u64 = 5_000_000_000;
 const PAUSE_NS_PER_FILLER_BYTE: u64 = 1000;
 
@@ -52,8 +54,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.recheck_if(|probing| probing.rechecks.refuse(self.clock.monotonic_ns()));
     }
 
-    /// For refusals that do not ask the plan: those of a host with a reserve of its own, or behind a failed
-    /// flush.
+    /// Tests the limit of a full disk, for refusals that bypass the plan: those of a host with a reserve of
+    /// its own, or behind a failed flush.
     pub(in crate::engine) fn recheck_full_disk(&self) {
         if self.space.plan().room == Room::Full {
             self.recheck_if(|probing| {
@@ -87,7 +89,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         reading.is_limited() && reading.capacity.record.limit_bytes.is_some_and(is_turned_over)
     }
 
-    /// `is_due` is asked only if there is something to doubt.
+    /// Probes for more space if `is_due` returns true. That is called only if there is a limit or an untested
+    /// report to check.
     fn recheck_if(&self, is_due: impl FnOnce(&mut Probing) -> bool) {
         // A running step changes the free space anyway, and must not lose any to a probe.
         let is_step_running =

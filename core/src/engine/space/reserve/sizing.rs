@@ -9,7 +9,7 @@ use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
-/// What else may need the space that the reserve file could take.
+/// The activity of the database, which decides how much of the free space the reserve file may take.
 #[derive(Clone, Copy)]
 pub(in crate::engine) enum When {
     Busy,
@@ -24,8 +24,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called before a flush or merge. On a tight disk, the space is worth more to garbage, which then costs
-    /// fewer rewrites.
+    /// Shrinks the reserve file before a flush or merge, if the disk is tight. The space is then better used
+    /// for garbage, which costs fewer rewrites.
     pub(in crate::engine) fn yield_reserve_to_step(&self) {
         let plan = self.space.plan();
         if plan.left_after(self.gc.unmoved_bytes()).is_none() {
@@ -35,7 +35,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called when GC has found no victim that fits. Returns whether one may now.
+    /// Empties the reserve file if that gives GC the space that it lacks, and returns whether it does. Called
+    /// when GC has found no victim that fits.
     pub(in crate::engine) fn yield_reserve_to_gc(&self) -> bool {
         let needed = self.space.needed_for_gc_bytes.load(Ordering::Relaxed);
         let missing = needed.saturating_sub(self.space.last_free_bytes());
