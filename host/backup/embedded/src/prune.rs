@@ -6,6 +6,9 @@
 //! | a. list the pieces of the oldest base that stays, and read a sample; if one is lost, choose an older base | unchanged |
 //! | b. remove the bases before it; sync the directory | files that no base needs, which the next prune removes |
 //! | c. remove the changes before it, and the pieces that no base has | fewer of those |
+//!
+//! Until a full bucket has stored its lock, another process may be uploading a base. So step c then removes
+//! only the pieces of the bases of step b.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -30,6 +33,8 @@ pub(crate) struct Prune {
     is_dry_run: bool,
     /// Paths to remove before the next stage.
     doomed: Vec<String>,
+    /// The pieces of the removed bases. They are read only while the lock is not exclusive.
+    released: HashSet<String>,
     pub(crate) pruned: Pruned,
     /// Why a base could not be the oldest.
     pub(crate) damage: Option<Error>,
@@ -105,6 +110,7 @@ impl Prune {
             stage,
             is_dry_run,
             doomed: Vec::new(),
+            released: HashSet::new(),
             pruned: Pruned::default(),
             damage: None,
         })
@@ -129,6 +135,9 @@ impl Prune {
                 None => Stage::Bases,
             },
             Stage::Bases => {
+                if !archive.has_exclusive_lock()? {
+                    self.read_released(archive)?;
+                }
                 let kept = self.bases[self.kept];
                 self.pruned.bases = self.kept as u64;
                 self.doom(archive, &archive.dir, |name| Some(BaseName::parse(name)? < kept))?;
@@ -162,8 +171,11 @@ impl Prune {
                     Stage::Pieces
                 }
                 None => {
+                    let is_exclusive = archive.has_exclusive_lock()?;
+                    let released = std::mem::take(&mut self.released);
                     self.doom(archive, &archive.pieces_dir(), |name| {
-                        is_piece_name(name).then(|| !users.last_user.contains_key(name))
+                        let may_go = is_exclusive || released.contains(name);
+                        is_piece_name(name).then(|| may_go && !users.last_user.contains_key(name))
                     })?;
                     Stage::Done
                 }
@@ -192,6 +204,16 @@ impl Prune {
                 self.bases[self.kept].unix_ms,
             ),
         })
+    }
+
+    fn read_released(&mut self, archive: &Archive<impl Vfs>) -> Result<()> {
+        for name in &self.bases[..self.kept] {
+            match archive.read_base(*name) {
+                Err(error) if is_damage(&error) => {}
+                base => self.released.extend(base?.0.pieces().cloned()),
+            }
+        }
+        Ok(())
     }
 
     fn unless_damaged(&mut self, next: Result<Stage>) -> Result<Stage> {
@@ -229,6 +251,15 @@ impl Prune {
 }
 
 impl<D: Vfs> Archive<D> {
+    /// A bucket reports no free space exactly while it cannot store its lock.
+    fn has_exclusive_lock(&self) -> Result<bool> {
+        if self.fs.capabilities().directory_sync {
+            return Ok(true);
+        }
+        let dir = self.pieces_dir();
+        Ok(self.fs.free_space(&dir).map_err(|e| Error::io("lock", &dir, e))? > 0)
+    }
+
     /// What a prune would remove at the time `now_ms`.
     pub fn prunable(&self, now_ms: u64, retention_ms: u64) -> Result<Pruned> {
         let mut prune = Prune::new(self, now_ms, retention_ms, true)?;

@@ -11,7 +11,7 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 use super::bucket::Bucket;
 use super::cases::HOURLY;
 use super::{DAY_MS, content, options, restore_to};
-use crate::files::write_file;
+use crate::files::{remove, write_file};
 use crate::format::{Format, encode};
 use crate::{Archive, Claim, Outcome, Standing, Timeline, Wait, Writer, is_taken};
 
@@ -331,4 +331,67 @@ fn a_delayed_record_of_a_stop_does_not_take_the_bucket_from_the_next_writer() {
         assert!(world.processes[1].writer.is_none());
     }
     assert_ne!(world.bucket.files.contents("backup/WRITER").unwrap(), delayed);
+}
+
+#[test]
+fn a_clean_restart_keeps_the_bucket_after_the_clock_was_corrected() {
+    let mut world = World::new(0);
+    world.clock.set_unix_ms(world.processes[0].db.engine().wall_ms() - DAY_MS);
+    world.settle(3);
+
+    let disk = world.processes.remove(0).stop();
+    world.start(0, disk);
+    world.settle(1);
+}
+
+#[test]
+fn a_copy_waits_for_the_operator_if_the_last_writer_gives_no_sign_of_life() {
+    let mut world = world_with_waiting_successor();
+    let disk = world.processes[1].disk.kill_clone();
+    world.processes.clear();
+    remove(&world.bucket.files, "backup/PREDECESSOR").unwrap();
+    world.start(0, disk);
+
+    (0..15).for_each(|_| world.tick(true, usize::MAX));
+    assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+    world.processes[0].standing.requests += 1;
+    world.settle(1);
+}
+
+#[test]
+fn a_successor_removes_the_predecessor_file_if_the_writer_is_of_release_0_7() {
+    let mut world = World::new(1);
+    assert!(world.bucket.files.size("backup/PREDECESSOR").is_ok());
+    let (mut holder, _) = world.processes[0].archive.read::<serde_json::Value>("backup", "WRITER").unwrap();
+    holder.as_object_mut().unwrap().remove("marks_handover").unwrap();
+    let record = encode(Format::First, "WRITER".to_owned(), &holder, &[]);
+    write_file(&world.bucket.files, "backup", "WRITER", &record).unwrap();
+
+    world.promote_replica();
+    world.processes[0].run(usize::MAX);
+    assert!(world.bucket.files.size("backup/PREDECESSOR").is_err());
+}
+
+#[test]
+fn a_look_at_the_lock_of_a_predecessor_does_not_keep_it_out() {
+    let mut world = World::new(1);
+    world.promote_replica();
+    world.processes[0].run(usize::MAX);
+    let files = world.bucket.files.clone();
+    let look = std::sync::Mutex::new((0, Some(files.lock("backup/PREDECESSOR").unwrap())));
+    files.set_call_hook(Box::new(move |_, call, path| {
+        if call == "lock" && path.ends_with("PREDECESSOR") {
+            let mut look = look.lock().unwrap();
+            look.0 += 1;
+            let ended = if look.0 == 2 { look.1.take() } else { None };
+            drop(look);
+            drop(ended);
+        }
+    }));
+
+    world.clock.advance_ms(2000);
+    world.processes[1].run(usize::MAX);
+    files.clear_call_hook();
+    assert!(world.processes[1].writer.is_none());
+    assert!(files.lock("backup/PREDECESSOR").is_err());
 }

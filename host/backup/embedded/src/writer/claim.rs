@@ -166,11 +166,11 @@ impl<V: Vfs> Claim<V> {
             // Another server has taken the address since the proof. It takes the lock back.
             Ok(_) if verdict == Verdict::Take && archive.holder()? != self.holder => Err(taken(&archive.dir)),
             Ok(mut writer) => {
+                // A live writer cannot upload to a full destination either, so silence gives no right to prune.
+                let may_prune =
+                    last == LastWriter::Itself || verdict == Verdict::Succeed || self.is_requested;
                 let holder = self.as_holder(standing, last, database);
-                // A prune stores nothing, so it need not wait for the record. It has the lock.
-                writer.pruning_if_full(|writer| {
-                    self.announce(&writer.target.archive, holder.clone(), standing)
-                })?;
+                self.begin_tenure(&mut writer, holder, standing, may_prune)?;
                 self.is_requested = false;
                 self.has_seen_writer = false;
                 self.has_seen_successor = false;
@@ -179,6 +179,10 @@ impl<V: Vfs> Claim<V> {
                 Ok(Outcome::Writer(Box::new(writer)))
             }
             Err(error) if is_taken(&error) && verdict == Verdict::Succeed => {
+                // An earlier writer may have left the file.
+                if self.holder.as_ref().is_some_and(|last| !last.marks_handover && !last.awaits_lock) {
+                    archive.remove_predecessor_file()?;
+                }
                 // ORDER: the lock comes before the record, or this server would pass for dead.
                 let has_successor_lock = self.handover.join(archive, Side::Successor)?;
                 let holder = Holder {
@@ -200,6 +204,34 @@ impl<V: Vfs> Claim<V> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Records `holder` as the writer. A prune stores nothing, so it need not wait for the record.
+    fn begin_tenure<D: Vfs>(
+        &mut self,
+        writer: &mut Writer<D, V>,
+        holder: Holder,
+        standing: &Standing,
+        may_prune: bool,
+    ) -> Result<()> {
+        if may_prune {
+            writer
+                .pruning_if_full(|writer| self.announce(&writer.target.archive, holder.clone(), standing))?;
+        } else if let Err(error) = self.announce(&writer.target.archive, holder, standing) {
+            if error.is_no_space() {
+                self.watch = None;
+                self.has_new_tenure = false;
+            }
+            return Err(error);
+        }
+
+        let archive = &writer.target.archive;
+        if has_true_lock(archive)
+            && let Err(error) = archive.create_predecessor_file()
+        {
+            tracing::warn!(%error, "the backup cannot prepare a handover; a lost successor will need the operator");
+        }
+        Ok(())
     }
 
     /// Call it between the steps of `writer`. Fails as they do if another server has taken the address.
@@ -230,7 +262,11 @@ impl<V: Vfs> Claim<V> {
         let archive = &writer.target.archive;
         self.check_for_successor(archive)?;
         let history = writer.history.as_ref().filter(|_| !has_true_lock(archive));
-        let end_at_stop = history.map(|history| End { files: history.files, stored_ms: history.stored_ms });
+        let end_at_stop = history.map(|history| End {
+            history: history.id,
+            files: history.files,
+            stored_ms: history.stored_ms,
+        });
         self.membership.stop = Some(random());
         self.membership.save(&self.db);
         let holder =
@@ -358,6 +394,8 @@ impl<V: Vfs> Claim<V> {
         }
 
         match has_successor_lock {
+            // A writer of release 0.7 may still run.
+            Some(_) if !archive.has_predecessor_file()? => Ok(Activity::Live),
             // If the successor is lost, the writer that has made way for it comes first.
             Some(_) if self.handover.has_other(archive, Side::Predecessor)? => Ok(Activity::Live),
             Some(true) if self.handover.has_other(archive, Side::Successor)? => Ok(Activity::Live),
@@ -428,6 +466,7 @@ impl<V: Vfs> Claim<V> {
         Holder {
             awaits_lock: false,
             has_successor_lock: false,
+            marks_handover: true,
             unix_ms: self.db.engine().wall_ms(),
             host: host_of(&self.db),
             tenure: self.membership.tenure,

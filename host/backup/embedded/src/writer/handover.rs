@@ -1,6 +1,9 @@
 //! The handover of a directory to a successor. For a moment neither server has the directory's lock. So each
 //! locks a file of its own, by which others can tell whether it still lives.
 //!
+//! A writer creates `PREDECESSOR` when it starts. Without that file, the last writer is of release 0.7, which
+//! gives no sign of life once it has made way.
+//!
 //! | step | state after the loss of that server following this step |
 //! |---|---|
 //! | a. the successor locks `SUCCESSOR` | unchanged |
@@ -8,10 +11,18 @@
 //! | c. the last writer locks `PREDECESSOR`, and releases `LOCK` | the successor goes on |
 //! | d. the successor takes `LOCK`, and writes `WRITER` again | as for any dead writer |
 
+use std::time::Duration;
+
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_db::{Error, Result, Vfs};
 
+use crate::files::{list, remove, sync_dir};
 use crate::format::Archive;
+
+const PREDECESSOR: &str = "PREDECESSOR";
+/// A [`Vfs`] has no shared locks, so a look at a lock takes it for a moment. A server that joins outwaits that.
+const JOIN_ATTEMPTS: u32 = 100;
+const JOIN_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 20 });
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
@@ -33,17 +44,16 @@ impl Handover {
         if self.is(side) {
             return Ok(true);
         }
-        let name = match side {
-            Side::Successor => "SUCCESSOR",
-            Side::Predecessor => "PREDECESSOR",
-        };
-        let path = join(&archive.dir, name);
-        match archive.fs.lock(&path) {
-            Ok(lock) => self.0 = Some((side, Box::new(lock))),
-            Err(error) if error.kind == IoErrorKind::WouldBlock => self.0 = None,
-            Err(error) => return Err(Error::io("lock", &path, error)),
+
+        self.leave();
+        for _ in 0..JOIN_ATTEMPTS {
+            if let Some(lock) = try_lock(archive, side)? {
+                self.0 = Some((side, Box::new(lock)));
+                return Ok(true);
+            }
+            std::thread::sleep(JOIN_PAUSE);
         }
-        Ok(self.0.is_some())
+        Ok(false)
     }
 
     pub(super) fn leave(&mut self) {
@@ -52,6 +62,34 @@ impl Handover {
 
     /// Whether another process has `side`.
     pub(super) fn has_other(&self, archive: &Archive<impl Vfs>, side: Side) -> Result<bool> {
-        Ok(!self.is(side) && !Self::default().join(archive, side)?)
+        Ok(!self.is(side) && try_lock(archive, side)?.is_none())
+    }
+}
+
+fn try_lock<D: Vfs>(archive: &Archive<D>, side: Side) -> Result<Option<D::Lock>> {
+    let name = match side {
+        Side::Successor => "SUCCESSOR",
+        Side::Predecessor => PREDECESSOR,
+    };
+    let path = join(&archive.dir, name);
+    match archive.fs.lock(&path) {
+        Err(error) if error.kind == IoErrorKind::WouldBlock => Ok(None),
+        locked => locked.map(Some).map_err(|error| Error::io("lock", &path, error)),
+    }
+}
+
+impl<D: Vfs> Archive<D> {
+    pub(super) fn has_predecessor_file(&self) -> Result<bool> {
+        Ok(list(&self.fs, &self.dir)?.iter().any(|entry| entry.name == PREDECESSOR))
+    }
+
+    pub(super) fn create_predecessor_file(&self) -> Result<()> {
+        try_lock(self, Side::Predecessor)?;
+        sync_dir(&self.fs, &self.dir)
+    }
+
+    pub(super) fn remove_predecessor_file(&self) -> Result<()> {
+        remove(&self.fs, &join(&self.dir, PREDECESSOR))?;
+        sync_dir(&self.fs, &self.dir)
     }
 }

@@ -24,6 +24,9 @@ pub(super) struct Holder {
     /// It has the [successor's lock](super::handover) while it waits. Release 0.7 does not take that.
     #[serde(default)]
     pub has_successor_lock: bool,
+    /// As a writer it takes the predecessor's lock when it makes way. Release 0.7 does not.
+    #[serde(default)]
+    pub marks_handover: bool,
     /// It changes with each write, so a writer that stores no changes can show that it lives.
     pub unix_ms: u64,
     /// Drawn at a clean stop, and cleared at the next start.
@@ -40,6 +43,8 @@ pub(super) struct Holder {
 /// Where the changes of a history end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct End {
+    #[serde(default)]
+    pub history: u64,
     /// The number of the next file.
     pub files: u64,
     pub stored_ms: u64,
@@ -88,7 +93,12 @@ impl<D: Vfs> Archive<D> {
     pub(super) fn has_changes_after(&self, end: End, bases: &[BaseName]) -> Result<bool> {
         let numbers = [end.files, 0, bases.last().map_or(0, |base| base.first_changes)];
         let shards = BTreeSet::from(numbers.map(|number| number / SHARD_RUN % SHARDS));
-        Ok(self.changes_in(shards)?.iter().any(|(name, _)| name.to_ms > end.stored_ms))
+        // An earlier history may have the times of a clock that was ahead.
+        let is_recent = |history: u64| history == end.history || history >> 32 > end.history >> 32;
+        Ok(self
+            .changes_in(shards)?
+            .iter()
+            .any(|(name, _)| is_recent(name.history) && name.to_ms > end.stored_ms))
     }
 
     /// The number of change files that follow `base`, in its own history or in one that has no base yet.

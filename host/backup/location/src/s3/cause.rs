@@ -9,7 +9,7 @@ use nokv_core::vfs::IoErrorKind::{
 };
 use object_store::Error;
 
-use super::http::{LISTING_CUT, PLAIN_HTTP_REFUSED};
+use super::http::{LISTING_CUT, PLAIN_HTTP_REFUSED, TOO_MANY_REDIRECTS};
 
 /// Error codes of S3 and STS that are transient although their status may be 200, 400 or 409.
 const TRANSIENT_CODES: [&str; 10] = [
@@ -48,7 +48,7 @@ const UNKNOWN: &str = "check the bucket and the AWS_ variables for endpoint, reg
                        the command again";
 
 /// Permanent errors by a part of their text, and the advice for each. The first match wins.
-const PERMANENT: [(&str, &str); 19] = [
+const PERMANENT: [(&str, &str); 20] = [
     ("<Code>InvalidAccessKeyId<", "check AWS_ACCESS_KEY_ID, and AWS_SESSION_TOKEN if the key is temporary"),
     ("<Code>SignatureDoesNotMatch<", "check AWS_SECRET_ACCESS_KEY"),
     ("<Code>ExpiredToken<", TOKEN),
@@ -73,6 +73,7 @@ const PERMANENT: [(&str, &str); 19] = [
     // The server does not speak TLS.
     ("received corrupt message", ENDPOINT),
     (PLAIN_HTTP_REFUSED, ENDPOINT),
+    (TOO_MANY_REDIRECTS, ENDPOINT),
     ("cannot load the CA certificates", "install the system's CA certificates, or set AWS_CA_BUNDLE"),
     (LISTING_CUT, "use a server that has ListObjectsV2"),
 ];
@@ -114,6 +115,11 @@ impl Cause {
 
     pub(super) fn taken() -> Self {
         Self::plain(WouldBlock, "another process has the lock", "")
+    }
+
+    /// This failure, for a write whose condition the store does not seem to have.
+    pub(super) fn of_refused_condition(self) -> Self {
+        Self { kind: InvalidInput, next: CONDITIONAL, ..self }
     }
 
     /// The credentials are valid, as far as the response shows.

@@ -5,13 +5,14 @@
 //! an identity that the user did not mean.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use hyper_util::client::proxy::matcher::Matcher;
 use md5::{Digest, Md5};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::signer::Url;
 use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use tokio_rustls::rustls::RootCertStore;
@@ -22,6 +23,9 @@ use super::cause::{Cause, describe};
 use super::http::{Dialer, Transport, Trust};
 use super::retry::{ATTEMPTS, Retry};
 use crate::error::{LocationError, Result};
+
+/// The default of `AWS_CONNECT_TIMEOUT`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `AWS_` variables. An empty one counts as unset.
 pub(super) struct Variables(pub(super) BTreeMap<String, String>);
@@ -50,11 +54,13 @@ impl Variables {
 /// Clients of one bucket, which send each request once. They share their connections and credentials.
 pub(super) struct Clients {
     pub(super) store: AmazonS3,
+    /// Does not complete a multipart upload over an existing object.
+    pub(super) creator: AmazonS3,
     pub(super) retry: Retry,
     /// The crate signs an extra header only if a client is built with it.
     template: AmazonS3Builder,
     options: ClientOptions,
-    sends_checksums: bool,
+    sends_md5: bool,
 }
 
 impl Clients {
@@ -68,7 +74,7 @@ impl Clients {
             .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"));
 
         let mut builder = AmazonS3Builder::new();
-        let mut options = ClientOptions::new();
+        let mut options = ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT);
         for (key, value) in variables.settings() {
             match key {
                 Key::Client(key) => options = options.with_config(key, value),
@@ -82,44 +88,56 @@ impl Clients {
         }
         check_header_values(&builder)?;
 
+        // S3 Express has no `Content-MD5`, and each new client would open a session of its own.
+        let is_express = builder.get_config_value(&Key::S3Express).is_some_and(|value| is_true(&value));
+        if is_express && sends_checksums && builder.get_config_value(&Key::Checksum).is_none() {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        let sends_md5 = sends_checksums && !is_express;
+
         let builder = builder
             .with_bucket_name(bucket)
             .with_client_options(options.clone())
             .with_http_connector(Transport::new(dialer))
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_disable_bulk_delete(true);
-        let store = builder.clone().build();
-        let store = store
-            .map_err(|error| LocationError::new(describe(&error), address, "check the AWS_ variables"))?;
+        let unusable = |error| LocationError::new(describe(&error), address, "check the AWS_ variables");
+        let store = builder.clone().build().map_err(unusable)?;
         let template = builder.with_credentials(store.credentials().clone());
-        Ok(Self { store, retry: Retry::new(attempts), template, options, sends_checksums })
+        let creator = with_header(&template, &options, IF_NONE_MATCH, HeaderValue::from_static("*"));
+        let creator = creator.map_err(unusable)?;
+        Ok(Self { store, creator, retry: Retry::new(attempts), template, options, sends_md5 })
     }
 
     /// The client that uploads `body`. A bucket with Object Lock refuses an upload without a checksum, and
-    /// `Content-MD5` is the only one that all stores accept.
+    /// `Content-MD5` is the one that most stores accept.
     pub(super) fn uploader_of(&self, body: &[u8]) -> std::result::Result<AmazonS3, Cause> {
-        if !self.sends_checksums {
+        if !self.sends_md5 {
             return Ok(self.store.clone());
         }
         let checksum = BASE64_STANDARD.encode(Md5::digest(body));
         let checksum = HeaderValue::try_from(checksum).expect("Base64 is ASCII");
-        self.with_header(HeaderName::from_static("content-md5"), checksum)
-    }
-
-    /// A client that does not complete a multipart upload over an existing object.
-    pub(super) fn creator(&self) -> std::result::Result<AmazonS3, Cause> {
-        self.with_header(IF_NONE_MATCH, HeaderValue::from_static("*"))
-    }
-
-    fn with_header(&self, name: HeaderName, value: HeaderValue) -> std::result::Result<AmazonS3, Cause> {
-        let options = self.options.clone().with_default_headers(HeaderMap::from_iter([(name, value)]));
-        self.template.clone().with_client_options(options).build().map_err(|error| Cause::of(&error, true))
+        with_header(&self.template, &self.options, HeaderName::from_static("content-md5"), checksum)
+            .map_err(|error| Cause::of(&error, true))
     }
 }
 
-/// Reads a switch as the crate does.
+fn with_header(
+    template: &AmazonS3Builder,
+    options: &ClientOptions,
+    name: HeaderName,
+    value: HeaderValue,
+) -> object_store::Result<AmazonS3> {
+    let options = options.clone().with_default_headers(HeaderMap::from_iter([(name, value)]));
+    template.clone().with_client_options(options).build()
+}
+
 pub(super) fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
-    let value = options.get_config_value(&key).unwrap_or_default();
+    options.get_config_value(&key).is_some_and(|value| is_true(&value))
+}
+
+/// Reads a switch as the crate does.
+fn is_true(value: &str) -> bool {
     matches!(&*value.to_ascii_lowercase(), "1" | "true" | "on" | "yes" | "y")
 }
 

@@ -12,8 +12,8 @@
 //! |---|---|---|
 //! | `ListObjectsV2` | prefix, delimiter, continuation token | the size of a page |
 //! | `GetObject`, `HeadObject` | one range; reading the last write | `If-Match`; 404 for a missing object |
-//! | `PutObject` | `Content-MD5` | `x-amz-checksum-*`; conditions, which are [used](put) where they work |
-//! | multipart upload | equal parts; user metadata | the same |
+//! | `PutObject` | `Content-MD5`; [conditions](put), unless they are disabled | `x-amz-checksum-*` |
+//! | multipart upload | the same; equal parts; user metadata | the same |
 //! | `DeleteObject` | | `DeleteObjects`; the status for a missing object |
 
 use std::collections::HashMap;
@@ -64,7 +64,7 @@ struct Shared {
     /// The synced `*.tmp` files, by path.
     temporary: Mutex<HashMap<String, Vec<u8>>>,
     /// By the directory that each is for.
-    locks: Mutex<HashMap<String, Held>>,
+    locks: Mutex<HashMap<String, Arc<Held>>>,
     conditions: Conditions,
     /// The object that was put last, and its ETag.
     last_put: Mutex<Option<(Path, String)>>,
@@ -264,11 +264,8 @@ impl Vfs for Bucket {
             return Ok(());
         }
         let key = self.key(path)?;
+        self.stop_last_holder(path).map_err(|cause| self.fail(cause))?;
         let deleted = self.change(path, || self.0.clients.store.delete(&key));
-        if deleted.as_ref().is_err_and(|cause| cause.kind == IoErrorKind::NotFound) {
-            // It may be the lock that is missing.
-            self.check_lock(path).map_err(|cause| self.fail(cause))?;
-        }
         self.ignore_missing(&key, deleted).map_err(|cause| self.fail(cause))
     }
 
@@ -290,7 +287,12 @@ impl Vfs for Bucket {
         self.take_lock(path)
     }
 
-    fn free_space(&self, _: &str) -> IoResult<u64> {
-        Ok(u64::MAX)
+    /// Unknown, except that there is none while the bucket refuses the token of the lock above `dir`.
+    fn free_space(&self, dir: &str) -> IoResult<u64> {
+        match self.complete_lock(dir) {
+            Ok(()) => Ok(u64::MAX),
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => Ok(0),
+            Err(cause) => Err(self.fail(cause)),
+        }
     }
 }

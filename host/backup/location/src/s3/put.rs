@@ -1,8 +1,8 @@
 //! Writes an object in one request.
 //!
 //! A request can arrive long after the check of the lock. So each write is conditional on the version that it
-//! replaces, and fails if the next holder has written that object. A store without conditional writes gets
-//! plain ones, and the operator a warning.
+//! replaces, and fails if the next holder has written that object. Only `AWS_CONDITIONAL_PUT=disabled`
+//! gives that up: a write whose condition the store refuses fails.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,7 +20,7 @@ const REFUSALS_MAX: usize = 4;
 
 /// What is known of a store's conditional writes.
 pub(super) struct Conditions {
-    are_used: AtomicBool,
+    are_used: bool,
     /// Ceph sends an ETag in quotes, but some of its releases match it only without them.
     is_unquoted: AtomicBool,
     has_warned: AtomicBool,
@@ -28,26 +28,30 @@ pub(super) struct Conditions {
 
 impl Conditions {
     pub(super) fn new(are_used: bool) -> Self {
-        Self { are_used: are_used.into(), is_unquoted: false.into(), has_warned: false.into() }
+        Self { are_used, is_unquoted: false.into(), has_warned: false.into() }
     }
 
-    pub(super) fn are_used(&self) -> bool {
-        self.are_used.load(Ordering::Relaxed)
+    pub(super) const fn are_used(&self) -> bool {
+        self.are_used
     }
 
-    pub(super) fn give_up(&self) {
-        self.are_used.store(false, Ordering::Relaxed);
-        self.warn();
+    pub(super) fn warn_of_ignored(&self) {
+        self.warn_once(
+            "this store ignores a condition of writes, so a delayed upload of a replaced command can overwrite \
+             a newer file; run one backup command at a time for this address",
+        );
     }
 
-    /// Tells the operator, once, that a write goes without its condition.
-    pub(super) fn warn(&self) {
+    pub(super) fn warn_of_refused(&self) {
+        self.warn_once(
+            "this store refuses conditional writes, so uploads will fail; set AWS_CONDITIONAL_PUT=disabled, and \
+             run one backup command at a time for this address",
+        );
+    }
+
+    fn warn_once(&self, text: &str) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "this store lacks conditional writes, so a delayed upload of a replaced command can overwrite \
-                 a newer file; run one backup command at a time for this address"
-            );
+            tracing::warn!(target: LOG_TARGET, "{text}");
         }
     }
 
@@ -74,13 +78,14 @@ impl Bucket {
         let mut conflicts = 0;
         let mut refusals = 0;
         let written = loop {
-            if !conditions.are_used() || refusals == REFUSALS_MAX {
+            if !conditions.are_used() {
                 break put(PutMode::Overwrite)?;
             }
             let cause = match put(conditions.mode(replaced.as_deref())) {
                 Ok(written) => break written,
                 Err(cause) if cause.kind == AlreadyExists => cause,
                 Err(cause) if cause.is_unsupported && replaced.is_some() => cause,
+                Err(cause) if cause.is_unsupported => return Err(cause.of_refused_condition()),
                 Err(cause) => return Err(cause),
             };
 
@@ -93,15 +98,15 @@ impl Bucket {
             } else {
                 conflicts += 1;
             }
+            if refusals == REFUSALS_MAX {
+                return Err(cause.of_refused_condition());
+            }
             if conflicts == CONFLICTS_MAX {
                 return Err(cause);
             }
             replaced = current;
         };
 
-        if refusals == REFUSALS_MAX {
-            conditions.warn();
-        }
         *self.0.last_put.lock() = written.e_tag.map(|e_tag| (key.clone(), e_tag));
         // The next holder may have missed this write, and removed the files that it refers to.
         self.check_lock(path)

@@ -92,9 +92,8 @@ impl Upload {
         if !conditions.are_used() {
             return join(&clients.store);
         }
-        match join(&clients.creator()?) {
-            // Some stores have the condition only for single requests.
-            Err(cause) if cause.is_unsupported => join(&clients.store).inspect(|()| conditions.warn()),
+        match join(&clients.creator) {
+            Err(cause) if cause.is_unsupported => Err(cause.of_refused_condition()),
             joined => joined,
         }
     }

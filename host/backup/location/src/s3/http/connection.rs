@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::header::{HOST, PROXY_AUTHORIZATION};
 use hyper::{Response, Uri};
 use hyper_util::rt::TokioIo;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpRequestBody};
@@ -14,8 +14,6 @@ use tokio::task::JoinHandle;
 use super::dial::{Dialer, Route};
 use super::socket::Activity;
 use super::{Answer, SILENCE, failure};
-
-const AGENT: &str = concat!("nokv/", env!("CARGO_PKG_VERSION"));
 
 pub(super) struct Connection {
     /// The address that it was opened for.
@@ -28,13 +26,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(dialer: &Dialer, uri: &Uri) -> Result<Self, HttpError> {
+    pub(super) async fn open(dialer: &Dialer, uri: &Uri, timeout: Duration) -> Result<Self, HttpError> {
         let activity = Arc::new(Activity::new());
         let dialed = tokio::select! {
             biased;
-            dialed = dialer.dial(uri, activity.clone()) => dialed,
+            dialed = dialer.dial(uri, timeout, activity.clone()) => dialed,
             // The connector's own timeout is shorter, so this one is for the name lookup and the handshakes.
-            () = activity.silence(2 * SILENCE) => Err("the connection could not be set up in time".into()),
+            () = activity.silence(timeout.max(SILENCE).saturating_add(SILENCE)) => Err("the connection could not be set up in time".into()),
         };
         let (stream, route) = dialed.map_err(|e| failure(HttpErrorKind::Connect, e))?;
 
@@ -92,7 +90,6 @@ impl Connection {
         let name = self.uri.host().unwrap_or_default();
         let host = self.uri.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
         request.headers_mut().insert(HOST, host.try_into()?);
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
 
         match &self.route {
             Route::Direct => {

@@ -18,7 +18,6 @@ use tower_service::Service;
 
 use super::socket::{Activity, Socket};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// While a response is awaited, probes at this interval find a server that has vanished.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -62,15 +61,21 @@ impl Dialer {
         Self { proxies, trust, tls: OnceLock::new() }
     }
 
-    pub(super) async fn dial(&self, uri: &Uri, activity: Arc<Activity>) -> Result<(Box<dyn Stream>, Route)> {
+    /// `timeout` is for the TCP connection.
+    pub(super) async fn dial(
+        &self,
+        uri: &Uri,
+        timeout: Duration,
+        activity: Arc<Activity>,
+    ) -> Result<(Box<dyn Stream>, Route)> {
         let Some(proxy) = self.proxies.intercept(uri) else {
-            return Ok((self.connect(uri, activity).await?, Route::Direct));
+            return Ok((self.connect(uri, timeout, activity).await?, Route::Direct));
         };
         if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
             return Err("only HTTP and HTTPS proxies are supported".into());
         }
 
-        let mut stream = self.connect(proxy.uri(), activity).await?;
+        let mut stream = self.connect(proxy.uri(), timeout, activity).await?;
         if !is_https(uri) {
             return Ok((stream, Route::Forwarded { credentials: proxy.basic_auth().cloned() }));
         }
@@ -78,11 +83,16 @@ impl Dialer {
         Ok((self.encrypt(stream, uri).await?, Route::Direct))
     }
 
-    async fn connect(&self, uri: &Uri, activity: Arc<Activity>) -> Result<Box<dyn Stream>> {
+    async fn connect(
+        &self,
+        uri: &Uri,
+        timeout: Duration,
+        activity: Arc<Activity>,
+    ) -> Result<Box<dyn Stream>> {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.set_connect_timeout(Some(timeout));
         connector.set_keepalive(Some(KEEPALIVE));
         connector.set_keepalive_interval(Some(KEEPALIVE));
         connector.set_keepalive_retries(Some(KEEPALIVE_PROBES));

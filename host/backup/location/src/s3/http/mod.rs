@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::header::{HeaderValue, USER_AGENT};
 use hyper::{Method, Response, Uri};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
@@ -28,6 +29,7 @@ use super::LOG_TARGET;
 
 mod connection;
 mod dial;
+mod redirect;
 mod socket;
 
 /// The first timeout of any request. Tests wait for it, and pass however often it expires.
@@ -44,7 +46,11 @@ const READ_SILENCE_MAX: Duration = Duration::from_secs(600);
 const POST_SILENCE_MIN: Duration = Duration::from_secs(120);
 /// Firewalls forget older connections without a notice.
 const IDLE_MAX: Duration = Duration::from_secs(15);
+const REDIRECTS_MAX: usize = 10;
+/// The default of `AWS_USER_AGENT`.
+const AGENT: &str = concat!("nokv/", env!("CARGO_PKG_VERSION"));
 
+pub(super) const TOO_MANY_REDIRECTS: &str = "too many redirects";
 pub(super) const PLAIN_HTTP_REFUSED: &str = "this request needs an https:// endpoint";
 pub(super) const LISTING_CUT: &str = "the listing is truncated, and has no continuation token";
 
@@ -52,9 +58,15 @@ type Answer = Result<Response<Bytes>, HttpError>;
 
 /// The connections of one bucket. Its clones share them.
 #[derive(Clone)]
-pub(super) struct Transport {
-    shared: Arc<Shared>,
+pub(super) struct Transport(Arc<Shared>);
+
+/// The connections, with the options of one client.
+#[derive(Debug)]
+struct Client {
+    transport: Transport,
     allows_http: bool,
+    agent: HeaderValue,
+    connect_timeout: Duration,
 }
 
 struct Shared {
@@ -72,7 +84,7 @@ fn failure(kind: HttpErrorKind, error: impl Into<Box<dyn std::error::Error + Sen
 impl Transport {
     pub(super) fn new(dialer: Dialer) -> Self {
         let shared = Shared { dialer, idle: Mutex::default(), slowness: Mutex::default() };
-        Self { shared: Arc::new(shared), allows_http: false }
+        Self(Arc::new(shared))
     }
 }
 
@@ -84,25 +96,29 @@ impl fmt::Debug for Transport {
 
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let allows_http = super::config::is_on(options, ClientConfigKey::AllowHttp);
-        Ok(HttpClient::new(Self { shared: self.shared.clone(), allows_http }))
+        let invalid = |what: &str| object_store::Error::Generic { store: "S3", source: what.into() };
+        let agent = options.get_config_value(&ClientConfigKey::UserAgent);
+        let agent = HeaderValue::from_str(agent.as_deref().unwrap_or(AGENT));
+        let timeout = options.get_config_value(&ClientConfigKey::ConnectTimeout).unwrap_or_default();
+        let timeout = humantime::parse_duration(&timeout);
+
+        Ok(HttpClient::new(Client {
+            transport: self.clone(),
+            allows_http: super::config::is_on(options, ClientConfigKey::AllowHttp),
+            agent: agent.map_err(|_| invalid("AWS_USER_AGENT cannot be part of a header"))?,
+            connect_timeout: timeout
+                .map_err(|_| invalid("AWS_CONNECT_TIMEOUT is no duration such as 30s"))?,
+        }))
     }
 }
 
 #[async_trait]
-impl HttpService for Transport {
+impl HttpService for Client {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         // The signature covers the normal form, which has no default port.
         let url = Url::parse(&request.uri().to_string()).map_err(|e| failure(HttpErrorKind::Unknown, e))?;
-        *request.uri_mut() = url.as_str().parse().map_err(|e| failure(HttpErrorKind::Unknown, e))?;
-        if url.scheme() != "https" && !self.allows_http {
-            return Err(failure(HttpErrorKind::Unknown, PLAIN_HTTP_REFUSED));
-        }
-
-        let response = match *request.method() {
-            Method::GET | Method::HEAD => self.shared.read(&request).await?,
-            _ => self.shared.write(&request).await?,
-        };
+        request.headers_mut().insert(USER_AGENT, self.agent.clone());
+        let response = self.follow_redirects(request, url.clone()).await?;
 
         // `object_store` would take this page for the last, and a prune would trust it.
         if url.query_pairs().any(|(name, _)| name == "list-type") && is_cut_listing(response.body()) {
@@ -118,7 +134,26 @@ fn is_cut_listing(body: &[u8]) -> bool {
     text.contains("<IsTruncated>true<") && !text.contains("<NextContinuationToken>")
 }
 
-impl Shared {
+impl Client {
+    async fn follow_redirects(&self, mut request: HttpRequest, mut url: Url) -> Answer {
+        for _ in 0..=REDIRECTS_MAX {
+            *request.uri_mut() = url.as_str().parse().map_err(|e| failure(HttpErrorKind::Unknown, e))?;
+            if url.scheme() != "https" && !self.allows_http {
+                return Err(failure(HttpErrorKind::Unknown, PLAIN_HTTP_REFUSED));
+            }
+
+            let response = match *request.method() {
+                Method::GET | Method::HEAD => self.read(&request).await?,
+                _ => self.write(&request).await?,
+            };
+            match redirect::follow(&mut request, &url, &response) {
+                Some(next) => url = next,
+                None => return Ok(response),
+            }
+        }
+        Err(failure(HttpErrorKind::Unknown, TOO_MANY_REDIRECTS))
+    }
+
     async fn read(&self, request: &HttpRequest) -> Answer {
         let connection = self.connection_to(request.uri()).await?;
         let activity = connection.activity();
@@ -147,7 +182,7 @@ impl Shared {
     }
 
     async fn write(&self, request: &HttpRequest) -> Answer {
-        let slowness = self.slowness.lock().filter(|(_, at)| at.elapsed() < SLOW_PERIOD);
+        let slowness = self.transport.0.slowness.lock().filter(|(_, at)| at.elapsed() < SLOW_PERIOD);
         let doublings = slowness.map_or(0, |(doublings, _)| doublings);
         let unseen = Duration::from_millis(request.body().content_length() as u64 / UNSEEN_BYTES_PER_MS);
         let mut timeout = SILENCE * (1 << doublings) + unseen;
@@ -157,7 +192,7 @@ impl Shared {
 
         let answer = self.send(request, timeout).await;
         if answer.as_ref().is_err_and(|error| error.kind() == HttpErrorKind::Timeout) {
-            *self.slowness.lock() = Some((DOUBLINGS_MAX.min(doublings + 1), Instant::now()));
+            *self.transport.0.slowness.lock() = Some((DOUBLINGS_MAX.min(doublings + 1), Instant::now()));
         }
         answer
     }
@@ -169,7 +204,7 @@ impl Shared {
     async fn exchange(&self, mut connection: Connection, request: &HttpRequest, timeout: Duration) -> Answer {
         let response = connection.exchange(request.clone(), timeout).await?;
         if connection.is_reusable() {
-            self.idle.lock().push((connection, Instant::now()));
+            self.transport.0.idle.lock().push((connection, Instant::now()));
         }
         Ok(response)
     }
@@ -180,11 +215,11 @@ impl Shared {
                 return Ok(connection);
             }
         }
-        Connection::open(&self.dialer, uri).await
+        Connection::open(&self.transport.0.dialer, uri, self.connect_timeout).await
     }
 
     fn take_idle(&self, uri: &Uri) -> Option<Connection> {
-        let mut idle = self.idle.lock();
+        let mut idle = self.transport.0.idle.lock();
         idle.retain(|(_, used_at)| used_at.elapsed() < IDLE_MAX);
         let index = idle.iter().rposition(|(connection, _)| connection.serves(uri))?;
         Some(idle.remove(index).0)

@@ -63,6 +63,14 @@ struct Life {
 }
 
 impl Life {
+    fn begin(rng: Rng, quirks: &[Quirk]) -> Self {
+        let (mock, clock) = (Mock::start(quirks), Arc::new(ManualClock::new(24_000 * HOUR_MS)));
+        let server = Server::start(MemFs::new(), mock.connect(), &clock, POLICY).unwrap();
+        let mut life = Self { rng, mock, clock, server, moments: Vec::new() };
+        life.write_after(2000);
+        life
+    }
+
     fn write_after(&mut self, ms: u64) {
         let Server { db, claim, writer, .. } = &mut self.server;
         self.clock.advance_ms(ms);
@@ -104,6 +112,28 @@ impl Life {
         self.mock.state.lock().objects.keys().filter(|key| key.ends_with(".base")).count()
     }
 
+    /// The master cannot upload, so a stale copy with a short retention period finds the address quiet.
+    fn meet_copy_while_full(&mut self) {
+        let stale = self.server.disk.kill_clone();
+        (0..2).for_each(|_| self.write_after(PAST_BASE_MS));
+        self.mock.switch_on(Quirk::Full);
+        let before = self.mock.state.lock().objects.clone();
+
+        let db = open_db(stale, options(&self.clock)).unwrap();
+        let short = Policy { retention_ms: Some(1000), ..POLICY };
+        let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20);
+        let archive = Archive::new(self.mock.connect(), DIR);
+        let refusal = (0..6).find_map(|_| {
+            self.clock.advance_ms(30_000);
+            claim.poll(&archive, 0, &Standing::default()).err()
+        });
+        assert!(refusal.is_some_and(|error| error.is_no_space()));
+        assert!(self.mock.state.lock().objects == before);
+
+        self.mock.state.lock().quirks.remove(&Quirk::Full);
+        assert!(matches!(claim.poll(&archive, 0, &Standing::default()), Ok(Outcome::Wait(_))));
+    }
+
     fn step(mut self) -> Self {
         match self.rng.below(12) {
             roll @ 0..3 => self = self.restart(roll == 0, POLICY, |_| {}),
@@ -130,6 +160,7 @@ impl Life {
                 self.write_after(2000);
                 self = self.restart(true, POLICY, |_| {});
             }
+            7 => self.meet_copy_while_full(),
             _ => self.write_after(PAST_BASE_MS),
         }
         self.write_after(2000);
@@ -144,11 +175,8 @@ fn a_backup_goes_on_and_restores_on_a_store_with_any_quirks() {
         let mut rng = Rng::new(seed);
         let quirks = Vec::from_iter(LASTING.into_iter().filter(|_| rng.below(3) == 0));
         println!("seed {seed}: {quirks:?}");
-        let (mock, clock) = (Mock::start(&quirks), Arc::new(ManualClock::new(24_000 * HOUR_MS)));
-        let server = Server::start(MemFs::new(), mock.connect(), &clock, POLICY).unwrap();
-        let mut life = Life { rng, mock, clock, server, moments: Vec::new() };
+        let mut life = Life::begin(rng, &quirks);
 
-        life.write_after(2000);
         for _ in 0..15 {
             life = life.step();
         }
@@ -156,4 +184,44 @@ fn a_backup_goes_on_and_restores_on_a_store_with_any_quirks() {
         assert!(life.bases() <= 6, "{} bases", life.bases());
         assert!(!life.mock.state.lock().stalled_uploads.contains(&true));
     }
+}
+
+#[test]
+fn a_stale_copy_leaves_a_full_bucket_to_its_master() {
+    let mut life = Life::begin(Rng::new(0), &[]);
+    life.meet_copy_while_full();
+    life.write_after(2000);
+    life.assert_restores();
+}
+
+#[test]
+fn a_prune_without_a_stored_lock_spares_the_pieces_of_an_unfinished_base() {
+    let mut life = Life::begin(Rng::new(0), &[]);
+    for _ in 0..2 {
+        life.server.db.compact().unwrap();
+        life.write_after(PAST_BASE_MS);
+    }
+    let pieces = || {
+        let state = life.mock.state.lock();
+        Vec::from_iter(state.objects.keys().filter(|key| key.contains("/pieces/")).cloned())
+    };
+    let before = pieces();
+    let mut unfinished = before[0].clone();
+    let digit = "one/pieces/".len();
+    let other = if unfinished[digit..].starts_with('0') { "1" } else { "0" };
+    unfinished.replace_range(digit..=digit, other);
+    life.mock.state.lock().objects.insert(unfinished.clone(), vec![0]);
+
+    life.clock.advance_ms(2000);
+    let short = Policy { retention_ms: Some(1000), ..POLICY };
+    let db = open_db(life.server.disk.kill_clone(), options(&life.clock)).unwrap();
+    let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20);
+    let archive = Archive::new(life.mock.connect(), DIR);
+    life.mock.switch_on(Quirk::StaysFull);
+    assert!(claim.poll(&archive, 0, &Standing::default()).is_err_and(|error| error.is_no_space()));
+    assert!(pieces().contains(&unfinished) && pieces().len() <= before.len());
+
+    life.mock.state.lock().quirks.clear();
+    Writer::open(&archive, db, short).unwrap().take_base(&mut |_, _| {}).unwrap();
+    assert!(!pieces().contains(&unfinished));
 }

@@ -27,6 +27,8 @@ pub enum Quirk {
     RefusesConditions,
     /// Google's XML API.
     IgnoresConditions,
+    /// Only `If-Match` works.
+    IgnoresIfNoneMatch,
     /// A condition works for `PutObject` only.
     RefusesConditionalCompletion,
     /// Older Ceph, under a policy for one prefix.
@@ -47,6 +49,8 @@ pub enum Quirk {
     LosesResponses,
     /// No upload is accepted until an object other than a lock is deleted.
     Full,
+    /// No upload is accepted, whatever is deleted.
+    StaysFull,
     /// A server without `ListObjectsV2`.
     OmitsTokens,
     DeniesReads,
@@ -61,6 +65,9 @@ pub struct State {
     pub is_delaying: bool,
     /// For each stalled upload, whether all of it arrived in the end.
     pub stalled_uploads: Vec<bool>,
+    /// The next requests are redirected: how many, with which status, and to which port.
+    pub redirects: (usize, u16, u16),
+    pub last_headers: HashMap<String, String>,
     marks: HashMap<String, String>,
     parts: HashMap<String, BTreeMap<u32, Vec<u8>>>,
     slow_listing: Option<String>,
@@ -147,8 +154,13 @@ impl Mock {
         mock
     }
 
-    /// One process's view of the bucket.
+    /// One process's view of the bucket, with the setting that its quirks need.
     pub fn connect(&self) -> Bucket {
+        let has = |quirk| self.state.lock().has(quirk);
+        let refuses_e_tags = has(Quirk::RefusesQuotedETag) && has(Quirk::RefusesUnquotedETag);
+        if refuses_e_tags || has(Quirk::RefusesConditions) || has(Quirk::RefusesConditionalCompletion) {
+            return self.connect_with(&[("AWS_CONDITIONAL_PUT", "disabled")]);
+        }
         self.connect_with(&[])
     }
 
@@ -267,6 +279,12 @@ impl State {
     }
 
     fn answer(&mut self, request: &Request) -> Response {
+        self.last_headers = request.headers.clone();
+        if let (left @ 1.., status, port) = &mut self.redirects {
+            *left -= 1;
+            return (*status, format!("location: http://127.0.0.1:{port}{}\r\n", request.target), Vec::new());
+        }
+
         // No switch turns these on, because some store lacks each of them.
         if request.query.contains_key("delete")
             || request.headers.keys().any(|name| name.starts_with("x-amz-checksum"))
@@ -278,7 +296,7 @@ impl State {
             "GET" if request.query.contains_key("list-type") => self.list(request),
             "GET" | "HEAD" => self.get(request),
             "DELETE" => self.delete(request),
-            _ if self.has(Quirk::Full) => refusal(403, "QuotaExceeded"),
+            _ if self.has(Quirk::Full) || self.has(Quirk::StaysFull) => refusal(403, "QuotaExceeded"),
             "PUT" => self.put(request),
             _ => self.post(request),
         }
@@ -363,7 +381,7 @@ impl State {
         }
         let current = self.objects.get(&request.key).map(|bytes| e_tag(bytes));
         let holds = match expected {
-            None => current.is_none(),
+            None => current.is_none() || self.has(Quirk::IgnoresIfNoneMatch),
             Some(tag) if tag.starts_with('"') => {
                 !self.has(Quirk::RefusesQuotedETag) && current.as_ref() == Some(tag)
             }
@@ -378,7 +396,7 @@ impl State {
             Some(sum) if *sum != BASE64_STANDARD.encode(Md5::digest(body)) => {
                 return refusal(400, "InvalidDigest");
             }
-            Some(_) if !headers["authorization"].contains("content-md5") => {
+            Some(_) if headers.get("authorization").is_some_and(|signed| !signed.contains("content-md5")) => {
                 return refusal(403, "AccessDenied");
             }
             None if self.has(Quirk::RequiresChecksum) => return refusal(400, "InvalidRequest"),

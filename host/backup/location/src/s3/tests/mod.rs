@@ -10,12 +10,14 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use self::mock::{LARGE_BYTES, Mock, Quirk};
 use super::Bucket;
+use super::lock::{State, UNCHECKED_MAX};
 
 mod lifetime;
 mod mock;
 
 const DIR: &str = "s3://bucket/one";
 const FILE: &str = "s3://bucket/one/file";
+const LOCK_KEY: &str = "one/LOCK";
 
 fn write(bucket: &Bucket, bytes: &[u8]) -> Result<()> {
     write_file(bucket, DIR, "file", bytes)
@@ -37,9 +39,9 @@ fn a_file_is_replaced_whatever_the_store_does_with_conditions() {
     for (quirks, has_conditions) in [
         (&[RefusesQuotedETag][..], true),
         (&[RefusesUnquotedETag], true),
-        (&[RefusesQuotedETag, RefusesUnquotedETag], true),
+        (&[RefusesQuotedETag, RefusesUnquotedETag], false),
         (&[RefusesConditions], false),
-        (&[IgnoresConditions], false),
+        (&[IgnoresConditions], true),
     ] {
         let mock = Mock::start(quirks);
         for process in 0..2 {
@@ -56,8 +58,8 @@ fn a_file_is_replaced_whatever_the_store_does_with_conditions() {
 
 #[test]
 fn a_delayed_write_of_the_last_holder_fails_and_replaces_nothing() {
-    for quirk in [Quirk::RefusesQuotedETag, Quirk::RefusesUnquotedETag] {
-        for earlier_versions in 0..3 {
+    for quirk in [Quirk::RefusesQuotedETag, Quirk::RefusesUnquotedETag, Quirk::IgnoresIfNoneMatch] {
+        for earlier_versions in u8::from(quirk == Quirk::IgnoresIfNoneMatch)..3 {
             let mock = Mock::start(&[quirk]);
             let (old, new) = (mock.connect(), mock.connect());
             let _lock = lock(&old, DIR).unwrap();
@@ -148,19 +150,110 @@ fn a_full_bucket_can_be_pruned_and_keeps_one_writer() {
     write(&running, b"old").unwrap();
     mock.switch_on(Quirk::Full);
 
+    let token = mock.state.lock().objects[LOCK_KEY].clone();
     drop(lock(&crashed, DIR).unwrap());
     let _locks = [lock(&first, DIR).unwrap(), lock(&second, DIR).unwrap()];
-    assert_eq!(running.unlink(FILE).unwrap_err().kind, IoErrorKind::NotFound);
     assert_eq!(kind_of(write(&first, b"new")), IoErrorKind::NoSpace);
+    assert_eq!(mock.state.lock().objects[LOCK_KEY], token);
+
+    remove(&first, "s3://bucket/one/other").unwrap();
+    for loser in [&running, &second] {
+        assert_eq!(kind_of(remove(loser, FILE)), IoErrorKind::WouldBlock);
+    }
     assert_eq!(read(&first).unwrap(), b"old");
 
     remove(&first, FILE).unwrap();
-    write(&second, b"second").unwrap();
-    for loser in [&running, &first] {
+    write(&first, b"first").unwrap();
+    for loser in [&running, &second] {
         assert_eq!(kind_of(write(loser, b"lost")), IoErrorKind::WouldBlock);
         assert_eq!(kind_of(remove(loser, FILE)), IoErrorKind::WouldBlock);
     }
-    assert_eq!(read(&second).unwrap(), b"second");
+    assert_eq!(read(&first).unwrap(), b"first");
+}
+
+#[test]
+fn an_unstored_lock_neither_deletes_a_new_token_nor_comes_back() {
+    for last_token in [None, Some(b"last".to_vec())] {
+        let mock = Mock::start(&[Quirk::StaysFull]);
+        mock.state.lock().objects.extend(last_token.map(|token| (LOCK_KEY.to_owned(), token)));
+        let bucket = mock.connect();
+        let _lock = lock(&bucket, DIR).unwrap();
+
+        mock.state.lock().objects.insert(LOCK_KEY.to_owned(), b"next".to_vec());
+        assert_eq!(kind_of(remove(&bucket, FILE)), IoErrorKind::WouldBlock);
+        assert_eq!(mock.state.lock().objects.remove(LOCK_KEY).unwrap(), b"next");
+        assert_eq!(kind_of(remove(&bucket, FILE)), IoErrorKind::WouldBlock);
+    }
+}
+
+#[test]
+fn an_absent_lock_expires_unless_it_is_checked() {
+    let bucket = Mock::start(&[Quirk::StaysFull]).connect();
+    let _lock = lock(&bucket, DIR).unwrap();
+    remove(&bucket, FILE).unwrap();
+
+    let held = bucket.0.locks.lock()[DIR].clone();
+    *held.state.lock() = State::Absent(std::time::Instant::now().checked_sub(UNCHECKED_MAX).unwrap());
+    assert_eq!(kind_of(remove(&bucket, FILE)), IoErrorKind::WouldBlock);
+}
+
+#[test]
+fn a_write_whose_condition_is_refused_fails_and_names_the_setting() {
+    use Quirk::{RefusesConditionalCompletion, RefusesConditions, RefusesQuotedETag, RefusesUnquotedETag};
+    for (quirks, size) in [
+        (&[RefusesConditions][..], 1),
+        (&[RefusesQuotedETag, RefusesUnquotedETag], 1),
+        (&[RefusesConditionalCompletion], 9 << 20),
+    ] {
+        let mock = Mock::start(quirks);
+        mock.state.lock().objects.insert("one/file".to_owned(), b"old".to_vec());
+        let bucket = mock.connect_with(&[]);
+        let _lock = lock(&bucket, DIR).unwrap();
+
+        let file = bucket.create(FILE).unwrap();
+        let error = file.write_at(&vec![7; size], 0).and_then(|()| file.sync()).unwrap_err();
+        let advice = bucket.explain(&Error::io("write", FILE, error)).unwrap().next;
+        assert!(advice.contains("AWS_CONDITIONAL_PUT=disabled"), "{quirks:?}: {advice}");
+        assert_eq!(read(&bucket).unwrap(), b"old");
+        remove(&bucket, FILE).unwrap();
+    }
+}
+
+#[test]
+fn ten_redirects_are_followed_with_the_method_and_the_body() {
+    let mock = Mock::start(&[]);
+    let bucket = mock.connect();
+    for status in [301, 302, 307, 308] {
+        mock.state.lock().redirects = (10, status, mock.port);
+        write(&bucket, &status.to_le_bytes()).unwrap();
+        mock.state.lock().redirects = (1, 303, mock.port);
+        assert_eq!(read(&bucket).unwrap(), status.to_le_bytes());
+        assert!(mock.state.lock().last_headers.contains_key("authorization"));
+    }
+
+    mock.state.lock().redirects = (11, 307, mock.port);
+    assert_eq!(kind_of(read(&bucket)), IoErrorKind::InvalidInput);
+}
+
+#[test]
+fn a_redirect_to_another_server_drops_the_credentials() {
+    let (first, second) = (Mock::start(&[]), Mock::start(&[]));
+    first.state.lock().redirects = (1, 307, second.port);
+    write(&first.connect_with(&[("AWS_SESSION_TOKEN", "token")]), b"data").unwrap();
+
+    assert_eq!(second.state.lock().objects["one/file"], b"data");
+    for name in ["authorization", "x-amz-security-token"] {
+        let has_it = [&first, &second].map(|mock| mock.state.lock().last_headers.contains_key(name));
+        assert_eq!(has_it, [true, false], "{name}");
+    }
+}
+
+#[test]
+fn the_user_agent_and_the_timeout_for_connections_can_be_set() {
+    let mock = Mock::start(&[]);
+    let bucket = mock.connect_with(&[("AWS_USER_AGENT", "orders"), ("AWS_CONNECT_TIMEOUT", "1m 30s")]);
+    write(&bucket, b"data").unwrap();
+    assert_eq!(mock.state.lock().last_headers["user-agent"], "orders");
 }
 
 #[test]
