@@ -511,7 +511,7 @@ fn every_metric_in_the_manual_exists() {
         "cli/src/commands/cluster/monitor/metrics.rs",
         "cli/src/commands/cluster/monitor/page.rs",
         "cli/src/commands/cluster/monitor/diagnostics.rs",
-        "cli/src/process/certificates.rs",
+        "server/src/monitor/certificates.rs",
         "metrics/src/histogram.rs",
         "metrics/src/redis.rs",
         "metrics/src/verdict.rs",

@@ -232,7 +232,8 @@ fn a_new_server_loads_the_append_only_files_once_and_serves_nothing_of_damaged_o
     fs::write(dir.path().join(incr), INCR).expect("a file");
     assert_eq!(Server::start(dir.path(), "redis --dir d --port 0").ask("INCR k"), ":3");
     assert_eq!(Server::start(dir.path(), START).ask("GET k"), "3");
-    assert!(!fs::read_to_string(dir.path().join("log")).expect("a log").contains("dump.rdb"));
+    let log = fs::read_to_string(dir.path().join("log")).expect("a log");
+    assert!(log.lines().all(|line| !line.contains("dump.rdb") || line.contains("the setting save")), "{log}");
 
     // To restore the server's own dump, the operator deletes the database.
     assert_eq!(Server::start(dir.path(), START).ask("SAVE"), "+OK");

@@ -104,7 +104,9 @@ fn resolve_options(layers: &[&Layer], settings: &mut Settings) -> Result<()> {
             && let Err(error) = options.validate()
         {
             let next = "this file conflicts with an earlier one: set related options in one file";
-            return Err(Error::new(error.to_string(), &last.place, next));
+            // Any of its lines may be the one that conflicts.
+            let file = last.place.rsplit_once(" line ").map_or(&*last.place, |(file, _)| file);
+            return Err(Error::new(error.to_string(), file, next));
         }
     }
     settings.options = Some(options);

@@ -26,8 +26,8 @@ pub enum DataCommand {
     /// role that EKS or ECS sets. The files in ~/.aws are not read, and the EC2 metadata service only with
     /// AWS_EC2_METADATA_DISABLED=false. AWS_REGION defaults to us-east-1. AWS_ENDPOINT_URL selects another
     /// server. AWS_CA_BUNDLE replaces the system's CA certificates; the server's own must not have CA:TRUE.
-    /// A server without conditional writes gets plain ones, with a warning that AWS_CONDITIONAL_PUT=disabled
-    /// turns off; never run two commands on one prefix then. Uploads carry Content-MD5, unless
+    /// AWS_CONDITIONAL_PUT=disabled suits a server that refuses conditional writes; never run two commands on
+    /// one prefix then. Uploads carry Content-MD5, unless
     /// AWS_REQUEST_CHECKSUM_CALCULATION=when_required.
     /// Transient errors are retried for three minutes, up to AWS_MAX_ATTEMPTS (16) times.
     ///
