@@ -12,7 +12,7 @@ use crate::small_db::files;
 const EXEMPT_METHODS: &[(&str, &str)] = &[
     ("open open_on open_private checkpoint_private", "they add only a default or file permissions"),
     (
-        "info write_snapshot background_limit_waits background_pace approximate_size wal_status hot_report client_keys stats_with",
+        "info write_snapshot background_limit_waits background_pace approximate_size wal_status hot_report client_keys stats_with usage",
         "statistics",
     ),
     (
