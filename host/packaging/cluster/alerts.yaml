@@ -171,7 +171,7 @@ groups:
           description: Check the log of the node.
 
       - alert: NokvCondition
-        expr: nokv_conditions{condition=~"reload|cut_off|heartbeats|master_link|replica_link|replica_lag|full_syncs|write_stall"} > 0
+        expr: nokv_conditions{condition=~"reload|cut_off|heartbeats|master_link|failover|replica_link|replica_lag|full_syncs|write_stall"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -56,6 +56,8 @@ pub struct Plan {
     pub storage: PathBuf,
     /// The server would start empty in its `dir`, whatever other files that holds.
     pub has_no_data_source: bool,
+    /// A `dir` with data of Redis, which a new database elsewhere does not load.
+    unread_dir: Option<PathBuf>,
     is_gateway: bool,
     settings: Settings,
 }
@@ -76,21 +78,29 @@ impl Plan {
         } else {
             storage.to_owned()
         };
-        config.dir = std::path::absolute(&home).unwrap_or(home);
+        let named_dir = std::mem::replace(&mut config.dir, std::path::absolute(&home).unwrap_or(home));
         let storage = if is_gateway { storage.to_owned() } else { locate(storage) };
+        let is_left_out = !is_gateway && !is_database(&storage) && has_unread_files(&named_dir, &config);
+        let unread_dir = is_left_out.then_some(named_dir);
 
         if is_in_dir && let Some(unused) = settings.unused_work_dir.take() {
             settings.overridden.extend(check_unused_work_dir(unused, &storage)?);
         }
-        Ok(Self { config, storage, has_no_data_source: is_in_dir && !has_data_source, is_gateway, settings })
+        let has_no_data_source = is_in_dir && !has_data_source;
+        Ok(Self { config, storage, has_no_data_source, unread_dir, is_gateway, settings })
     }
 
     /// Listens, so that a server that cannot start creates no database. `note` gets lines for the operator.
     pub fn bind(self, budget: Budget, note: &mut dyn FnMut(&str)) -> Result<Listening> {
-        let Self { config, storage, is_gateway, settings, .. } = self;
+        let Self { config, storage, unread_dir, is_gateway, settings, .. } = self;
         for overridden in &settings.overridden {
             tracing::warn!(target: LOG_TARGET, "{overridden}");
         }
+        if let Some(dir) = unread_dir {
+            let next = "to load them, remove --workdir or work_dir";
+            tracing::warn!(target: LOG_TARGET, "the data files in {} are not read: {next}", dir.display());
+        }
+
         let mut options = settings.options.unwrap_or_default();
         adapt_options(&mut options, is_gateway);
 
@@ -124,6 +134,13 @@ impl Plan {
         }
         Ok(Listening { options, listener, storage, backup, backup_bytes: shares.backup_bytes() })
     }
+}
+
+/// Whether `dir` has a dump or append-only files, and is not the directory that `config` reads them from.
+fn has_unread_files(dir: &Path, config: &Config) -> bool {
+    let is_other = !dir.as_os_str().is_empty() && dir.canonicalize().ok() != config.dir.canonicalize().ok();
+    let names = [config.dump_file.clone(), config.text_of("appenddirname"), config.text_of("appendfilename")];
+    is_other && names.iter().any(|name| dir.join(name).exists())
 }
 
 /// `dir` has won over a `work_dir`. Refuses to start empty beside a database there. Otherwise returns what to

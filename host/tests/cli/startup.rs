@@ -243,6 +243,13 @@ fn a_new_server_loads_the_append_only_files_once_and_serves_nothing_of_damaged_o
 }
 
 #[test]
+fn a_new_database_names_the_data_files_of_a_dir_that_workdir_overrides() {
+    let dir = with_files(&[("d/dump.rdb", DUMP)]);
+    assert_eq!(Server::start(dir.path(), "redis --dir d --workdir db --port 0").ask("DBSIZE"), ":0");
+    assert!(fs::read_to_string(dir.path().join("log")).expect("a log").contains("are not read"));
+}
+
+#[test]
 fn an_import_of_append_only_files_replaces_only_their_keys() {
     let flushing = [DUMP, b"*1\r\n$8\r\nFLUSHALL\r\n", INCR, INCR, INCR].concat();
     let cut = [INCR, &INCR[..9]].concat();

@@ -57,7 +57,7 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
         Some(_) => format!("{log}; {shown} is loaded"),
     };
 
-    let next = "run `redis-cli save` on the old server after its last write, use REPLICAOF, or start a new database with --appendonly yes";
+    let next = "run `redis-cli save` on the old server after its last write, use REPLICAOF, or delete this database and start with --appendonly yes";
     Ok(Some(format!("the append-only file of Redis is not read: {what}: {next}")))
 }
 

@@ -80,7 +80,7 @@ impl Replica {
         (self.reads_stream() && self.port != 0).then_some((host, self.port))
     }
 
-    fn is_at(&self, (host, port): &Address) -> bool {
+    pub(super) fn is_at(&self, (host, port): &Address) -> bool {
         self.server_address().is_some_and(|own| own.0.eq_ignore_ascii_case(host) && own.1 == *port)
     }
 }

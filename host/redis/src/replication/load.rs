@@ -303,7 +303,12 @@ async fn fill_server(
         tokio::task::spawn_blocking(work).await.map_err(|error| Fail::text(error.to_string()))??;
 
     shared.server.borrow_mut().finish_loading(keys)?;
-    tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
+    if aof::is_name(&file) {
+        // The counts cover only the dump at their start.
+        tracing::info!(target: LOADED, "{file} is loaded");
+    } else {
+        tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
+    }
     if loaded.unknown + loaded.modules > 0 {
         tracing::warn!(
             keys = loaded.unknown,

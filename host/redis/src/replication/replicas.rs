@@ -298,7 +298,10 @@ impl State {
             let is_server = replica.reads_stream() && replica.port != 0;
             // A dead connection may time out after its successor has come.
             let is_back = self.replicas().any(|(_, other)| other.name() == name);
-            if is_server && replica.stage >= Stage::Loading && !is_back {
+            // After a failover, it does not come back as a replica.
+            let is_master =
+                self.config.replicated.master.as_ref().is_some_and(|master| replica.is_at(master));
+            if is_server && replica.stage >= Stage::Loading && !is_back && !is_master {
                 self.resync.retention.expect_back(name, replica.restart_offset());
             }
             if replica.reads_stream() {

@@ -22,7 +22,7 @@ use nokv_redis::store::keyspace::Keyspace;
 use super::args;
 use super::rdb::{NOTHING_STORED, failed, now_ms};
 use super::rereadable::Rereadable;
-use crate::output::meter::Meter;
+use crate::output::meter::{Meter, note};
 use crate::output::progress::Unit;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
@@ -48,6 +48,11 @@ impl<B: Backend> Session<'_, B> {
         args: &args::Import,
         input: &Rereadable,
     ) -> Result<()> {
+        if args.file.parent().is_some_and(|folder| is_directory(&Path::new(".").join(folder))) {
+            note(
+                "a manifest is beside this file, which may be only a part of the data: import the directory for all",
+            );
+        }
         let open = || input.open().map(|source| source.reader).map_err(|failure| Fail::text(failure.what));
         self.import_replayed(dir, args, input.name.clone(), |replay| replay.file(&open, true))
     }

@@ -40,10 +40,12 @@ impl StoreView {
         self.free_bytes.is_some_and(|free| free < self.reserve_bytes.saturating_mul(LOW_SPACE_RESERVES))
     }
 
-    /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes
-    /// writes.
+    /// Whether the store could stand in for one that fails: it is not removed or about to stop, and its disk
+    /// takes writes.
     const fn is_dependable(&self) -> bool {
-        !self.is_stopping && !matches!(self.sick, DiskHealth::Stalled | DiskHealth::Exhausted)
+        !self.is_stopping
+            && !matches!(self.state, StoreState::Gone)
+            && !matches!(self.sick, DiskHealth::Stalled | DiskHealth::Exhausted)
     }
 
     /// A PD node holds only the control region.

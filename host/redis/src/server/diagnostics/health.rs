@@ -76,6 +76,13 @@ impl State {
         let all = [
             self.contact_condition(),
             self.replication_condition(),
+            self.resync.failover.is_some().then(|| {
+                warning(
+                    "failover",
+                    "writes are paused for FAILOVER",
+                    "check the replica, or send FAILOVER ABORT",
+                )
+            }),
             self.shard_condition(),
             self.health.excess.condition(),
             self.ignores_backup()
