@@ -82,6 +82,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.flush_up_to(self.published_seq())
     }
 
+    /// Rotates the memtable, and waits until the writes up to `target` are flushed.
     pub(crate) fn flush_up_to(&self, target: Seq) -> Result<()> {
         let engine = &self.inner.engine;
         self.retry_at_pace(|| engine.rotate_memtable())?;
@@ -175,8 +176,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.checkpoint(target)
     }
 
-    /// Waits while garbage makes room for `bytes` of a file outside the database, or until `is_cancelled`.
-    /// `free_bytes` measures that file's disk.
+    /// Waits until garbage collection has freed space for `bytes` of a file outside the database, or until
+    /// `is_cancelled` returns true. `free_bytes` returns the free space of that file's disk.
     ///
     /// # Errors
     /// The error of a full disk, if the file would take the database's reserve.
@@ -219,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// As [`Db::retry_while_busy`], but leaves the speed of background work to the caller.
+    /// Repeats `step` like [`Db::retry_while_busy`], but leaves the speed of background work to the caller.
     pub(crate) fn retry_at_pace<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
         loop {
             let epoch = self.inner.signals.epoch();

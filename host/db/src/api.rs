@@ -272,7 +272,8 @@ impl<V: Vfs, I: MemIndex> CoreSnapshot for DbSnapshot<'_, V, I> {
     }
 }
 
-/// A wrapper, because its `get` treats expiry as a conflict and [`Transaction::get`] does not.
+/// Adapts a transaction to `CoreTransaction`. It is a wrapper because its `get` treats expiry as a conflict
+/// and [`Transaction::get`] does not.
 struct DbTransaction<'db, V: Vfs, I: MemIndex>(Transaction<'db, V, I>);
 
 impl<V: Vfs, I: MemIndex> CoreTransaction for DbTransaction<'_, V, I> {

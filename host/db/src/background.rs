@@ -21,7 +21,7 @@ const GC_POLL: Duration = Duration::from_millis(10);
 /// Delay before a failed background step is retried, for example after a full disk.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// What the jobs of a database share.
+/// The state that the background jobs of a database share.
 pub(crate) struct Workers<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     signals: Arc<HostSignals>,
@@ -32,7 +32,7 @@ pub(crate) struct Workers<V: Vfs, I: MemIndex> {
 /// space. Other events do not count: two failing jobs would end each other's pause.
 #[derive(Clone, Copy)]
 struct Backoff {
-    /// [`HostSignals::successes`] before the step.
+    /// The value of [`HostSignals::successes`] before the failed step.
     successes: u64,
     until: Instant,
 }
@@ -63,7 +63,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         Ok(workers)
     }
 
-    /// Waits until no flush or compaction is left, unless there are new writes.
+    /// Waits until no flush or compaction is left, unless there are new writes. Gives up once `is_hopeless`
+    /// returns true.
     pub(crate) fn wait_idle(&self, is_hopeless: impl Fn() -> bool) {
         let Some(jobs) = self.signals.jobs.get() else { return };
         self.signals.bump();
@@ -77,13 +78,14 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         self.signals.jobs.get().inspect(|jobs| jobs.stop());
     }
 
+    /// Builds the pool job that runs the steps of `lane`.
     fn job(self: &Arc<Self>, role: Role, lane: Lane) -> (Role, Run) {
         let workers = self.clone();
         let mut backoff = None;
         let run = move || match catch_unwind(AssertUnwindSafe(|| workers.run_lane(lane, &mut backoff))) {
             Ok(poll) => poll,
             Err(panic) if cfg!(shuttle) => std::panic::resume_unwind(panic),
-            // No other job would finish that step.
+            // Report the panic to the engine, because no other job would finish the interrupted step.
             Err(_) => {
                 workers.engine.note_panic();
                 workers.signals.bump();

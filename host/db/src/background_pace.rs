@@ -1,5 +1,5 @@
-//! Gives the engine's [`Pacer`] the real time, and sleeps as it says. The database's own clock may stand
-//! still.
+//! Rate limiting of background work. Gives the engine's [`Pacer`] the real time, and sleeps for as long as it
+//! asks. The database's own clock is not used, because it may stand still.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ impl BackgroundPace {
         self.pacer.lock().pace(self.now_ns(), backlog)
     }
 
-    /// Sleeps until the pace has covered `bytes`. Returns whether it had to.
+    /// Sleeps until the pace allows `bytes` more to be written. Returns whether it slept.
     pub(crate) fn wait(&self, priority: Priority, bytes: u64, measure: &dyn Fn() -> Backlog) -> bool {
         let mut backlog = measure();
         let turn = self.pacer.lock().report(priority, bytes, self.now_ns(), &backlog);

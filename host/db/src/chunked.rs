@@ -18,7 +18,7 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::{Db, Entry, IterOptions};
 
-/// The metadata byte of a head.
+/// The metadata byte of a head: the entry under the user's key that points to the chunks.
 pub(crate) const HEAD_META: u8 = chunked::KIND as u8;
 
 /// The location and the length of a chunked string.
@@ -28,7 +28,7 @@ pub(crate) struct Chunks {
     len: Option<u64>,
 }
 
-/// Decodes a value that has [`HEAD_META`].
+/// Decodes a value that has [`HEAD_META`]. Returns `None` if it is not the head of a chunked string.
 #[cold]
 pub(crate) fn head_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, cf: CfId, value: &[u8]) -> Option<Chunks> {
     if cf != CfId::DEFAULT {
@@ -39,7 +39,7 @@ pub(crate) fn head_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, cf: CfId, valu
     Some(Chunks { cf: engine.families().get(FAMILY_ELEMENTS)?, rows, len })
 }
 
-/// Reads a string from `view`, as of `seq`.
+/// Reads the chunks of a string from `view`, as of `seq`, and joins them.
 #[cold]
 pub(crate) fn join<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,

@@ -129,6 +129,7 @@ impl GroupSync {
         }
     }
 
+    /// Runs `sync` on behalf of all waiting writers, and then wakes them.
     fn lead(&self, mut state: MutexGuard<'_, State>, sync: impl FnOnce()) {
         let leader = Leader { group: self, covered: std::mem::take(&mut state.waiting), started: now() };
         state.is_syncing = true;

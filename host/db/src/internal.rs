@@ -1,4 +1,4 @@
-//! For the other packages of NoKV. Not part of the API: any release may change it.
+//! Internal items for the other packages of NoKV. They are not part of the API: any release may change them.
 
 pub use nokv_vfs_std::bulk::BulkFile;
 
@@ -12,5 +12,5 @@ pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::stats::LatencyHistogram;
 pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, TransactionState};
 
-/// The release, for packages outside the workspace.
+/// The release version, for packages outside the workspace.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

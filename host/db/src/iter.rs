@@ -137,7 +137,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         Some(if is_string { 0 } else { meta })
     }
 
-    /// As [`Iter::meta`], but a chunked string has the byte of its head.
+    /// Returns the metadata byte like [`Iter::meta`], but for a chunked string it returns the byte of its
+    /// head.
     #[doc(hidden)]
     pub fn stored_meta(&self) -> Option<u8> {
         self.read_row().entry().map(|entry| entry.meta)
@@ -185,7 +186,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         if self.reverse { self.scan.seek_for_prev(key) } else { self.scan.seek(key) }
     }
 
-    /// As [`Iter::seek`] in reverse, but to a key before `key`.
+    /// Seeks a reverse iterator like [`Iter::seek`], but to the last key strictly before `key`.
     pub(crate) fn seek_before(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.seek(key.user_key, key.cf)?;
         if self.scan.key() == Some(key) { self.prev_entry() } else { Ok(()) }
@@ -340,6 +341,7 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Iter<V, I> {
+    /// The slow path of `next`: reads the current row, however its value is stored.
     #[inline(never)]
     fn row_of_any_kind(&self) -> Option<Result<(Vec<u8>, Value)>> {
         let key = self.key()?.to_vec();

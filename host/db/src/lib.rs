@@ -131,6 +131,7 @@ pub struct Entry {
     pub seq: Seq,
 }
 
+/// Converts a stored expiry time, in which 0 means never.
 pub(crate) fn expiry_of(expires_at: u64) -> Option<u64> {
     (expires_at != 0).then_some(expires_at)
 }
@@ -266,7 +267,7 @@ impl Db {
     /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database
     /// open. [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.
     // Optimised builds share a generic function between packages only if it is `inline(never)`. The large
-    // entry points are, so that this function compiles them once for the local file system.
+    // entry points have that attribute, so that this function compiles them once for the local file system.
     #[inline(never)]
     pub fn open(options: Options) -> Result<Self> {
         Self::open_on(StdFs::new(), options)
@@ -374,6 +375,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
+    /// Fails if the database is closing or the column family `cf` does not exist.
     fn check(&self, cf: CfId) -> Result<()> {
         if self.inner.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);

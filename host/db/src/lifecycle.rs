@@ -1,4 +1,4 @@
-//! The calls in flight, what a panic in one of them leaves, and closing the database.
+//! Tracks the calls in flight, handles a panic in one of them, and closes the database.
 //!
 //! 1. `close` waits for the calls that modify the database, and later ones fail.
 //! 2. A panic in such a call reaches its caller. The database becomes read-only, and all waiting writers get
@@ -15,10 +15,11 @@ use super::{Db, Event, Inner};
 use crate::sync::atomic::Ordering;
 use crate::sync::{CallGuard, thread_id};
 
-/// A call in flight.
+/// The guard of a call in flight. `close` waits until it is dropped.
 pub(crate) struct Entered<'a, V: Vfs, I: MemIndex> {
     inner: &'a Inner<V, I>,
-    /// The call comes from a destructor that an unrelated panic runs.
+    /// Whether the thread was already unwinding at the start, because an unrelated panic ran a destructor
+    /// that made the call.
     was_panicking: bool,
     has_callback: bool,
     _guard: CallGuard<'a>,
@@ -58,8 +59,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Entered { inner: &self.inner, was_panicking: panicking(), has_callback: false, _guard: guard })
     }
 
-    /// Like [`Db::enter`], for a call that runs a closure of its caller. A `close` from there would wait for
-    /// itself.
+    /// Registers a call like [`Db::enter`], for one that runs a closure of its caller. The thread is
+    /// recorded, so that a `close` from that closure fails instead of waiting for itself.
     pub(crate) fn enter_with_callback(&self) -> Result<Entered<'_, V, I>> {
         let mut entered = self.enter()?;
         self.inner.callback_threads.lock().push(thread_id());
@@ -114,7 +115,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         let closed = catch_unwind(AssertUnwindSafe(|| self.maintain_at_close().and(self.engine.close())));
         let closed = closed.unwrap_or_else(|panic| {
             self.engine.note_panic();
-            // Only releases the directory's lock.
+            // After a panic, `close` only releases the directory's lock.
             let closed = self.engine.close();
             *result = Some(closed.clone());
             if panicking() { closed } else { resume_unwind(panic) }

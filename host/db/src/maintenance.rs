@@ -6,13 +6,15 @@ use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Inner, Options};
 
-/// After this long, the background threads have had time for the large jobs.
+/// The time below which a run of the program counts as short. After this long, the background threads have
+/// had time for the large jobs.
 const SHORT_RUN_NS: u64 = 60_000_000_000;
 /// The bytes that a short run may rewrite. It is enough to merge level 0 into a base level of the default
 /// size.
 const SHORT_RUN_BYTES: u64 = 256 << 20;
-/// It may also rewrite twice what it wrote, up to this much.
+/// A short run may also rewrite twice the bytes that it wrote, up to this limit.
 const EARNED_BYTES_MAX: u64 = 768 << 20;
+/// The bytes that may be rewritten when a long run closes, or at an open after runs that never closed.
 const LONG_RUN_BYTES: u64 = 32 << 20;
 
 fn maintain<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options, budget: u64) -> Result<()> {
@@ -22,7 +24,8 @@ fn maintain<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options, budge
     engine.maintain(budget)
 }
 
-/// Does the share of earlier runs that never closed the database. No background thread may have started.
+/// Does the maintenance that earlier runs skipped because they never closed the database. No background
+/// thread may have started.
 pub(super) fn at_open<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options) {
     // Under a rate limit the open could take minutes.
     if options.background_bytes_per_second == 0
@@ -35,7 +38,8 @@ pub(super) fn at_open<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Opti
 }
 
 impl<V: Vfs, I: MemIndex> Inner<V, I> {
-    /// All calls and background threads must have ended.
+    /// Reclaims space at close, within a budget that depends on the length of the run. All calls and
+    /// background threads must have ended.
     pub(super) fn maintain_at_close(&self) -> Result<()> {
         let budget = match self.engine.monotonic_ns().saturating_sub(self.opened_ns) {
             ..SHORT_RUN_NS => {
@@ -70,8 +74,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.compact_all(&is_cancelled, &wait)
     }
 
-    /// As [`Db::compact_range`], but at the pace of background work, and only for the writes up to `up_to`.
-    /// Calls with the same `up_to` thus share one flush, and none repeats the work of another.
+    /// Compacts a range like [`Db::compact_range`], but at the pace of background work, and only for the
+    /// writes up to `up_to`. Calls with the same `up_to` thus share one flush, and none repeats the work of
+    /// another.
     ///
     /// # Errors
     /// As [`Db::compact`].
@@ -101,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.signals.pace.sample(&self.inner.engine.backlog())
     }
 
-    /// One step of an erasure that `Engine::begin_erasure` has returned.
+    /// Runs one step of an erasure that `Engine::begin_erasure` has returned.
     ///
     /// # Errors
     /// As [`Db::compact`].

@@ -12,13 +12,14 @@ use nokv_core::{MemIndex, Vfs};
 use super::Db;
 use crate::sync::{Mutex, now};
 
-/// Shorter waits are not worthwhile.
+/// The debt below which a caller is not asked to wait, because shorter waits are not worthwhile.
 const DEBT_MIN: Duration = Duration::from_millis(2);
+/// The debt from which a paced write sleeps like an ordinary one.
 const DEBT_MAX: Duration = Duration::from_millis(250);
 /// The longest delay of one write.
 pub(crate) const DELAY_NS_MAX: u64 = 100_000_000;
 
-/// What a paced write would meet now.
+/// Whether a paced write would have to wait now.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WritePace {
@@ -47,6 +48,7 @@ impl Debt {
         is_allowed
     }
 
+    /// Returns the time at which the debt is paid, or `None` if less than `DEBT_MIN` remains.
     fn due(&self) -> Option<Instant> {
         self.0.lock().filter(|at| *at >= now() + DEBT_MIN)
     }
@@ -54,7 +56,8 @@ impl Debt {
 
 #[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Always [`WritePace::Free`] without background threads, because writers then do the work themselves.
+    /// Returns whether a paced write would have to wait now. The result is always [`WritePace::Free`] without
+    /// background threads, because writers then do the work themselves.
     #[inline]
     pub fn write_pace(&self) -> WritePace {
         let engine = &self.inner.engine;

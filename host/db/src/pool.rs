@@ -61,7 +61,7 @@ enum Status {
 struct Job {
     role: Role,
     status: Status,
-    /// `None` while it runs.
+    /// The job's closure. `None` while it runs.
     run: Option<Run>,
     is_stopped: bool,
 }
@@ -75,7 +75,7 @@ struct WaitingJob {
 /// A thread that waits for a job.
 struct IdleThread {
     mailbox: Arc<Mailbox<Option<u64>>>,
-    /// When it wakes by itself.
+    /// The time at which the thread wakes by itself.
     until: Option<Instant>,
 }
 
@@ -84,13 +84,15 @@ struct Queue {
     /// The next polls of sleeping jobs.
     polls: BTreeSet<(Instant, u64)>,
     waiting: VecDeque<WaitingJob>,
-    /// The last one gets the next job, so that the others time out.
+    /// The idle threads. The last one gets the next job, so that the others time out.
     idle: Vec<IdleThread>,
     threads: usize,
+    /// When the timer thread last considered adding a thread to this queue.
     grown_at: Option<Instant>,
 }
 
 impl Queue {
+    /// Returns when the queue is due for another thread, or `None` if no job waits.
     fn grows_at(&self) -> Option<Instant> {
         let since = self.waiting.front()?.since;
         Some(self.grown_at.map_or(since, |at| at.max(since)) + QUEUE_WAIT_MAX)
@@ -101,7 +103,7 @@ impl Queue {
         let is_awaited =
             |at: &Instant| self.idle.iter().any(|idle| idle.until.is_some_and(|until| until <= *at));
         let poll = self.next_poll().filter(|at| !is_awaited(at));
-        // By then a thread has usually come back, and taken the poll over.
+        // Allow `QUEUE_WAIT_MAX` more: by then a worker has usually become idle, and taken the poll over.
         poll.map(|at| at + QUEUE_WAIT_MAX).into_iter().chain(self.grows_at()).min()
     }
 
@@ -123,7 +125,7 @@ struct State {
     jobs: BTreeMap<u64, Job>,
     queues: BTreeMap<Role, Queue>,
     threads: BTreeMap<u64, JoinHandle<()>>,
-    /// For jobs and threads.
+    /// The next id for a job or a thread.
     next_id: u64,
     /// When the timer thread wakes by itself.
     alarm: Option<Instant>,
@@ -144,6 +146,7 @@ struct Shared {
 }
 
 impl Shared {
+    /// Starts a worker thread for `role`, or the timer thread if `role` is `None`.
     fn spawn(self: &Arc<Self>, state: &mut State, role: Option<Role>) -> io::Result<()> {
         let shared = self.clone();
         let id = state.next_id;
@@ -160,7 +163,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Called when a queue has got a waiting job, or may have lost the thread that waited for its next poll.
+    /// Moves the timer thread's alarm earlier if the queue of `role` needs it. Called when a queue has got a
+    /// waiting job, or may have lost the thread that waited for its next poll.
     fn update_alarm(&self, state: &mut State, role: Role) {
         if let Some(at) = state.queue(role).alarm()
             && state.alarm.is_none_or(|alarm| at < alarm)
@@ -182,7 +186,7 @@ impl Shared {
                     queue.polls.remove(&(*until, id));
                 }
                 job.status = Status::Queued;
-                // That thread updates the alarm.
+                // Hand the job to an idle thread, which then updates the alarm.
                 if let Some(thread) = queue.idle.pop() {
                     return thread.mailbox.send(Some(id));
                 }
@@ -268,7 +272,7 @@ impl Shared {
             let idle = &mut state.queue(role).idle;
             match idle.iter().position(|idle| Arc::ptr_eq(&idle.mailbox, mailbox)) {
                 Some(position) => _ = idle.remove(position),
-                // The thread that took it from the list has sent a message under the lock.
+                // Another thread took this one off the idle list, and has sent it a message under the lock.
                 None => return (state, message.or_else(|| mailbox.wait(None)).flatten()),
             }
         }
@@ -326,16 +330,19 @@ fn scheduling() -> Option<String> {
     )
 }
 
-/// Stops the threads when it is dropped.
+/// A handle to a thread pool. Dropping it stops the threads.
 #[derive(Default)]
 struct Pool(Arc<Shared>);
 
 impl Pool {
+    /// Returns the pool for this process and this thread's scheduling settings, and creates it if there is
+    /// none.
     fn of_this_thread() -> Arc<Self> {
         type Pools = BTreeMap<(u32, Option<String>), Weak<Pool>>;
         static POOLS: std::sync::Mutex<Pools> = std::sync::Mutex::new(BTreeMap::new());
         let opener = (std::process::id(), scheduling());
-        // In a forked child, the lock may be held for ever. The model checker's runs must share nothing.
+        // Try the lock a limited number of times, because in a forked child it may be held for ever. Skip it
+        // under the model checker, whose runs must share nothing.
         for _ in 0..if cfg!(shuttle) { 0 } else { 100 } {
             if let Ok(mut pools) = POOLS.try_lock() {
                 pools.retain(|_, pool| pool.strong_count() > 0);
@@ -374,7 +381,7 @@ impl Drop for Pool {
 pub(crate) struct Jobs {
     shared: Arc<Shared>,
     ids: Range<u64>,
-    /// `None` once they are stopped.
+    /// Keeps the pool alive. `None` once the jobs are stopped.
     pool: Mutex<Option<Arc<Pool>>>,
 }
 

@@ -18,7 +18,8 @@ impl Db {
     #[doc(hidden)]
     #[inline(never)]
     pub fn open_private(options: Options) -> Result<Self> {
-        // The directory itself says nothing: the administrator may have created it.
+        // Judge by the database's files. The directory's own mode says nothing: the administrator may have
+        // created it.
         let found = ["tables", "CURRENT"].iter().find_map(|name| options.work_dir.join(name).metadata().ok());
         let is_shared = found.as_ref().and_then(without_others).is_some();
         Self::open_on(if is_shared { StdFs::new() } else { StdFs::private() }, options)
@@ -50,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// Leaves every directory that has a file.
+/// Removes the empty directories at and below `dir`. Every directory that has a file stays.
 fn remove_empty_tree(dir: &Path) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {

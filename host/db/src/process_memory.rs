@@ -9,13 +9,13 @@ use std::sync::OnceLock;
 pub struct ProcessMemory {
     /// The budget for all caches and buffers.
     pub budget_bytes: u64,
-    /// The resident memory that no file backs, if the system tells.
+    /// Returns the resident memory that no file backs, if the system reports it.
     pub heap_bytes: fn() -> Option<u64>,
     /// Returns freed memory to the system.
     pub release: fn(),
 }
 
-/// Set once by the program.
+/// The memory settings of the process. The program sets them once.
 #[doc(hidden)]
 pub static PROCESS_MEMORY: OnceLock<ProcessMemory> = OnceLock::new();
 

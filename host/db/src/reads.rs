@@ -49,7 +49,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.get_stored_in(ReadMode::Latest, cf, key)
     }
 
-    /// As [`Db::get_stored`], in `mode`.
+    /// Reads a stored entry like [`Db::get_stored`], in the read mode `mode`.
     #[doc(hidden)]
     pub fn get_stored_in(&self, mode: ReadMode<'_, V, I>, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.check(cf)?;
@@ -57,7 +57,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.get_with_expired_in(mode, KeyRef::new(cf, key), Version::MAX)?.map(Entry::from))
     }
 
-    /// As [`Db::get_stored_in`], with the value's length. A value that is in the value log comes back empty.
+    /// Reads a stored entry like [`Db::get_stored_in`], and also returns the value's length. A value that is
+    /// in the value log comes back empty.
     #[doc(hidden)]
     pub fn get_inline_in(
         &self,
@@ -85,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.expiry_of_in(ReadMode::Latest, cf, key)
     }
 
-    /// As [`Db::expiry_of`], in `mode`.
+    /// Returns the expiry time like [`Db::expiry_of`], in the read mode `mode`.
     #[doc(hidden)]
     pub fn expiry_of_in(&self, mode: ReadMode<'_, V, I>, cf: CfId, key: &[u8]) -> Result<Option<u64>> {
         self.check(cf)?;
@@ -103,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.measure_in(ReadMode::Latest, cf, key)
     }
 
-    /// As [`Db::measure`], in `mode`.
+    /// Measures an entry like [`Db::measure`], in the read mode `mode`.
     #[doc(hidden)]
     pub fn measure_in(
         &self,
@@ -215,8 +216,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_stored_in(ReadMode::Latest, options)
     }
 
-    /// As [`Db::iter_stored`], in `mode`, which also applies to the iterator's moves and value reads. The
-    /// iterator may outlive a snapshot.
+    /// Creates an iterator like [`Db::iter_stored`], in the read mode `mode`, which also applies to the
+    /// iterator's moves and value reads. The iterator may outlive a snapshot.
     #[doc(hidden)]
     pub fn iter_stored_in(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
         self.iter_from(mode, options).map(Iter::with_expired)

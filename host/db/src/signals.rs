@@ -66,7 +66,7 @@ impl HostSignals {
         }
     }
 
-    /// Tells the listener, if there is one.
+    /// Sends an event to the listener, if there is one.
     pub(crate) fn notify(&self, event: impl FnOnce() -> Event) {
         if let Some(listener) = &self.listener {
             listener.on_event(&event());
@@ -195,7 +195,7 @@ impl Signals for HostSignals {
         self.jobs.get().is_some() && self.pace.wait(priority, bytes, backlog)
     }
 
-    // No new epoch, which would cut the delay of a throttled writer short.
+    // Keep the epoch: a new one would cut the delay of a throttled writer short.
     fn write_back_due(&self) {
         self.jobs.get().inspect(|jobs| jobs.wake_role(Role::Periodic));
     }

@@ -39,6 +39,7 @@ pub struct Versions<V: Vfs, I: MemIndex> {
 enum State {
     /// The iterator has not yet returned the version that it is positioned on.
     Fresh,
+    /// The iterator has returned its current version, and must advance first.
     Given,
     /// A read failed. The version iterator ends, because a key range copied from it would otherwise miss
     /// entries.

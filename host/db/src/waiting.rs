@@ -53,7 +53,7 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
         self.wait_at_pace(epoch, deadline)
     }
 
-    /// As [`WaitContext::wait_for_work`], but does not speed the work up.
+    /// Waits like [`WaitContext::wait_for_work`], but does not speed the work up.
     pub(crate) fn wait_at_pace(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         self.check()?;
         if self.is_inline {

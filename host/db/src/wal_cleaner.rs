@@ -103,6 +103,7 @@ impl Shared {
         (!state.stop).then_some(state.asked)
     }
 
+    /// Records the result of a step that began after `asked` calls of `run_now`, and wakes those callers.
     fn note(&self, asked: u64, done: Result<Cleaned>) {
         let mut state = self.state.lock();
         state.last = Some(done);

@@ -8,6 +8,7 @@ use super::commit::CommitParams;
 use super::transaction::Attempts;
 use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
+/// The origin of a write, which decides the checks and delays that apply to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Writer {
     Ordinary,
@@ -147,8 +148,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_batch(batch, options, Writer::Ordinary)
     }
 
-    /// Like [`Db::write_for_more`], for a server that follows [`Db::write_pace`]. It needs preconditions, so
-    /// `detect_conflicts` does not apply.
+    /// Commits a batch like [`Db::write_for_more`], for a server that follows [`Db::write_pace`]. The server
+    /// needs preconditions, so `detect_conflicts` does not apply.
     #[doc(hidden)]
     pub fn write_paced(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
         self.write_batch(batch, options, Writer::Paced)
@@ -194,6 +195,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok((seq, batch))
     }
 
+    /// Commits the batch that `fill` builds, reusing the thread's scratch batch.
     pub(crate) fn write_one(&self, cf: CfId, fill: impl FnOnce(&mut WriteBatch) -> Result<()>) -> Result<()> {
         self.check(cf)?;
         // The scratch batch may be gone if the thread is exiting.

@@ -105,6 +105,7 @@ const PANICKED: &str = "a panic interrupted an operation";
 
 struct State<I> {
     has_leader: bool,
+    /// Whether a panic has shut the queue down (invariant 8).
     is_abandoned: bool,
     /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
@@ -156,7 +157,7 @@ pub(crate) struct CommitParams {
     pub(crate) scale: u32,
     /// Return [`Error::Busy`] instead of waiting for background work.
     pub(crate) no_wait: bool,
-    /// Leave a delay as a [`Debt`] instead of sleeping.
+    /// Whether a write delay is recorded as a [`Debt`] for the caller, instead of being slept here.
     pub(crate) is_paced: bool,
 }
 
@@ -540,6 +541,8 @@ impl<I: MemIndex> CommitQueue<I> {
         }
     }
 
+    /// Logs the leader's batch together with those of `followers`, and answers or requeues each follower.
+    /// Returns the leader's own result.
     fn log_group<V: Vfs>(
         &self,
         target: &WaitContext<'_, V, I>,
@@ -586,6 +589,8 @@ impl<I: MemIndex> CommitQueue<I> {
         outcome.unwrap_or(Err(NOT_TAKEN))
     }
 
+    /// Inserts a logged batch into the memtable, waits until it is visible, and syncs the WAL if `sync` is
+    /// set.
     #[inline]
     fn finish<V: Vfs>(
         &self,

@@ -83,7 +83,8 @@ pub(super) fn wait_for_space<V: Vfs, I: MemIndex>(
     deadline: Option<Instant>,
     poll: impl Fn() -> Result<()>,
 ) -> Result<()> {
-    // The epoch must be read before the poll that a wait follows, and most writers need none.
+    // The epoch must be read before any poll that is followed by a wait. Most writers never wait, so it is
+    // read only after the first poll has failed.
     let mut epoch = None;
     while poll().is_err() {
         if let Some(epoch) = epoch {
@@ -114,6 +115,7 @@ pub(super) fn slow_down<V: Vfs, I: MemIndex>(
     }
 }
 
+/// The slow path of `slow_down`: sleeps during a slowdown, and waits for background work during a stop.
 #[cold]
 fn wait_for_debt<V: Vfs, I: MemIndex>(
     target: &WaitContext<'_, V, I>,

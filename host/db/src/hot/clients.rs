@@ -1,7 +1,7 @@
 //! A node's hot-key tracker. A node stores a client's key in several rows, so its leaders do the counting.
 //!
-//! The cluster always reports its busiest keys. Without `hot_ring_enabled` they come from small rings that
-//! serve nothing else: the statistics would also name keys that are rarely used.
+//! The cluster always reports its busiest keys. Without `hot_ring_enabled` they come from small dedicated
+//! rings, because the database's own rings would make the statistics name rarely used keys too.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// Keys with their accesses per second. A key that is both read and written is listed twice.
 pub(super) type Rates = Vec<(Vec<u8>, u64)>;
 
-/// As much of a key as a ring can name.
+/// Truncates `key` to the length that a ring can report.
 fn prefix(key: &[u8]) -> &[u8] {
     key.get(..REPORTED_KEY_BYTES_MAX).unwrap_or(key)
 }
@@ -40,7 +40,8 @@ impl RotatingOptions {
 }
 
 impl HotRings {
-    /// Rings that find each key with a hundredth of the accesses.
+    /// Creates the small rings that are used when tracking is off. They find each key that gets a hundredth
+    /// of the accesses.
     fn small(&self) -> Self {
         let seed = self.options.shape.ring.seed;
         let window_slot_ns = SECOND_NS / 4;
@@ -57,7 +58,7 @@ impl HotRings {
         Self::new(options, self.clock.clone())
     }
 
-    /// Looks at every tracked key.
+    /// Returns the access rates of the hottest keys. It scans every tracked key.
     pub(super) fn rank(&self) -> Rates {
         let now = self.clock.monotonic_ns();
         let span_ns = self.options.shape.span_ns(self.start_ns, now);
@@ -93,7 +94,7 @@ impl ClientKeys {
         let Some(ring) = &self.0.write else { return true };
         let now = self.0.now(ring);
         let limit = u64::from(self.0.options.write_limit);
-        // Keys must not share a limit.
+        // With a write limit, count whole keys: keys with the same prefix must not share a limit.
         let keys = keys.map(|key| KeyRef::new(CfId::DEFAULT, if limit > 0 { key } else { prefix(key) }));
         // Only a key at its limit is touched here, so that the ring counts the refusal.
         let is_refused = |key| ring.frequency(key, now) >= limit && ring.touch_and_clamp(key, limit, now).1;
@@ -119,7 +120,8 @@ impl ClientKeys {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Hands the counting of reads and writes to the caller, for good.
+    /// Returns the tracker for client requests. From then on the caller counts reads and writes, and the
+    /// database no longer does.
     #[doc(hidden)]
     pub fn client_keys(&self) -> ClientKeys {
         let hot = &self.inner.hot;

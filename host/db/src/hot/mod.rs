@@ -104,10 +104,11 @@ pub(crate) struct HotRings {
     write: Option<RotatingRing>,
     value_log: Option<RotatingRing>,
     options: HotOptions,
+    /// The number of writes that were throttled.
     limited: AtomicU64,
-    /// Only [`ClientKeys`] counts reads and writes.
+    /// Whether only [`ClientKeys`] counts reads and writes.
     is_for_clients: AtomicBool,
-    /// What [`ClientKeys`] uses if tracking is off.
+    /// The small rings that [`ClientKeys`] uses if tracking is off.
     small: OnceLock<Arc<Self>>,
     /// The busiest keys of clients as of the last maintenance step.
     rates: Mutex<clients::Rates>,

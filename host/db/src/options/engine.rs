@@ -86,7 +86,8 @@ impl Options {
         }
     }
 
-    /// `clock` is the database's. Background threads sleep by the real time instead.
+    /// Returns the schedule of the engine's periodic work. `clock` is the database's clock. With background
+    /// threads the system clock is used instead, because they sleep by the real time.
     pub(crate) fn to_cadence(&self, clock: &Arc<dyn Clock>) -> Cadence {
         let unless_zero = |interval: Duration| (!interval.is_zero()).then_some(interval);
         Cadence {

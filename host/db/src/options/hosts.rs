@@ -1,5 +1,5 @@
-//! What a Redis server and a node do with each option. This table yields their options, their warnings and
-//! the manual's list. An option without a row is applied.
+//! How a Redis server and a node treat each option. Their effective options, their warnings and the manual's
+//! list all come from this table. An option without a row is applied.
 
 use std::time::Duration;
 
@@ -17,12 +17,13 @@ pub enum Host {
     Node,
 }
 
-/// Each text is shown to users.
+/// How a host treats one option. Each text is shown to users.
 #[derive(Clone, Copy)]
 pub(super) enum Treatment {
     Applied,
     /// The option takes effect in another way than in the library.
     Mapped(&'static str),
+    /// The host changes the option with this function, for the given reason.
     Overridden(&'static str, fn(&mut Options)),
 }
 
@@ -33,7 +34,7 @@ const RAFT_GROUPS: &str = "Raft groups the writes";
 const MUST_WRITE: Treatment = Mapped("it stops if it has to write, usually at its start");
 const CONFLICTS: Treatment = Overridden("always on", |o| o.detect_conflicts = true);
 
-/// The treatments by a server and by a node.
+/// For each option, its treatment by a server and then by a node.
 pub(super) const TREATMENTS: &[(&str, [Treatment; 2])] = &[
     ("read_only", [MUST_WRITE, MUST_WRITE]),
     ("create_if_missing", [Overridden("always on", |o| o.create_if_missing = true), Applied]),
@@ -99,8 +100,8 @@ impl std::fmt::Display for Treatment {
 }
 
 impl Host {
-    /// Overrides what this host depends on. Returns a warning for each option that is set and not simply
-    /// applied.
+    /// Overrides the options that this host depends on. Returns a warning for each option that is set and not
+    /// simply applied.
     pub fn adapt(self, options: &mut Options) -> Vec<String> {
         let warning = |(name, treatments): &(&str, [Treatment; 2])| {
             let field = OptionField::find(name)?;

@@ -309,6 +309,7 @@ fn shape(ring: &RingStats) -> RingSnapshot {
     }
 }
 
+/// Returns the mean, last and maximum duration of a flush stage, in milliseconds.
 fn stage(stage: &StageValues) -> (f64, f64, f64) {
     (ms(stage.sum_ns) / (stage.runs.max(1) as f64), ms(stage.last_ns), ms(stage.max_ns))
 }

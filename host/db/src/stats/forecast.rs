@@ -6,7 +6,9 @@
 
 use std::collections::VecDeque;
 
+/// The number of samples that are kept.
 const KEPT: usize = 16;
+/// The minimum time between two kept samples.
 const SPACING_NS: u64 = 1_000_000_000;
 
 /// One sample of the quantities that trigger write stalls.

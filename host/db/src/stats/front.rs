@@ -69,13 +69,13 @@ pub struct RedisWaits {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize))]
 pub struct RedisKeyspace {
-    /// In all databases; `None` until they are counted.
+    /// The number of keys in all databases; `None` until they are counted.
     pub keys: Option<u64>,
     pub hits: u64,
     pub misses: u64,
     pub expired: u64,
     pub evicted: u64,
-    /// 0 without a limit.
+    /// The `maxmemory` limit; 0 without a limit.
     pub maxmemory_bytes: u64,
     /// The data size that counts against the limit; `None` without one, and until it is measured.
     pub maxmemory_used_bytes: Option<u64>,
@@ -85,13 +85,14 @@ pub struct RedisKeyspace {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RedisReplication {
-    /// It is a replica, and does not follow its master's stream.
+    /// Whether the server is a replica that does not follow its master's stream.
     pub is_link_down: bool,
-    /// Its replicas that do, and the greatest lag among them.
+    /// The number of this server's replicas that follow its stream. The next two fields give their greatest
+    /// lag.
     pub replicas: u64,
     pub lag_bytes: u64,
     pub lag_seconds: u64,
-    /// Sent or received.
+    /// The number of full syncs, sent or received.
     pub full_syncs: u64,
     pub backlog_disk_bytes: u64,
 }

@@ -77,13 +77,14 @@ pub trait RedisMetrics: Send + Sync {
         RedisWaits::default()
     }
 
-    /// The last known figures; `None` by default. A call makes a gateway fetch new ones from its cluster.
+    /// The last known key counts and hit statistics; `None` by default. A call makes a gateway fetch new ones
+    /// from its cluster.
     #[doc(hidden)]
     fn keyspace(&self) -> Option<RedisKeyspace> {
         None
     }
 
-    /// `None` by default, and on a gateway.
+    /// The state of the replication links; `None` by default, and on a gateway.
     #[doc(hidden)]
     fn replication(&self) -> Option<RedisReplication> {
         None

@@ -29,11 +29,11 @@ pub(crate) fn now() -> Instant {
     start() + Duration::from_nanos(PASSED.fetch_add(1000, Ordering::Relaxed))
 }
 
-/// As `parking_lot::Condvar`.
+/// A model of `parking_lot::Condvar`.
 #[derive(Debug, Default)]
 pub(crate) struct Condvar(model::Condvar);
 
-/// As `parking_lot::WaitTimeoutResult`.
+/// A model of `parking_lot::WaitTimeoutResult`.
 pub(crate) struct Waited(bool);
 
 impl Waited {

@@ -29,6 +29,8 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         self.commit_with(options, |conditions| conditions.clone())
     }
 
+    /// Commits the buffered writes. `take` moves or clones the preconditions, depending on whether the commit
+    /// may be repeated.
     fn commit_with(
         &mut self,
         options: &WriteOptions,
@@ -119,8 +121,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write(batch, &WriteOptions { deadline, ..*options })
     }
 
-    /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its
-    /// end.
+    /// Commits writes that are too large for a memtable, as SSTables. The deadline applies only to the wait
+    /// for a turn. Once other writers are paused, the commit runs to its end.
     fn commit_as_tables(
         &self,
         writes: &WriteSet,

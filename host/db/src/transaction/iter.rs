@@ -34,7 +34,7 @@ pub trait StoredRows: Iterator<Item = Result<ScannedRow>> + Send {
 /// A key that the transaction has written, with its value; `None` is a delete.
 type OwnWrite = (Vec<u8>, Option<Vec<u8>>);
 
-/// Fewer deleted keys in a row are passed one by one.
+/// The number of consecutive deleted keys from which they are recorded as a gap. Fewer are passed one by one.
 const GAP_DELETES_MIN: usize = 4;
 
 /// A range of user keys: its inclusive start, and its exclusive end if it has one.
@@ -62,11 +62,11 @@ impl ParkedIters {
     }
 }
 
-/// What remains of an iterator that has returned just one row. Once that row is deleted, the next iterator
-/// over the same range goes on from here without a seek. A put among the keys that it has passed must discard
-/// it.
+/// The saved state of a dropped iterator that returned just one row. Once that row is deleted, the next
+/// iterator over the same range resumes from here without a seek. A put among the keys that it has passed
+/// must discard it.
 struct Parked {
-    /// With both bounds.
+    /// The iterator's options, including both bounds.
     options: IterOptions,
     position: Vec<u8>,
     stored: Option<Box<dyn StoredRows>>,
@@ -99,21 +99,21 @@ impl Parked {
 /// the first error. It may outlive the transaction, but what it reads after the commit is not validated.
 pub struct TransactionIter {
     state: TransactionState,
-    /// It sees the writes up to this stamp.
+    /// The iterator sees the transaction's writes up to this stamp.
     stamp: u64,
-    /// Without the bounds, which are in `lower` and `upper`.
+    /// The options without the bounds, which are in `lower` and `upper`.
     options: IterOptions,
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
     /// The bound between the keys that it has passed and the rest: the last key, or its successor when
     /// ascending.
     position: Vec<u8>,
-    /// `None` once it has no more rows.
+    /// The rows of the snapshot; `None` once they are exhausted.
     stored: Option<Box<dyn StoredRows>>,
     /// The next row of `stored`, if it has been read.
     ahead: Option<ScannedRow>,
     has_ended: bool,
-    /// The rows that it has returned; `None` if it is never to be [parked](Parked).
+    /// The number of rows returned so far; `None` if the iterator is never to be [parked](Parked).
     returned: Option<u64>,
     /// The transaction's next write in the range.
     own: Option<OwnWrite>,
@@ -194,12 +194,12 @@ impl TransactionIter {
         }
     }
 
-    /// The keys that it has passed.
+    /// Returns the key range that the iterator has passed.
     fn passed(&self) -> KeySpan<'_> {
         if self.options.reverse { self.above_position() } else { self.below_position() }
     }
 
-    /// The keys that it has yet to pass.
+    /// Returns the key range that the iterator has yet to pass.
     fn remaining(&self) -> KeySpan<'_> {
         if self.options.reverse { self.below_position() } else { self.above_position() }
     }

@@ -18,12 +18,13 @@ use super::ATTEMPTS_MAX;
 use crate::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crate::sync::{Condvar, Mutex, MutexGuard, now, thread_id};
 
-/// After these numbers of conflicts, an attempt has priority. If all six fail, other threads' writes are not
-/// the cause.
+/// The conflict counts at which the next attempt has priority. If all six such attempts fail, other threads'
+/// writes are not the cause.
 const WITH_PRIORITY: std::ops::Range<usize> = 3..9;
 /// The first lease is this plus four times the slowest attempt. Each further lease is twice as long.
 const LEASE_MIN: Duration = Duration::from_millis(100);
 
+/// The priority of one transaction: its ticket, its thread, and the end of its lease.
 struct Turn {
     ticket: u64,
     thread: u64,
@@ -56,7 +57,7 @@ pub(crate) struct WriteAdmission {
     changed: Condvar,
 }
 
-/// A write in flight.
+/// The guard of a write in flight.
 pub(crate) struct Admitted<'a>(&'a WriteAdmission);
 
 impl Drop for Admitted<'_> {

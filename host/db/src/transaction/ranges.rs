@@ -8,7 +8,8 @@ use nokv_core::formats::CfId;
 
 /// The number of ranges above which neighbours in one column family are joined.
 pub(super) const RANGES_MAX: usize = 1024;
-/// Finding the smallest gaps takes a pass over all ranges, which this many additions share.
+/// The number of gaps that are closed at once. Finding the smallest gaps takes a pass over all ranges, which
+/// this many additions share.
 const JOINED_AT_ONCE: usize = 64;
 
 /// The keys `start..end` of a column family.

@@ -13,7 +13,7 @@ const EXPIRES: u8 = 4;
 /// The value had expired when the transaction began.
 const EXPIRED: u8 = 8;
 
-/// The flags with the stamp above them, then the length of the sort key.
+/// The size of a row's header: a byte of flags with the stamp above it, then the length of the sort key.
 const HEADER_BYTES: usize = 8 + 4;
 const CF_BYTES: usize = 4;
 
@@ -39,16 +39,16 @@ fn prefix_of(key: KeyRef<'_>) -> u64 {
     (0..7).fold(cf.into(), |prefix, at| prefix << 8 | u64::from(key.user_key.get(at).copied().unwrap_or(0)))
 }
 
-/// Rows compare by their keys alone.
+/// One buffered write. Rows compare by their keys alone.
 pub(super) struct Row {
-    /// Decides most comparisons without a cache miss.
+    /// The start of the key as a number, which decides most comparisons without a cache miss.
     prefix: u64,
     /// The header, the sort key, the expiry time if there is one, and the value.
     bytes: Box<[u8]>,
 }
 
 impl Row {
-    /// `None` is a delete.
+    /// Creates a put, or a delete if `value` is `None`.
     pub(super) fn new(key: KeyRef<'_>, value: Option<&[u8]>, expires_at: u64, is_expired: bool) -> Self {
         let expiry = &expires_at.to_le_bytes()[..if expires_at == NEVER { 0 } else { 8 }];
         let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -65,7 +65,7 @@ impl Row {
         self.bytes[0] & flags != 0
     }
 
-    /// Takes over the effect of `earlier` on the key's other versions.
+    /// Makes this row replace `earlier`. If that row deleted the key's other versions, this one does too.
     pub(super) fn replace(&mut self, earlier: &Self) {
         if earlier.has(DELETES | EXPIRED) {
             self.bytes[0] |= DELETES;
@@ -90,7 +90,7 @@ impl Row {
         self.key_and_rest().0
     }
 
-    /// What the transaction reads.
+    /// Returns the value that the transaction reads; `None` for a delete or an expired put.
     pub(super) fn value(&self) -> Option<&[u8]> {
         self.ops().next_back().filter(|op| op.kind == Kind::Put && !self.has(EXPIRED)).map(|op| op.value)
     }

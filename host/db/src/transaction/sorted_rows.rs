@@ -1,4 +1,4 @@
-//! A set of rows that takes ascending keys without a search.
+//! A sorted set of rows, in which ascending keys are appended without a search.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{self, Unbounded};
@@ -9,7 +9,7 @@ use super::row::Row;
 #[derive(Default)]
 pub(super) struct SortedRows {
     tree: BTreeSet<Row>,
-    /// Ascending, and above all of `tree`. Empty only if that is.
+    /// The highest rows, in ascending order and above all of `tree`. It is empty only if `tree` is empty too.
     tail: Vec<Row>,
 }
 
@@ -32,7 +32,7 @@ impl SortedRows {
         }
     }
 
-    /// Adds `row`, and returns the one with its key.
+    /// Adds `row`, and returns the earlier row with the same key, if any.
     pub(super) fn replace(&mut self, row: Row) -> Option<Row> {
         if self.tail.last().is_none_or(|last| *last < row) {
             self.tail.push(row);

@@ -15,20 +15,20 @@ use crate::CfId;
 
 struct Gap {
     last: Vec<u8>,
-    /// The first iterator for which it is empty.
+    /// The stamp of the first iterator for which the gap is empty.
     stamp: u64,
 }
 
-/// All keys are sort keys.
+/// The buffered writes of a transaction. All keys are sort keys.
 #[derive(Default)]
 pub(super) struct WriteSet {
     rows: SortedRows,
     size: Size,
-    /// Oldest first.
+    /// For each key, the replaced rows that open iterators may still see, oldest first.
     replaced: BTreeMap<Vec<u8>, Vec<Row>>,
     next_stamp: u64,
     open_iterators: BTreeSet<u64>,
-    /// Disjoint, by their first keys.
+    /// The known gaps by their first keys. They are disjoint.
     gaps: BTreeMap<Vec<u8>, Gap>,
     last_put_stamp: u64,
 }
@@ -151,6 +151,7 @@ impl WriteSet {
         self.gaps.insert(first, Gap { last, stamp });
     }
 
+    /// Splits the gap around `key`, if there is one, because `key` is being put.
     fn split_gap(&mut self, key: &[u8]) {
         let Some((first, gap)) = self.take_gap_in(key, key) else { return };
         if let Some(before) = self.rows.range((Included(&first[..]), Excluded(key))).next_back() {

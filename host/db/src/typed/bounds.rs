@@ -14,8 +14,8 @@ pub struct Bounds {
 
 impl Bounds {
     fn between<K, A: AsKey<K>>(start: Bound<&A>, end: Bound<&A>) -> Self {
-        // No other key starts with this one. Unlike appending a byte, this cannot exceed the limit on a key's
-        // length.
+        // The successor is the end of the key's prefix range, because no other key starts with this one.
+        // Unlike appending a byte, this cannot exceed the limit on a key's length.
         let successor = |key: &A| end_of(&row_key(key));
         let start = match start {
             Bound::Included(key) => row_key(key),

@@ -156,7 +156,8 @@ impl Key for bool {
 }
 
 const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
-/// Sorts before every escaped byte, so a string sorts before its extensions, whatever follows it in a tuple.
+/// Ends an encoded string. It sorts before every escaped byte, so a string sorts before its extensions,
+/// whatever follows it in a tuple.
 const TERMINATOR: [u8; 2] = [0, 0];
 
 /// Appends the encoding of `bytes` without its terminator: the common prefix of all strings that start with

@@ -30,7 +30,8 @@ struct End {
 }
 
 impl<K: Key, T: DeserializeOwned> Range<K, T> {
-    /// `open` must give both of its iterators the same view. They read nothing until they are advanced.
+    /// Creates an iterator over `bounds`. `open` must give both of its iterators the same view. They read
+    /// nothing until they are advanced.
     pub(super) fn new(
         table: &Arc<str>,
         cf: CfId,

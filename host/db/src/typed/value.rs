@@ -19,7 +19,8 @@ use crate::{Error, Result};
 
 /// The first byte of a value in JSON.
 const JSON: u8 = 0xff;
-/// Below the decoder's limit of 256, so that whatever is stored can be read.
+/// The maximum nesting depth of a value. It is below the decoder's limit of 256, so that whatever is stored
+/// can be read.
 const DEPTH_MAX: usize = 128;
 /// An error message shows this much of a key.
 const SHOWN_BYTES_MAX: usize = 80;
@@ -27,7 +28,7 @@ const SHOWN_BYTES_MAX: usize = 80;
 /// A result whose error is the end of a message.
 type Coded<T> = std::result::Result<T, String>;
 
-/// [`read_back`] for a table's value type.
+/// The type of [`read_back`] for a table's value type.
 pub(super) type ReadBack = fn(&[u8]) -> Coded<Option<Digest>>;
 
 /// Decodes a value, and returns its digest if it has one.
@@ -40,6 +41,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(table: &str, value: &T, read_back: R
         .map_err(|why| Error::InvalidArgument(format!("table {table}: cannot store the value: {why}")))
 }
 
+/// Encodes `value` as CBOR, or as JSON if CBOR does not read back the same.
 fn to_readable<T: Serialize + ?Sized>(value: &T, read_back: ReadBack) -> Coded<Vec<u8>> {
     let original = digest(value).ok();
     let cbor = to_cbor(value).and_then(|bytes| match read_back(&bytes) {

@@ -39,28 +39,28 @@ pub struct SnapshotTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
 }
 
 impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> SnapshotTable<'_, K, T, V, I> {
-    /// As [`Table::get`].
+    /// Reads the value of `key` at the snapshot, as [`Table::get`] does.
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<T>> {
         let key = row_key(&key);
         self.read(&key)?.map(|stored| value::decode(&self.table.name, &key, &stored)).transpose()
     }
 
-    /// As [`Table::contains_key`].
+    /// Returns whether `key` has a value at the snapshot, as [`Table::contains_key`] does.
     pub fn contains_key(&self, key: impl AsKey<K>) -> Result<bool> {
         Ok(self.read(&row_key(&key))?.is_some())
     }
 
-    /// As [`Table::iter`].
+    /// Iterates over all rows at the snapshot, as [`Table::iter`] does.
     pub fn iter(&self) -> Result<Range<K, T>> {
         self.range(..)
     }
 
-    /// As [`Table::range`].
+    /// Iterates over the rows in `range` at the snapshot, as [`Table::range`] does.
     pub fn range(&self, range: impl KeyRange<K>) -> Result<Range<K, T>> {
         self.scan(range.bounds())
     }
 
-    /// As [`Table::prefix`].
+    /// Iterates over the rows with `prefix` at the snapshot, as [`Table::prefix`] does.
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<Range<K, T>> {
         self.scan(Bounds::of_prefix(&prefix))
     }
@@ -91,7 +91,7 @@ pub struct BatchTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
 }
 
 impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
-    /// As [`Table::insert`].
+    /// Adds a put to the batch, as in [`Table::insert`].
     pub fn insert<B: Serialize + ?Sized>(&mut self, key: impl AsKey<K>, value: &B) -> Result<()>
     where
         T: Borrow<B>,
@@ -103,7 +103,8 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
         )
     }
 
-    /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
+    /// Adds an expiring put to the batch, as in [`Table::insert_with_ttl`]. A TTL counts from this call, not
+    /// from the commit.
     pub fn insert_with_ttl<B: Serialize + ?Sized>(
         &mut self,
         key: impl AsKey<K>,
@@ -122,12 +123,12 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
         )
     }
 
-    /// As [`Table::remove`].
+    /// Adds a delete to the batch, as in [`Table::remove`].
     pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
         self.batch.delete(self.table.cf, &row_key(&key))
     }
 
-    /// As [`Table::remove_range`].
+    /// Adds a range delete to the batch, as in [`Table::remove_range`].
     pub fn remove_range(&mut self, range: impl KeyRange<K>) -> Result<()> {
         let Bounds { start, end } = range.bounds();
         self.batch.delete_range(self.table.cf, &start, &end)
@@ -147,33 +148,33 @@ pub struct TransactionTable<'a, 'db, K, T, V: Vfs = StdFs, I: MemIndex = Builtin
 }
 
 impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, K, T, V, I> {
-    /// As [`Table::get`].
+    /// Reads the value of `key` in the transaction, as [`Table::get`] does.
     pub fn get(&mut self, key: impl AsKey<K>) -> Result<Option<T>> {
         let key = row_key(&key);
         self.read(&key)?.map(|stored| value::decode(&self.table.name, &key, &stored)).transpose()
     }
 
-    /// As [`Table::contains_key`].
+    /// Returns whether `key` has a value in the transaction, as [`Table::contains_key`] does.
     pub fn contains_key(&mut self, key: impl AsKey<K>) -> Result<bool> {
         Ok(self.read(&row_key(&key))?.is_some())
     }
 
-    /// As [`Table::iter`].
+    /// Iterates over all rows in the transaction, as [`Table::iter`] does.
     pub fn iter(&self) -> Result<Range<K, T>> {
         self.range(..)
     }
 
-    /// As [`Table::range`].
+    /// Iterates over the rows in `range` in the transaction, as [`Table::range`] does.
     pub fn range(&self, range: impl KeyRange<K>) -> Result<Range<K, T>> {
         self.scan(range.bounds())
     }
 
-    /// As [`Table::prefix`].
+    /// Iterates over the rows with `prefix` in the transaction, as [`Table::prefix`] does.
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<Range<K, T>> {
         self.scan(Bounds::of_prefix(&prefix))
     }
 
-    /// As [`Table::insert`].
+    /// Sets `key` when the transaction commits, as in [`Table::insert`].
     pub fn insert<B: Serialize + ?Sized>(&mut self, key: impl AsKey<K>, value: &B) -> Result<()>
     where
         T: Borrow<B>,
@@ -181,7 +182,8 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
         self.write(&row_key(&key), &value::encode(&self.table.name, value, self.table.read_back)?, NEVER)
     }
 
-    /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
+    /// Sets `key` with an expiry when the transaction commits, as in [`Table::insert_with_ttl`]. A TTL counts
+    /// from this call, not from the commit.
     pub fn insert_with_ttl<B: Serialize + ?Sized>(
         &mut self,
         key: impl AsKey<K>,
@@ -195,7 +197,7 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
         self.write(&row_key(&key), &value::encode(name, value, self.table.read_back)?, db.expires_at(expiry))
     }
 
-    /// As [`Table::remove`].
+    /// Removes `key` when the transaction commits, as in [`Table::remove`].
     pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
         self.table.check_database(self.tx.snapshot())?;
         self.tx.del(self.table.cf, &row_key(&key))

@@ -153,6 +153,7 @@ impl<V: Vfs> FileTail<V> {
         Ok(Some(Record { position, log_index, payload }))
     }
 
+    /// Steps over the record just read, and returns its position, log index and payload range.
     fn take(&mut self, payload: Range<usize>) -> Result<(Position, u64, Range<usize>)> {
         let position = self.at;
         let first = match self.first_index {

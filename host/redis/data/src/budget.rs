@@ -31,7 +31,8 @@ const ITEM_OUTPUT_BYTES: usize = 3;
 /// A reply of up to this size is always built. If it is above an output limit, the connection ends after the
 /// command, as in Redis.
 const OUTPUT_BYTES_MIN: usize = 1 << 20;
-/// Values from this size on cost more to read than their key costs to send.
+/// The size from which repeated reads of a value are tracked. Such values cost more to read than their key
+/// costs to send.
 const LARGE_VALUE_BYTES: usize = 4 << 10;
 
 /// Memory that all requests share.
@@ -79,11 +80,11 @@ pub struct Budget {
     reread: usize,
     read_keys: BTreeSet<Vec<u8>>,
     refusal: Option<Fail>,
-    /// See [`Budget::tentative`].
+    /// Whether this is a first, short attempt of the request: see [`Budget::tentative`].
     is_tentative: bool,
-    /// See [`Budget::spend`].
+    /// The CPU effort that may still be charged; `None` without a limit. See [`Budget::spend`].
     effort_left: Option<usize>,
-    /// See [`Budget::drawing_on`].
+    /// The shared memory that charges also draw on: see [`Budget::drawing_on`].
     source: Option<Backing>,
 }
 
@@ -129,14 +130,14 @@ impl Budget {
     }
 
     /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments
-    /// are the connection's to charge.
+    /// are left out, because the connection charges them.
     #[doc(hidden)]
     pub fn draw(&mut self) -> Answer<()> {
         let bytes = self.total().saturating_sub(self.input).saturating_add(self.used.output);
         if let Some(Backing { source, covered }) = &mut self.source
             && bytes > *covered
         {
-            // A little ahead, because the source takes a lock.
+            // Reserve a little more than needed, because each call of the source takes a lock.
             *covered = bytes.saturating_add(bytes / 16);
             if !source.cover(*covered) {
                 self.refusal.get_or_insert(nokv_core::Error::Conflict.into());
@@ -145,8 +146,8 @@ impl Budget {
         self.check()
     }
 
-    /// Charges a reply that is one value, which its handler does not. A request that `writes` must not commit
-    /// if the reply would end its connection.
+    /// Charges a reply that is a single value, which its handler does not charge. A request that `writes`
+    /// must not commit if the reply would end its connection.
     #[doc(hidden)]
     #[inline]
     pub fn reply_value(&mut self, bytes: usize, writes: bool) -> Answer<()> {
@@ -379,8 +380,8 @@ impl Budget {
         self.check_memory("the pending reads and writes")
     }
 
-    /// The memory that the commands for replicas may take beside the budget. `None` in a tentative attempt, where
-    /// they count, because exceeding the budget only moves it to a worker.
+    /// The memory that the commands for replicas may take outside the budget. `None` in a tentative attempt,
+    /// where they count against the budget, because exceeding it only moves the request to a worker.
     pub(crate) const fn stream_bytes_max(&self) -> Option<usize> {
         if self.is_tentative { None } else { Some(self.memory_max.saturating_mul(2)) }
     }

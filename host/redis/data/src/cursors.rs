@@ -122,7 +122,7 @@ impl Cursors {
         self.hold_as(Form::Short, &scope, from, position)
     }
 
-    /// As [`Cursors::hold`], for a cursor of either form.
+    /// Caches a position like [`Cursors::hold`], for a cursor of either form.
     pub(crate) fn hold_as(&self, form: Form, scope: &Scope, from: u64, position: Vec<u8>) -> u64 {
         let cursor = scope.cursor_of(form)(&position);
         let mut positions = self.0.lock();

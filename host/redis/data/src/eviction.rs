@@ -16,9 +16,9 @@ pub enum Policy {
     AllKeysLfu,
     /// Evicts random keys.
     AllKeysRandom,
-    /// As [`Policy::AllKeysLru`], among keys with an expiry.
+    /// Evicts the least recently used keys that have an expiry.
     VolatileLru,
-    /// As [`Policy::AllKeysLfu`], among keys with an expiry.
+    /// Evicts the least frequently used keys that have an expiry.
     VolatileLfu,
     /// Evicts random keys that have an expiry.
     VolatileRandom,
@@ -63,7 +63,7 @@ impl Policy {
 /// Eviction settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Eviction {
-    /// Bytes of data: `maxmemory`; 0 for no limit.
+    /// The limit on the data size in bytes: `maxmemory`; 0 for no limit.
     pub bytes_max: u64,
     /// The eviction policy: `maxmemory-policy`.
     pub policy: Policy,

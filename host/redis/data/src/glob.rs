@@ -65,8 +65,8 @@ impl Matcher {
         self.matches_again(pattern, text, ignores_case)
     }
 
-    /// As [`Matcher::matches`], but credits no steps for the full length of `text`, because the caller
-    /// already has.
+    /// Matches like [`Matcher::matches`], but credits no steps for the full length of `text`, because the
+    /// caller already has.
     pub fn matches_again(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
         self.steps_left =
             self.steps_left.saturating_add((16 + text.len().min(SHORT_BYTES)) * STEPS_PER_SHORT_BYTE);

@@ -267,6 +267,7 @@ fn insert(call: &mut Call<'_>) -> Answer<Reply> {
     add_all(call, items, creates.then_some(wanted)).map(Reply::Array)
 }
 
+/// Tests each item argument against the filter. A missing filter contains none.
 fn has_all(call: &mut Call<'_>) -> Answer<Vec<Reply>> {
     let bloom = open(call, call.args[1])?;
     call.note_read(call.args[1], bloom.is_some());

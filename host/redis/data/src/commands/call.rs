@@ -45,18 +45,19 @@ impl Call<'_> {
         self.counted(key, found)
     }
 
-    /// As [`Call::read`], by [`Keyspace::find_metadata`].
+    /// Looks up a key like [`Call::read`], but with [`Keyspace::find_metadata`].
     pub(super) fn read_metadata(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         let found = self.keys.find_metadata(self.db, key)?;
         self.counted(key, found)
     }
 
-    /// As [`Call::read_string`], for a command that needs only parts of the string.
+    /// Looks up a string like [`Call::read_string`], for a command that needs only parts of it.
     pub(super) fn read_parts<'k>(&mut self, key: &'k [u8]) -> Answer<Parts<'k>> {
         let found = self.keys.find_for_part(self.db, key).and_then(|found| self.counted(key, found))?;
         Parts::of(self.keys, Slot { db: self.db, key, found })
     }
 
+    /// Counts a lookup as a hit or a miss, charges the value to the budget, and returns `found`.
     fn counted(&mut self, key: &[u8], found: Option<Found>) -> Answer<Option<Found>> {
         self.note_read(key, found.is_some());
         if let Some(found) = &found {
@@ -82,7 +83,7 @@ impl Call<'_> {
         self.keys.budget_ref().check_tentative(bytes)
     }
 
-    /// As [`Call::check_string_length`], for a string that need not be in memory.
+    /// Checks the length like [`Call::check_string_length`], for a string that need not be in memory.
     pub(super) fn check_string_limit(&self, bytes: usize) -> Answer<()> {
         let client_max = if self.session.is_master {
             args::STRING_BYTES_MAX
@@ -126,7 +127,7 @@ impl Call<'_> {
         self.keys.effects().stream.changes += changes;
     }
 
-    /// Replicas run `commands` in place of this command, after those of earlier calls.
+    /// Makes replicas run `commands` in place of this command, after those of earlier calls.
     pub(super) fn replicate_as(&mut self, commands: impl FnOnce() -> Vec<Vec<Vec<u8>>>) {
         let stream = &mut self.keys.effects().stream;
         if stream.is_on && !self.session.is_master {
@@ -145,7 +146,7 @@ impl Call<'_> {
         self.wait_as(self.args, keys, seconds, otherwise)
     }
 
-    /// As [`Call::wait_for`], with other arguments when the command runs again.
+    /// Blocks the client like [`Call::wait_for`], but reruns the command with `args`.
     pub fn wait_as(&mut self, args: &[&[u8]], keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
         if self.in_exec {
             return otherwise;

@@ -30,7 +30,8 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// A message is an effect of its transaction: it is sent after the commit, in order with the keyspace events.
+/// Publishes a message. It is an effect of its transaction: it is sent after the commit, in order with the
+/// keyspace events.
 fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     let channel = call.args[1];
     let message = call.args[2];

@@ -16,7 +16,7 @@ use nokv_core::formats::redis::Kind;
 /// The default `COUNT`.
 const COUNT: u64 = 10;
 
-/// `key cursor [MATCH pattern] [COUNT count]` on a collection of `kind`.
+/// Runs a scan with the arguments `key cursor [MATCH pattern] [COUNT count]` on a collection of `kind`.
 ///
 /// # Errors
 /// An argument is invalid, the key has the wrong type, or a storage operation failed.

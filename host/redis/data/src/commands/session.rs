@@ -31,7 +31,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings for a region leader. Its commands depend only on these and on `chunks_all_databases`.
+    /// Builds the settings for a region leader, whose commands depend only on these three and on
+    /// `chunks_all_databases`.
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
         let request_bytes_max = crate::budget::REQUEST_BYTES;
         let small = Encodings::default();
@@ -59,7 +60,7 @@ pub struct Session {
     pub protocol: Protocol,
     /// The client is this server's master: limits do not apply to it.
     pub is_master: bool,
-    /// A script calls the command.
+    /// Whether a script calls the command.
     pub in_script: bool,
     /// The client has subscriptions, which changes the reply to `PING`.
     pub is_subscribed: bool,

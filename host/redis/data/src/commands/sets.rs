@@ -217,7 +217,7 @@ fn sadd(call: &mut Call<'_>) -> Answer<Reply> {
     for member in &call.args[2..] {
         if set::add(call.keys, &mut of, member)? {
             added += 1;
-            // Not before the first new member, because an unchanged set is not saved.
+            // Call this only after the first new member, because an unchanged set is not saved.
             call.keys.expect_elements(&mut of, call.args.len() - 2);
         }
     }

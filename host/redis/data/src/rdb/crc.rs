@@ -3,7 +3,7 @@
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
-/// Slicing-by-16: 32 KiB of tables.
+/// The CRC implementation. It uses slicing-by-16, with 32 KiB of tables.
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// Returns the CRC of `bytes`.

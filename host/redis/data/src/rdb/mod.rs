@@ -56,7 +56,7 @@ pub const VERSION_MAX: u16 = 15;
 pub const VERSION_VALKEY: u16 = 80;
 /// The version that is written unless a value needs a newer one: see [`dialect::version_of`].
 pub const VERSION: u16 = 9;
-/// Version and CRC.
+/// The size of a payload's footer: the version and the CRC.
 const FOOTER_BYTES: usize = 10;
 
 pub const TYPE_STRING: u8 = 0;

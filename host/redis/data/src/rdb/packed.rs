@@ -17,6 +17,7 @@ use super::reader::Reader;
 use crate::resp::reply::push_integer;
 
 const END: u8 = 0xff;
+/// The count in a header that means 65535 or more.
 const MANY: u16 = u16::MAX;
 
 /// How elements are packed.
@@ -76,7 +77,7 @@ pub(super) struct Packed<'p> {
 }
 
 impl<'p> Packed<'p> {
-    /// `None` if the header is damaged.
+    /// Reads the header. Returns `None` if it is damaged.
     pub(super) fn new(packed: &'p [u8], form: Form) -> Option<Self> {
         let mut reader = Reader::new(packed);
         let first = u32::from_le_bytes(reader.array()?);

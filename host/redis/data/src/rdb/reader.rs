@@ -111,7 +111,7 @@ impl<'p> Reader<'p> {
         self.unpacked_left = UNPACKED_BYTES_MAX;
     }
 
-    /// A score as text.
+    /// Reads a score that is stored as text. Returns `None` for NaN.
     pub fn text_score(&mut self) -> Option<f64> {
         match self.byte()? {
             253 => None,
@@ -122,7 +122,7 @@ impl<'p> Reader<'p> {
     }
 }
 
-/// A score as text: any number but NaN.
+/// Parses a score from text: any number but NaN.
 pub fn score(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
 }

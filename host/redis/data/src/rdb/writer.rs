@@ -13,35 +13,35 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A payload of a value of this type.
+    /// Starts the payload of a value of this type.
     pub const fn new(kind: Kind) -> Self {
         Self { kind, count: 0, elements: Vec::new() }
     }
 
-    /// Bytes so far.
+    /// The size of the elements added so far, in bytes.
     pub const fn bytes(&self) -> usize {
         self.elements.len()
     }
 
-    /// The string, or an element of a list, or a member of a set.
+    /// Adds the string, an element of a list, or a member of a set.
     pub fn single(&mut self, element: &[u8]) {
         self.count += 1;
         push_string(&mut self.elements, element);
     }
 
-    /// A field of a hash.
+    /// Adds a field of a hash.
     pub fn pair(&mut self, field: &[u8], value: &[u8]) {
         self.single(field);
         push_string(&mut self.elements, value);
     }
 
-    /// A member of a sorted set.
+    /// Adds a member of a sorted set.
     pub fn scored(&mut self, member: &[u8], score: f64) {
         self.single(member);
         self.elements.extend_from_slice(&score.to_le_bytes());
     }
 
-    /// The payload.
+    /// Returns the complete payload, with its version and CRC.
     pub fn finish(self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(self.elements.len() + 32);
         payload.extend(type_of(self.kind));

@@ -104,7 +104,7 @@ pub enum Reply {
     Verbatim(&'static str, String),
     /// A big number in decimal; a bulk string in RESP2.
     BigNumber(String),
-    /// [`Reply::Verbatim`] of any bytes.
+    /// A verbatim string like [`Reply::Verbatim`], whose text may be any bytes.
     VerbatimBytes([u8; 3], Vec<u8>),
     /// A null bulk string.
     Nil,
@@ -139,12 +139,12 @@ impl Reply {
         bytes.map_or(Self::Nil, Self::Bulk)
     }
 
-    /// A count.
+    /// An integer reply for a count, saturating at `i64::MAX`.
     pub fn count(count: impl TryInto<i64>) -> Self {
         Self::Int(count.try_into().unwrap_or(i64::MAX))
     }
 
-    /// 1 or 0.
+    /// An integer reply of 1 for true and 0 for false.
     pub const fn flag(flag: bool) -> Self {
         Self::Int(flag as i64)
     }
@@ -276,7 +276,7 @@ pub fn push_integer(out: &mut Vec<u8>, n: i64) {
     push_unsigned(out, n.unsigned_abs());
 }
 
-/// As [`push_integer`], for an unsigned number.
+/// Appends an unsigned number in decimal, like [`push_integer`].
 pub(crate) fn push_unsigned(out: &mut Vec<u8>, n: u64) {
     let mut digits = [0u8; 20];
     let mut at = digits.len();

@@ -137,8 +137,8 @@ pub trait Backend: Send + Sync {
         self.seq()
     }
 
-    /// As [`Backend::begin`], but in the middle of a transaction, which keeps using the collections that it
-    /// has already looked up.
+    /// Makes all earlier writes visible like [`Backend::begin`], but in the middle of a transaction, which
+    /// keeps using the collections that it has already looked up.
     fn catch_up(&self) {
         self.begin();
     }
@@ -272,8 +272,8 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>>;
 
-    /// As [`Backend::get`], for a caller that needs only a part of the value. A value that is cached does not
-    /// count toward the limit of a non-blocking backend.
+    /// Reads an entry like [`Backend::get`], for a caller that needs only a part of the value. A value that
+    /// is cached does not count toward the limit of a non-blocking backend.
     #[doc(hidden)]
     fn get_for_part(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         self.get(table, key)
@@ -296,7 +296,8 @@ pub trait Backend: Send + Sync {
         self.read_ahead(keys.len(), &|backend, at| backend.expiry_of(table, keys[at]).map(drop))
     }
 
-    /// Changes when a flush or compaction may have moved rows out of the blocks that were read ahead.
+    /// Returns a number that changes when a flush or compaction may have moved rows out of the blocks that
+    /// were read ahead.
     #[doc(hidden)]
     fn files_version(&self) -> u64 {
         0
@@ -310,7 +311,8 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
-    /// As [`Backend::get`], but returns only metadata, so the backend need not load the value.
+    /// Looks up an entry like [`Backend::get`], but returns only metadata, so the backend need not load the
+    /// value.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -318,8 +320,9 @@ pub trait Backend: Send + Sync {
         Ok(self.get(table, key)?.as_ref().map(Stored::measure))
     }
 
-    /// As [`Backend::get`], with the value's length. A large string or document may come back empty. A
-    /// backend that does so must accept a put that [keeps the value](super::changes::Put::keeps_value).
+    /// Reads an entry like [`Backend::get`], and also returns the value's length. A large string or document
+    /// may come back empty. A backend that does so must accept a put that [keeps the
+    /// value](super::changes::Put::keeps_value).
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -349,7 +352,7 @@ pub trait Backend: Send + Sync {
         self.scan(table, lower, upper, false)
     }
 
-    /// As [`Backend::scan_keys`], over a whole table from its last key.
+    /// Scans keys like [`Backend::scan_keys`], backwards over a whole table from its last key.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -467,7 +470,8 @@ pub trait Backend: Send + Sync {
     #[doc(hidden)]
     fn wait_for_write_pace(&self) {}
 
-    /// Waits while the store's garbage makes room for `bytes` of a file in `dir`, or until `is_cancelled`.
+    /// Waits until garbage collection has freed space for `bytes` of a file in `dir`, or until `is_cancelled`
+    /// returns true.
     ///
     /// # Errors
     /// The file would take the store's reserve.
@@ -481,19 +485,19 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
-    /// What files can take of the store's disk before its writers wait.
+    /// The bytes of the store's disk that other files can take before its writers must wait.
     #[doc(hidden)]
     fn spare_bytes(&self) -> u64 {
         u64::MAX
     }
 
-    /// Keys that expire up to this time may have left the store without a write.
+    /// The time up to which expired keys may have left the store without a write.
     #[doc(hidden)]
     fn expiry_cut_ms(&self) -> u64 {
         0
     }
 
-    /// About the size of a dump, if the store's own disk could make room for one.
+    /// The approximate size of a dump, if enough space for one could be freed on the store's own disk.
     #[doc(hidden)]
     fn copy_bytes_in_reach(&self) -> Option<u64> {
         None

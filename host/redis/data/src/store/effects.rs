@@ -8,33 +8,33 @@ use nokv_core::formats::redis::SPACES;
 pub struct Class(pub u32);
 
 impl Class {
-    /// `K`: on the channel of the key.
+    /// `K`: events are published on the channel of the key.
     pub const KEYSPACE: Self = Self(1);
-    /// `E`: on the channel of the event.
+    /// `E`: events are published on the channel of the event.
     pub const KEYEVENT: Self = Self(1 << 1);
     /// `g`: DEL, EXPIRE, RENAME, ...
     pub const GENERIC: Self = Self(1 << 2);
-    /// `$`
+    /// `$`: string commands.
     pub const STRING: Self = Self(1 << 3);
-    /// `l`
+    /// `l`: list commands.
     pub const LIST: Self = Self(1 << 4);
-    /// `s`
+    /// `s`: set commands.
     pub const SET: Self = Self(1 << 5);
-    /// `h`
+    /// `h`: hash commands.
     pub const HASH: Self = Self(1 << 6);
-    /// `z`
+    /// `z`: sorted set commands.
     pub const SORTED_SET: Self = Self(1 << 7);
-    /// `x`
+    /// `x`: a key expired.
     pub const EXPIRED: Self = Self(1 << 8);
-    /// `e`
+    /// `e`: a key was evicted.
     pub const EVICTED: Self = Self(1 << 9);
-    /// `t`
+    /// `t`: stream commands.
     pub const STREAM: Self = Self(1 << 10);
-    /// `m`
+    /// `m`: a read missed its key.
     pub const KEY_MISS: Self = Self(1 << 11);
-    /// `d`
+    /// `d`: commands of module types, such as JSON.
     pub const MODULE: Self = Self(1 << 13);
-    /// `n`
+    /// `n`: a key was created.
     pub const NEW: Self = Self(1 << 14);
 
     /// Returns whether the two sets have a class in common.

@@ -9,7 +9,7 @@ macro_rules! flags {
         impl Flags {
             $($(#[$doc])* pub const $name: Self = Self(1 << $bit);)*
 
-            /// Their names in `COMMAND INFO`.
+            /// Returns the names of the flags that are set, for `COMMAND INFO`.
             pub fn names(self) -> impl Iterator<Item = &'static str> {
                 [$((1u32 << $bit, $text)),*].into_iter().filter(move |(bit, _)| self.0 & bit != 0).map(|(_, text)| text)
             }
@@ -71,10 +71,10 @@ impl Flags {
     /// The arguments after its key are members.
     #[doc(hidden)]
     pub const MEMBERS: Self = Self(1 << 22);
-    /// They are members, each followed by a value.
+    /// The arguments after its key are members, each followed by a value.
     #[doc(hidden)]
     pub const MEMBERS_WITH_VALUES: Self = Self(1 << 23);
-    /// They are scores, each followed by a member.
+    /// The arguments after its key are scores, each followed by a member.
     #[doc(hidden)]
     pub const SCORES_WITH_MEMBERS: Self = Self(1 << 24);
     /// Keyless, but shows or depends on the state that gateways share, so a gateway synchronizes first.
@@ -86,6 +86,7 @@ impl Flags {
     /// Uses the time only to tell what has expired, unlike `TTL` and `XPENDING`.
     #[doc(hidden)]
     pub const TIMELESS: Self = Self(1 << 29);
+    /// The flags of a read that uses the time only to tell what has expired.
     pub(crate) const READ_VALUES: Self = Self::READ.and(Self::TIMELESS);
 }
 

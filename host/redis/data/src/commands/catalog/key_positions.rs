@@ -73,6 +73,8 @@ impl Keys {
                 Some(one.into_iter().chain(count + 1..count + 1 + keys).collect())
             }
             Self::Migrated => {
+                // Find `KEYS` among the options, which start at position 6. Skip the values of `AUTH` and
+                // `AUTH2`.
                 let mut at = 6;
                 while args.get(at).is_some_and(|word| !word.eq_ignore_ascii_case(b"keys")) {
                     at += match args[at].to_ascii_lowercase().as_slice() {

@@ -1,5 +1,4 @@
-//! What a request will read, as far as its command's entry in the catalog tells. All reading ahead starts
-//! here.
+//! Predicts what a request will read, from its command's entry in the catalog. All prefetching starts here.
 
 use crate::commands::{Flags, Keys};
 
@@ -17,11 +16,11 @@ pub struct Every {
 pub enum Reads {
     /// The first argument is its only key.
     Key,
-    /// These are members of the collection at its only key.
+    /// The selected arguments are members of the collection at the request's only key.
     Members(Every),
-    /// These are keys.
+    /// The selected arguments are keys.
     Keys(Every),
-    /// It has no keys, or only [`Keys::positions`] finds them.
+    /// The request has no keys, or only [`Keys::positions`] finds them.
     Other,
 }
 

@@ -305,7 +305,7 @@ struct Hit {
     member: Vec<u8>,
     score: f64,
     place: GeoPoint,
-    /// In meters.
+    /// The distance from the center of the search, in meters.
     distance: f64,
 }
 
@@ -362,6 +362,7 @@ fn search(call: &mut Call<'_>, source: usize, form: Form) -> Answer<Reply> {
     answer(call, of, &query, form)
 }
 
+/// Runs the search, sorts and limits the hits, and returns or stores them.
 fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, form: Form) -> Answer<Reply> {
     let area = query.area(call, form)?;
     let before = call.keys.budget().usage();
@@ -396,6 +397,7 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
     store(call, to, build, if form == Form::SearchStore { "geosearchstore" } else { "georadiusstore" })
 }
 
+/// Builds the reply element of one hit, with the details that the query asks for.
 fn shown(hit: Hit, query: &Query<'_>) -> Reply {
     let member = Reply::Bulk(hit.member);
     if !(query.with_distance || query.with_hash || query.with_coordinates) {

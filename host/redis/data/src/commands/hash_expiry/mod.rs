@@ -191,6 +191,7 @@ pub(super) fn replicate_expiry(call: &mut Call<'_>, fields: Words<'_>, time: u64
     replicate(call, b"HPEXPIREAT", &[&[unix_ms.as_bytes()], &header, fields]);
 }
 
+/// On a cluster, reads the fields and their expiry times ahead.
 fn prefetch(call: &Call<'_>, of: &Collection<'_>, fields: Words<'_>) {
     if call.keys.is_shared() {
         call.keys.prefetch_members(call.db, of.key, fields);
@@ -264,6 +265,7 @@ fn finish_delete(call: &mut Call<'_>, of: &mut Collection<'_>, fields: Words<'_>
     Ok(())
 }
 
+/// Applies `change` to each field, saves the hash, and returns the per-field reply codes.
 fn change_all(
     call: &mut Call<'_>,
     of: Option<Collection<'_>>,

@@ -61,7 +61,7 @@ fn split_fields(words: Words<'_>, count: usize, width: usize) -> Answer<(Words<'
     Ok((fields, rest))
 }
 
-/// `key FIELDS numfields field [field ...]`.
+/// Parses `key FIELDS numfields field [field ...]`, and returns the fields.
 pub(super) fn only_fields<'c>(call: &Call<'c>) -> Answer<Words<'c>> {
     let args = call.args;
     // Valkey does not check the `FIELDS` keyword and replicates the command as given, so any word is accepted
@@ -144,6 +144,7 @@ pub(super) struct Options<'c> {
 }
 
 impl<'c> Options<'c> {
+    /// Parses the arguments of `HSETEX` if `sets` is true, and otherwise those of `HGETEX`.
     pub(super) fn parse(call: &Call<'c>, sets: bool) -> Answer<Self> {
         let mut of = Self::default();
         let mut rest = &call.args[2..];

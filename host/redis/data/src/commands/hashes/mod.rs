@@ -241,6 +241,7 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [&'c [u8]]> {
     Ok(pairs)
 }
 
+/// Writes all field-value arguments, and returns the number of new fields.
 fn set_all(call: &mut Call<'_>) -> Answer<i64> {
     let pairs = pairs(call)?;
     let mut of = call.keys.collection_or_new(call.db, call.args[1], Kind::Hash)?;
@@ -351,6 +352,7 @@ enum Parts {
     Both,
 }
 
+/// Replies with the fields or values of a whole hash, or both.
 fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
     // RESP2 sends a map as a flat array.
     let is_map = parts == Parts::Both && takes_pairs(call);

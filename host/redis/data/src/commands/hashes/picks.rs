@@ -38,6 +38,7 @@ pub(super) fn pick(
     Ok(picked)
 }
 
+/// Picks random stored fields, whether or not they have expired.
 fn draw(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -89,6 +90,7 @@ fn live(keys: &mut Keyspace, of: &Collection<'_>, picks: Picks) -> Answer<Vec<Ve
     any.map(|field| keys.budget().reply_item(field.len()).map(|()| field.clone())).collect()
 }
 
+/// Returns up to `count` distinct random elements of `fields`.
 fn some_of(mut fields: Vec<Vec<u8>>, count: u64) -> Vec<Vec<u8>> {
     let chosen = random::distinct(count, fields.len() as u64);
     chosen.into_iter().map(|at| std::mem::take(&mut fields[at as usize])).collect()

@@ -71,6 +71,7 @@ struct Added {
     values: Vec<Value>,
     /// Memory usage of one copy. The first copy was charged when they were parsed.
     bytes: usize,
+    /// Whether the first copy has been handed out, so that further ones must be charged.
     has_copy: bool,
 }
 

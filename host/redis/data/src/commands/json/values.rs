@@ -220,6 +220,8 @@ pub(super) fn read_each(
     replies.collect::<Answer<_>>().map(Reply::Array)
 }
 
+/// Applies an arithmetic operation to each matching number: `whole` to integers, and `other` to floats or if
+/// `whole` gives no result.
 fn calculate(
     call: &mut Call<'_>,
     event: &'static str,

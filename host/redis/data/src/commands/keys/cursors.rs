@@ -30,6 +30,7 @@ const KEPT_MS: u64 = 3_600_000;
 /// Maximum names that one call searches.
 const SEARCHED_MAX: usize = if cfg!(test) { 500 } else { 100_000 };
 
+/// Returns the name of the note that stores a cursor's position.
 fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
     match scope {
         Scope::Keys { space } => [&cursor.to_be_bytes()[..], &[2, *space]].concat(),

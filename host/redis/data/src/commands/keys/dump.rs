@@ -234,8 +234,8 @@ fn has_field_expiry(body: rdb::Body<'_>) -> bool {
     body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type)
 }
 
-/// Redis and Valkey refuse each other's newer payloads, and a replica then drops the key without a word. So such
-/// a `RESTORE` is passed on in a form that both take.
+/// Replicates a `RESTORE` in a form that both Redis and Valkey accept. They refuse each other's newer
+/// payloads, and a replica then silently drops the key.
 fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expires_at: u64) -> Answer<()> {
     /// The last version of a payload that Redis 7.0 and all of Valkey read.
     const COMMON_VERSION: u16 = 10;
@@ -271,7 +271,7 @@ fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expi
         return Ok(());
     }
 
-    // An older version of a stream would lose its producers.
+    // Streams are passed on unchanged, because an older payload version would lose their producers.
     let version =
         call.args[3][body.bytes.len()..].first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
     if version > COMMON_VERSION

@@ -149,6 +149,8 @@ impl Condition {
     }
 }
 
+/// Sets a key's expiry from an argument in units of `unit_ms` milliseconds. A time in the past deletes the
+/// key.
 fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
     let key = call.args[1];
     let condition = Condition::parse(&call.args[3..])?;

@@ -172,6 +172,7 @@ fn renamenx(call: &mut Call<'_>) -> Answer<Reply> {
     give_name(call, false).map(Reply::flag)
 }
 
+/// Renames a key. Returns false if the new name is taken and `replaces` is not set.
 fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     let from = call.args[1];
     let to = call.args[2];

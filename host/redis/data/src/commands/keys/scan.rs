@@ -47,7 +47,7 @@ pub const COMMANDS: &[Command] = &[
 
 /// The default `COUNT`.
 const COUNT: i64 = 10;
-/// The default for keys on a cluster, where each step stores its cursor in a replicated write.
+/// The default `COUNT` of `SCAN` on a cluster, where each step stores its cursor in a replicated write.
 const SHARED_COUNT: i64 = 100;
 /// Key bytes after which a reply ends, even if `COUNT` is not reached.
 const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -188,9 +188,9 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(given))
 }
 
-/// With up to this many keys, a random one is picked by scanning from the start.
+/// The largest database in which `RANDOMKEY` picks a key by scanning from the start.
 const WALKED_MAX: u64 = 256;
-/// With up to this many keys, a survey of all of them guides the pick.
+/// The largest database in which a survey of all keys guides the pick of `RANDOMKEY`.
 const SURVEYED_MAX: u64 = 4096;
 
 fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {

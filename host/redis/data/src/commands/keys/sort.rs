@@ -112,7 +112,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// `BY` and `GET` patterns can read any key, so they require read access to all keys.
+/// Checks that the user may read all keys if there are `BY` or `GET` patterns, which can read any key.
 fn check_patterns(call: &Call<'_>, options: &Options<'_>) -> Answer<()> {
     let by_keys = options.by.is_some_and(|by| by.contains(&b'*'));
     if !by_keys && options.get.is_empty() {
@@ -233,6 +233,7 @@ enum Weight {
     Text(Option<Vec<u8>>),
 }
 
+/// Sorts `elements` by their own values, or by the weights that `BY` looks up.
 fn in_order(call: &mut Call<'_>, elements: Vec<Vec<u8>>, options: &Options<'_>) -> Answer<Vec<Vec<u8>>> {
     let mut weighted = Vec::with_capacity(elements.len());
     for element in elements {

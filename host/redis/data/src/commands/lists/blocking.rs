@@ -103,6 +103,7 @@ fn blmpop(call: &mut Call<'_>) -> Answer<Reply> {
     }
 }
 
+/// Moves an element as `BLMOVE` does, or blocks while the source is empty.
 fn moved(call: &mut Call<'_>, sides: (Side, Side), seconds: &[u8]) -> Answer<Reply> {
     let seconds = timeout(seconds)?;
     let args = call.args;

@@ -44,6 +44,7 @@ fn number(arg: &[u8], otherwise: &'static str) -> Answer<i64> {
     integer(arg).map_err(|_| Fail::of(otherwise))
 }
 
+/// Parses a `min-idle-time` argument. A negative value counts as 0.
 fn least_idle(arg: &[u8], otherwise: &'static str) -> Answer<u64> {
     Ok(u64::try_from(number(arg, otherwise)?).unwrap_or(0))
 }
@@ -153,6 +154,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(claimed))
 }
 
+/// Builds and charges the reply element of a claimed entry.
 fn shown(
     call: &mut Call<'_>,
     of: &crate::store::keyspace::Collection<'_>,

@@ -244,7 +244,7 @@ fn xack(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(done))
 }
 
-/// `[IDLE min-idle-time] start end count [consumer]`.
+/// The range arguments of `XPENDING`: `[IDLE min-idle-time] start end count [consumer]`.
 struct Range<'a> {
     idle: u64,
     first: Id,

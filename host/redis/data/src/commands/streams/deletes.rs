@@ -52,7 +52,7 @@ const STILL_REFERENCED: Reply = Reply::Int(2);
 
 type Args<'a> = &'a [&'a [u8]];
 
-/// `[KEEPREF | DELREF | ACKED] IDS numids id ...`, in any order.
+/// Parses `[KEEPREF | DELREF | ACKED] IDS numids id ...`, in any order.
 fn policy_and_ids(mut args: Args<'_>) -> Answer<(Policy, Args<'_>)> {
     let mut policy = None;
     let mut wanted = None;
@@ -126,6 +126,7 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(replies))
 }
 
+/// Saves and replicates a removal, and emits `xdel` if it deleted entries.
 fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Answer<()> {
     if removal.save(call.keys, of)? {
         if removal.deleted.is_empty() {

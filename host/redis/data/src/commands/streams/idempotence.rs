@@ -34,7 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// `IDMP pid iid` or `IDMPAUTO pid`.
+/// The `IDMP pid iid` or `IDMPAUTO pid` option of `XADD`.
 #[derive(Clone, Copy)]
 pub(in crate::commands) struct Idempotency {
     producer: Name,

@@ -42,7 +42,7 @@ pub fn with_seq(arg: &[u8], seq: u64) -> Answer<Id> {
     }
 }
 
-/// `ms-seq`, or `ms` for `ms-0`.
+/// Parses `ms-seq`, or `ms` for `ms-0`.
 ///
 /// # Errors
 /// [`INVALID`].
@@ -50,7 +50,7 @@ pub fn id(arg: &[u8]) -> Answer<Id> {
     with_seq(arg, 0)
 }
 
-/// All of `args` as ids.
+/// Parses all of `args` as ids.
 ///
 /// # Errors
 /// [`INVALID`] if any id is malformed.
@@ -69,7 +69,7 @@ pub enum NewId {
     Exact(Id),
 }
 
-/// `*`, `ms-*`, or an id.
+/// Parses the id argument of `XADD`: `*`, `ms-*`, or an id.
 ///
 /// # Errors
 /// [`INVALID`].
@@ -83,7 +83,7 @@ pub fn new_id(arg: &[u8]) -> Answer<NewId> {
     }
 }
 
-/// `-`, `+`, or an id.
+/// Parses `-` (the lowest id), `+` (the highest), or an id whose sequence number defaults to `seq`.
 ///
 /// # Errors
 /// [`INVALID`].
@@ -108,7 +108,7 @@ pub fn range_start(arg: &[u8]) -> Answer<Id> {
     }
 }
 
-/// The last id of a range.
+/// Parses the end of a range: `-`, `+`, an id, or `(` and an id for an exclusive bound.
 ///
 /// # Errors
 /// The id is malformed, or no id lies beyond an exclusive bound.
@@ -131,7 +131,7 @@ pub fn shown(id: Id) -> Reply {
     Reply::Bulk(text)
 }
 
-/// An entry in a reply.
+/// Builds the reply element of an entry: its id and its fields.
 pub fn entry(id: Id, fields: Bulks) -> Reply {
     Reply::Array(vec![shown(id), Reply::Bulks(fields)])
 }
@@ -144,7 +144,7 @@ pub fn entries(walk: &mut Entries, count: u64) -> Answer<Vec<Reply>> {
     entries_within(walk, count, &mut Budget::unlimited())
 }
 
-/// As [`entries`], charged as a part of the reply.
+/// Reads entries like [`entries`], and charges them to `budget` as a part of the reply.
 pub(super) fn entries_within(walk: &mut Entries, count: u64, budget: &mut Budget) -> Answer<Vec<Reply>> {
     let mut found = Vec::new();
     while (count == 0 || (found.len() as u64) < count)

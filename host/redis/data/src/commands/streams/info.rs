@@ -87,6 +87,7 @@ fn groups(call: &mut Call<'_>) -> Answer<Reply> {
     let of = found(call)?;
     let mut all = Vec::new();
     for group in groups::all(call.keys, &of)? {
+        // The consumer that holds released entries is internal, so it is not counted.
         let hidden = groups::consumer(call.keys, &of, &group, groups::RELEASED)?.is_some();
         let Group { name, row, .. } = group;
         all.push(Reply::Map(vec![

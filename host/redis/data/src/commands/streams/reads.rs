@@ -78,7 +78,7 @@ struct Request<'a, 'b> {
     ids: &'b [&'a [u8]],
 }
 
-/// `BLOCK`, in seconds.
+/// Parses the `BLOCK` timeout, given in milliseconds, and returns it in seconds.
 fn wait(arg: &[u8]) -> Answer<f64> {
     let ms = integer(arg).map_err(|_| Fail::of("ERR timeout is not an integer or out of range"))?;
     if ms < 0 {

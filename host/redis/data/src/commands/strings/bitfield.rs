@@ -81,6 +81,7 @@ impl Type {
         if low > self.max() { low - (1 << self.bits) } else { low }
     }
 
+    /// Applies the overflow mode to `number`. Returns `None` if it is out of range and the mode is `FAIL`.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
         if (self.min()..=self.max()).contains(&number) {
             return Some(number);
@@ -137,6 +138,7 @@ enum Action {
     Add(i64),
 }
 
+/// One `GET`, `SET` or `INCRBY` operation, on the field of type `of` at bit offset `at`.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     of: Type,

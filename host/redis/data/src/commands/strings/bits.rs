@@ -133,6 +133,7 @@ fn span(len: usize, start: i64, end: i64, in_bits: bool) -> Option<(u64, u64)> {
     Some(if in_bits { (start, end) } else { (8 * start, 8 * end + 7) })
 }
 
+/// Parses `BIT` (true) or `BYTE` (false).
 fn in_bits(arg: &[u8]) -> Answer<bool> {
     if is(arg, "bit") {
         Ok(true)

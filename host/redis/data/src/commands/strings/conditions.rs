@@ -56,7 +56,7 @@ fn digest(value: &[u8]) -> String {
     format!("{:0DIGEST_DIGITS$x}", key_hash(KeyRef::new(CfId(0), value)))
 }
 
-/// `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
+/// A condition on a string's value: `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) struct Comparison {
     of_digest: bool,

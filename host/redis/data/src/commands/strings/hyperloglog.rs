@@ -6,7 +6,8 @@ use crate::store::effects::Class;
 use crate::store::keyspace::{Parts, Slot};
 use crate::types::hll::{DENSE_BYTES, DenseHeader, Hll, REGISTERS, estimate, selftest};
 
-/// For more elements, one scan of a dense string costs less than a lookup of each register.
+/// The most elements that `PFADD` adds to a dense string in place. For more, one scan of the string costs
+/// less than a lookup of each register.
 const IN_PLACE_MAX: usize = 3;
 
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
@@ -113,6 +114,7 @@ fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::flag(changes > 0))
 }
 
+/// Adds the elements to a dense HyperLogLog without loading the whole string.
 fn add_in_place(call: &mut Call<'_>, mut string: Parts<'_>, mut header: DenseHeader) -> Answer<Reply> {
     let mut changes = 0;
     for element in &call.args[2..] {
@@ -209,6 +211,7 @@ fn pfdebug(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn pfselftest(call: &mut Call<'_>) -> Answer<Reply> {
+    // Charge unlimited effort, so that a tentative attempt stops here.
     call.keys.budget().spend(usize::MAX)?;
     selftest(call.keys.now(), call.session.settings.hll_sparse_bytes_max)?;
     Ok(Reply::Ok)

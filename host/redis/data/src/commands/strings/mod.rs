@@ -223,7 +223,7 @@ pub fn expiry(arg: &[u8], unit_ms: i64, is_relative: bool, now: u64, command: &s
     at.and_then(|at| u64::try_from(at).ok()).ok_or_else(wrong)
 }
 
-/// `EX`, `PX`, `EXAT` or `PXAT` with its argument.
+/// An expiry option with its argument: `EX`, `PX`, `EXAT` or `PXAT`.
 #[derive(Clone, Copy)]
 pub(super) struct Expiry<'a> {
     time: &'a [u8],
@@ -266,7 +266,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// An option may be repeated; the last one counts.
+    /// Parses the options. An option may be repeated; the last one counts.
     fn parse(mut rest: &[&'a [u8]], form: Form) -> Answer<Self> {
         let mut of = Self::default();
         let sets = form != Form::Getex;

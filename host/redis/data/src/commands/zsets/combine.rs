@@ -101,7 +101,7 @@ enum Use {
     Count,
 }
 
-/// `numkeys key [key ...]` with options.
+/// The parsed arguments `numkeys key [key ...]` and their options.
 struct Query<'c> {
     sources: Vec<Source<'c>>,
     aggregate: Aggregate,

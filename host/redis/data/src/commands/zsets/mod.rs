@@ -125,11 +125,12 @@ pub(super) fn number(arg: &[u8]) -> Option<f64> {
     text.parse::<f64>().ok().or_else(|| hexadecimal(text)).filter(|number| !number.is_nan())
 }
 
+/// Returns whether an infinite number was spelled `inf`, rather than being too large.
 fn names_infinity(arg: &[u8]) -> bool {
     arg.iter().any(|byte| byte.eq_ignore_ascii_case(&b'n'))
 }
 
-/// `[+-]0x` digits `[.digits] [p exponent]`, as the C library reads it.
+/// Parses a hexadecimal float, `[+-]0x` digits `[.digits] [p exponent]`, as the C library does.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (is_negative, rest) = match text.as_bytes() {
         [b'-', ..] => (true, &text[1..]),

@@ -175,7 +175,7 @@ fn pop_first<'k>(
     Ok(None)
 }
 
-/// `numkeys key [key ...] MIN | MAX [COUNT count]`.
+/// The parsed arguments `numkeys key [key ...] MIN | MAX [COUNT count]`.
 struct Many<'c> {
     keys: &'c [&'c [u8]],
     end: End,

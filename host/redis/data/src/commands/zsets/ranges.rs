@@ -178,6 +178,7 @@ impl By {
 struct Query<'c> {
     which: Which<'c>,
     reverse: bool,
+    /// The offset and the count of `LIMIT`.
     window: (u64, u64),
     with_scores: bool,
 }

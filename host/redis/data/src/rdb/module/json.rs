@@ -87,7 +87,7 @@ impl Text {
         self.string(bytes).map(|()| self.bytes.push(b':'))
     }
 
-    /// An array or object; `element` writes each of its `count` elements.
+    /// Writes an array or object; `element` writes each of its `count` elements.
     pub(super) fn container(
         &mut self,
         [open, close]: [u8; 2],

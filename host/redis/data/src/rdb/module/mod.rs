@@ -27,9 +27,9 @@ const DOUBLE: u64 = 4;
 const STRING: u64 = 5;
 
 const VERSION_BITS: u32 = 10;
-/// `ReJSON-RL`, of RedisJSON and valkey-json.
+/// The id of the module type `ReJSON-RL`, of RedisJSON and valkey-json, with version 0.
 const JSON: u64 = 0x45e2_5238_df91_2c00;
-/// `MBbloom--`, of RedisBloom.
+/// The id of the module type `MBbloom--`, of RedisBloom, with version 0.
 const BLOOM: u64 = 0x3016_e5a2_89be_f800;
 
 /// A callback that receives bytes in chunks.
@@ -61,6 +61,7 @@ impl Input for Reader<'_> {
     }
 }
 
+/// Splits a module id into its type and its version.
 fn split(id: u64) -> (u64, u64) {
     let version = id % (1 << VERSION_BITS);
     (id - version, version)

@@ -77,14 +77,14 @@ impl Builds {
         self.piece_bytes
     }
 
-    /// The transaction committed.
+    /// Called when the transaction has committed. Its collections without a head become orphans.
     pub(super) fn committed(&mut self) {
         self.finished.clear();
         self.created.clear();
         self.left.append(&mut self.open);
     }
 
-    /// The transaction did not commit.
+    /// Called when the transaction did not commit. All its collections become orphans.
     pub(super) fn abandoned(&mut self) {
         self.left.append(&mut self.open);
         self.left.append(&mut self.finished);
@@ -178,6 +178,7 @@ impl Builds {
     }
 }
 
+/// The key of a collection's `building` record.
 pub(super) fn record_name(collection: u64) -> Vec<u8> {
     [redis::SYSTEM_BUILDING, &collection.to_be_bytes()].concat()
 }
@@ -299,6 +300,7 @@ impl Build<'_> {
         Ok(())
     }
 
+    /// Commits the buffered piece ahead of the transaction, with the `building` record if it is the first.
     fn write_ahead(&mut self, keys: &mut Keyspace, key: &[u8]) -> Result<()> {
         // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by
         // itself.

@@ -42,7 +42,7 @@ impl Buckets {
     }
 }
 
-/// One bucket.
+/// A single sum of hashes, for comparing two multisets as a whole.
 #[derive(Default)]
 pub(super) struct Balance(u64);
 

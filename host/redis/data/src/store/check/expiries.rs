@@ -26,6 +26,7 @@ fn rows_of(key: &Key<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         .map(|(time, value)| (redis::expiry_key(key.space, time, &key.row.key), value))
 }
 
+/// Adds the expiry index rows that `key` must have to `buckets`.
 pub(super) fn expect(key: &Key<'_>, buckets: &mut Buckets) {
     for (row, value) in rows_of(key) {
         buckets.add(&row, value);
@@ -91,7 +92,7 @@ impl Index {
     }
 }
 
-/// `buckets` has the rows that the keys [`expect`].
+/// Compares the expiry index with the keys. `buckets` has the rows that the keys [`expect`].
 pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Findings<'_>) -> Result<Index> {
     let mut totals = [Totals::ZERO; SPACES];
     for row in source.scan(Table::Expiries)? {

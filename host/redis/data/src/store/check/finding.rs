@@ -6,9 +6,9 @@ use nokv_core::formats::redis::value::OwnedRows;
 
 use crate::store::backend::Table;
 
-/// Begins the place of a finding in one database.
+/// The prefix of the location text of a finding in one database.
 const DATABASE: &str = "Redis database";
-/// The place of any other finding.
+/// The location text of any other finding.
 const ALL_DATA: &str = "Redis data";
 
 /// Whether `place` comes from [`Finding::place`], and is not a file name.
@@ -44,7 +44,7 @@ pub struct Finding {
 /// The write that resolves a finding in an embedded database.
 #[derive(Debug, Clone)]
 pub(in crate::store) enum Remedy {
-    /// None is needed, or that of another finding resolves it.
+    /// No write is needed, or the remedy of another finding resolves this one.
     Nothing,
     /// Delete the finding's key and its rows.
     DeleteKey {

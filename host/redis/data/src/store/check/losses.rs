@@ -11,10 +11,10 @@ use crate::store::backend::Table;
 /// A table, its column family, and its key prefix there.
 pub(in crate::store) type Location = (Table, CfId, Option<u8>);
 
-/// See the module.
+/// The key ranges in which a repair of the engine has lost entries.
 #[derive(Default)]
 pub(in crate::store) struct Losses {
-    /// Ascending and disjoint.
+    /// The lost ranges, ascending and disjoint.
     ranges: Vec<LostRange>,
     tables: Vec<Location>,
 }

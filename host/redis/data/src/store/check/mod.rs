@@ -86,7 +86,7 @@ pub fn faults(with_leaks: bool, check: impl FnOnce(Report<'_>) -> Result<Summary
     Ok(faults)
 }
 
-/// As [`check`], and also reports the keys that `losses` concern.
+/// Checks all data like [`check`], and also reports the keys that `losses` concern.
 pub(in crate::store) fn check_after(
     source: &dyn Source,
     losses: &Losses,
@@ -183,14 +183,14 @@ impl Findings<'_> {
         (self.report)(Finding { severity, db, key: key.map(<[u8]>::to_vec), what, remedy })
     }
 
-    /// A fault that makes a key's value wrong.
+    /// Reports a fault that makes a key's value wrong. The remedy is to delete the key.
     fn broken(&mut self, key: &Key<'_>, what: String) -> Result<()> {
         let rows = key.head.and_then(|head| head.rows());
         let remedy = Remedy::DeleteKey { space: key.space, rows };
         self.add(Severity::Fault, Some(key.space), Some(&key.row.key), what, remedy)
     }
 
-    /// A fault that belongs to no database.
+    /// Reports a fault that belongs to no database.
     fn of_data(&mut self, what: String, remedy: Remedy) -> Result<()> {
         self.add(Severity::Fault, None, None, what, remedy)
     }

@@ -23,7 +23,7 @@ const TIMESTAMPS_FROM: u64 = 1 << 48;
 /// A space and a collection number.
 type Id = (u8, u64);
 
-/// Who refers to a number.
+/// The references to one collection number, and the number of its rows.
 #[derive(Default)]
 struct Owners {
     heads: u32,
@@ -205,6 +205,7 @@ impl Claims {
         Ok((window, end))
     }
 
+    /// Checks that the stored counter is above every collection number in use.
     fn check_next(&self, source: &dyn Source, findings: &mut Findings<'_>) -> Result<()> {
         let next =
             source.get(Table::System, SYSTEM_NEXT)?.map_or(Ok(1), |row| redis::decode_next(&row.value));
@@ -218,6 +219,7 @@ impl Claims {
     }
 }
 
+/// Reports the rows without an owner, and the numbers with more than one.
 fn report(source: &dyn Source, window: &BTreeMap<Id, Owners>, findings: &mut Findings<'_>) -> Result<()> {
     for (&(space, collection), owners) in window.iter().filter(|(_, it)| it.heads == 0 && !it.is_doomed) {
         let severity = if source.is_cluster() || space == 0 { Severity::Garbage } else { Severity::Fault };

@@ -17,7 +17,7 @@ use crate::types::list::STRIDE;
 
 /// Why the check of a key has ended early.
 pub(super) enum Stop {
-    /// The text continues the name of the key's type.
+    /// The data is inconsistent. In the report, the text follows the name of the key's type.
     Fault(String),
     Read(Error),
 }
@@ -106,7 +106,7 @@ impl Collection<'_> {
                 let found = self.parts(Table::Elements, false)?.try_fold(0, |n, row| row.map(|_| n + 1))?;
                 require_count("elements", found, count)?;
                 require(count > 0, "is empty")?;
-                // Only the order row, which is a hint.
+                // The score table may hold only the order row, which is a hint and has an empty key.
                 let mut others = self.parts(Table::Scores, false)?;
                 others.try_for_each(|row| {
                     require(row?.key.is_empty(), "has index rows that its head does not know")

@@ -18,7 +18,7 @@ pub struct Row {
     pub expires_at: u64,
     /// The length of its value, if that was asked for.
     pub len: u64,
-    /// Its value, if that was asked for. Of a Redis key, only a head is.
+    /// Its value, if that was asked for. For a Redis key, the value is read only if it is a head.
     pub value: Vec<u8>,
     /// For a head on a cluster: the key that its rows are co-located with.
     pub home: Option<Vec<u8>>,
@@ -27,9 +27,9 @@ pub struct Row {
 /// The stored totals of each space.
 #[derive(Debug, Clone, Copy)]
 pub struct Counters {
-    /// The numbers of keys are those of the snapshot.
+    /// The totals of each space. Their key counts are those of the snapshot.
     pub totals: [Totals; SPACES],
-    /// Whether the other totals are too.
+    /// Whether the other totals also match the snapshot exactly.
     pub are_all_exact: bool,
 }
 
@@ -38,11 +38,11 @@ pub type Rows<'s> = Box<dyn Iterator<Item = Result<Row>> + 's>;
 
 /// One snapshot of the Redis tables, including expired keys. All methods return the store's read errors.
 pub trait Source {
-    /// A cluster deletes rows after their keys, counts every stored key, and numbers collections by
-    /// timestamps.
+    /// Returns whether the store is a cluster. A cluster deletes rows after their keys, counts every stored
+    /// key, and numbers collections by timestamps.
     fn is_cluster(&self) -> bool;
 
-    /// The engine may have dropped keys that expired up to this time.
+    /// The current time in milliseconds. The engine may have dropped keys that expired up to this time.
     fn now_ms(&self) -> u64;
 
     /// All rows of a table, in any order that keeps those of a collection together. Elements and scores come
@@ -52,7 +52,7 @@ pub trait Source {
     /// The rows that `head` owns in a table, in order. Their keys are the parts.
     fn parts(&self, table: Table, space: u8, head: (&Row, OwnedRows), with_values: bool) -> Result<Rows<'_>>;
 
-    /// A Redis key, an expiry row or a system row.
+    /// Reads a Redis key, an expiry row or a system row.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Row>>;
 
     /// The stored counters, if they are valid for this snapshot.
@@ -75,7 +75,7 @@ pub(in crate::store) struct Tables<'t> {
 }
 
 impl<'t> Tables<'t> {
-    /// Takes a snapshot. The counters count only if no write came between them and it.
+    /// Takes a snapshot. The counters are kept only if no write came between loading them and the snapshot.
     pub(in crate::store) fn of(
         backend: &dyn Backend,
         now_ms: u64,

@@ -15,7 +15,8 @@ pub(super) fn check(rows: Rows<'_>, count: u64, state: &State, has_stale_rows: b
     let mut stale = 0;
     let mut groups = 0;
     let mut first = Id::MIN;
-    // Each count in a row adds what the rows that it counts remove.
+    // Each stored count is added to a balance, and each row that it counts is removed, so all must end at
+    // zero.
     let [mut consumers, mut pending, mut owners, mut owned] = [(); 4].map(|()| Balance::default());
 
     for row in rows {

@@ -59,6 +59,7 @@ pub struct Counts {
     known: Known,
     counting: Option<Box<(Receiver<Answer<Counted>>, Baseline)>>,
     is_inexact: bool,
+    /// Whether space 0 may have keys with an expiry but no expiry index row.
     may_have_strays: bool,
     failed: Option<Fail>,
     /// The hash fields that have expired since the start, or since the statistics were reset.
@@ -136,6 +137,7 @@ impl Counts {
         Ok(())
     }
 
+    /// Registers a running count, whose result will arrive on `result`.
     fn expect(&mut self, result: Receiver<Answer<Counted>>) {
         self.counting = Some(Box::new((result, Baseline::new(self.totals))));
         self.may_have_strays = true;
@@ -208,7 +210,7 @@ impl Counts {
         Ok(self.are_known()?.then(|| self.totals[usize::from(space) % SPACES].keys))
     }
 
-    /// As [`Counts::of`], for all totals.
+    /// Returns all totals of a space, as [`Counts::of`] returns its key count.
     pub(super) fn totals(&mut self, space: u8) -> Answer<Option<Totals>> {
         Ok(self.knows(Known::All)?.then(|| self.totals[usize::from(space) % SPACES]))
     }
@@ -258,6 +260,7 @@ impl Counts {
         }
     }
 
+    /// Applies the result of the background count, or records its failure.
     fn adopt(&mut self, counted: Answer<Counted>) {
         let Some(counting) = self.counting.take() else { return };
         match counted {
@@ -284,7 +287,7 @@ impl Counts {
         self.encode(seq, |totals| totals.keys)
     }
 
-    /// As [`Counts::to_store`], for the data sizes.
+    /// Encodes the data sizes for a clean shutdown, as [`Counts::to_store`] does the counts.
     pub(super) fn bytes_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
         self.bytes()?;
         self.encode(seq, |totals| totals.bytes)

@@ -8,7 +8,7 @@ use nokv_db::Iter;
 use super::layout::TableLocation;
 use crate::store::backend::{Cursor, Measure, Stored};
 
-/// The rows whose values a [`Scout`] loads together.
+/// The number of rows whose values a [`Scout`] loads together.
 const SCOUTED_ROWS: usize = 128;
 
 /// A second iterator that runs ahead of a forward walk, so that the reads of separated values overlap.
@@ -22,7 +22,8 @@ struct Scout<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Scout<V, I> {
-    /// The walk has moved to `key`.
+    /// Called when the walk has moved to `key`. Starts the next reads ahead if the scout's lead is used up
+    /// and a large value was read.
     fn follow(&mut self, key: &[u8]) -> Result<()> {
         self.lead = self.lead.saturating_sub(1);
         if self.lead == 0 && self.is_wanted.take() {
@@ -75,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Cursor for Walk<V, I> {
             (false, true) => self.iter.prev_entry(),
         };
         moved.inspect_err(|error| self.failure = Some(error.clone()))?;
-        // The walk reports an error when it gets there itself.
+        // Drop the scout after an error: the walk reports that error when it gets there itself.
         if let Some(scout) = &mut self.scout
             && let Some(key) = self.iter.key()
             && scout.follow(key).is_err()

@@ -12,7 +12,7 @@ use super::layout::ColumnFamilies;
 use crate::store::backend::Table;
 use crate::store::check::{self, Finding, Losses, Report, Source, Summary, Tables};
 
-/// What is wrong if [`lacks_system_family`].
+/// The message for a database that [`lacks_system_family`].
 pub(super) const NO_SYSTEM_FAMILY: &str =
     "there is Redis data, but its column family redis.system is missing";
 
@@ -107,7 +107,7 @@ pub fn check<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<O
     Ok(Some(Summary { faults: summary.faults + u64::from(lacks_system), ..summary }))
 }
 
-/// As [`check()`], for tests: returns the faults and leaks as text.
+/// Checks the data like [`check()`], for tests: returns the faults and leaks as text.
 ///
 /// # Errors
 /// A read failed.

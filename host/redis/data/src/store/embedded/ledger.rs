@@ -28,13 +28,13 @@ use crate::store::backend::Table;
 use crate::store::changes::Changes;
 use crate::store::counts::{Baseline, CounterStore, Deltas};
 
-/// More concurrent commits than this queue for the row of space 0.
+/// The number of lanes. Concurrent commits beyond this number queue for the row of space 0.
 const LANES: usize = 16;
 
 /// The committed rows. All backends over one [`Embedded`] share them.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// Commits share it. It holds whether the rows have been loaded.
+    /// Commits hold this lock shared. Its value says whether the rows have been loaded.
     gate: RwLock<bool>,
     spaces: Mutex<Spaces>,
     /// The lanes that are not in use.
@@ -53,7 +53,7 @@ struct Spaces {
     /// The ticket of the latest recount and, while it runs, the totals and the gap at its start.
     ticket: u64,
     recount: Option<RecountStart>,
-    /// Reused by each commit.
+    /// Scratch space that each commit reuses, like `buffer`.
     staged: Vec<Row>,
     buffer: Vec<u8>,
 }
