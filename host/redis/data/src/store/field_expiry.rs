@@ -58,7 +58,7 @@ pub const fn first(head: &Head) -> Option<u64> {
     }
 }
 
-/// As [`first`], given the type byte and value of any key.
+/// Returns the bound of [`first`], given the type byte and value of any key.
 pub fn first_of(kind: u8, value: &[u8]) -> Option<u64> {
     if kind != Kind::Hash as u8 {
         return None;

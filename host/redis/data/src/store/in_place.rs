@@ -5,7 +5,7 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// Longer strings are not tracked.
+/// The length of the longest string that is tracked.
 const BYTES_MAX: usize = 44;
 /// Maximum number of tracked strings.
 const SLOTS: usize = 1024;
@@ -15,7 +15,7 @@ const SLOTS: usize = 1024;
 pub struct InPlace {
     /// Hashes of space, key and value, by the hash of space and key; 0 is free.
     slots: Vec<u64>,
-    /// Not seeded, so that equal commands give equal replies. A collision costs no time.
+    /// The hasher is not seeded, so that equal commands give equal replies. A collision costs no time.
     hasher: BuildHasherDefault<DefaultHasher>,
 }
 

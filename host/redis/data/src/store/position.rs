@@ -10,6 +10,7 @@ use super::backend::{Backend, CommitError, Table};
 use super::txn::Txn;
 use crate::fail::Answer;
 
+/// Returns whether a replica's own clients have changed its data.
 pub fn has_local_writes(backend: &dyn Backend) -> Result<bool> {
     Ok(backend.get(Table::System, SYSTEM_LOCAL_WRITES)?.is_some())
 }
@@ -59,7 +60,8 @@ pub(super) fn forget_if_in_doubt(backend: &Arc<dyn Backend>) -> Answer<()> {
     }
 }
 
-/// Another program's compaction drops expired keys without a write. The master may have extended their life.
+/// Returns whether expired keys may have vanished: another program's compaction drops them without a write.
+/// That matters because the master may have extended their life.
 fn may_have_lost_expired_keys(backend: &dyn Backend) -> Answer<bool> {
     for space in 0..SPACES as u8 {
         let mut expiries = backend.scan_keys(Table::Expiries, &[space], Some(&[space + 1]))?;

@@ -25,7 +25,7 @@ pub struct Txn {
     changes: Changes,
     read: Conditions,
     since: u64,
-    /// See [`Txn::leave_traces`].
+    /// Whether a key that is created and then deleted still gets a tombstone: see [`Txn::leave_traces`].
     leaves_traces: bool,
 }
 
@@ -143,7 +143,7 @@ impl Txn {
         self.backend.get(table, key)
     }
 
-    /// As [`Backend::get_for_part`], for a Redis key.
+    /// Reads a Redis key like [`Backend::get_for_part`], and sees the transaction's own writes.
     pub(super) fn get_for_part(&mut self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         if let Some(own) = self.changes.get(table, key) {
             return self.own_entry(table, key, own);
@@ -152,7 +152,7 @@ impl Txn {
         self.backend.get_for_part(table, key)
     }
 
-    /// As [`Txn::get`], for a row of a collection, which needs no precondition.
+    /// Reads like [`Txn::get`], for a row of a collection, which needs no precondition.
     pub(super) fn get_untracked(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         self.changes.get(table, key).map_or_else(|| self.backend.get(table, key), |own| Ok(own.map(stored)))
     }
@@ -166,7 +166,7 @@ impl Txn {
         }
     }
 
-    /// As [`Backend::get_metadata`], for a Redis key.
+    /// Reads a Redis key like [`Backend::get_metadata`], and sees the transaction's own writes.
     pub(super) fn get_metadata(&mut self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         match self.changes.get(table, key) {
             Some(Some(put)) if put.keeps_value() => {
@@ -269,7 +269,7 @@ impl Txn {
         Ok(self.with_own_writes(stored, table, lower, upper, reverse))
     }
 
-    /// As a forward [`Txn::scan`], but the backend may omit values.
+    /// Opens a cursor like a forward [`Txn::scan`], but the backend may omit values.
     pub(crate) fn scan_keys(
         &self,
         table: Table,
@@ -280,13 +280,13 @@ impl Txn {
         Ok(self.with_own_writes(stored, table, lower, upper, false))
     }
 
-    /// As [`Txn::scan_keys`], over a whole table from its last key.
+    /// Opens a cursor like [`Txn::scan_keys`], backwards over a whole table from its last key.
     pub(crate) fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan_keys_backward(table)?;
         Ok(self.with_own_writes(stored, table, &[], None, true))
     }
 
-    /// As [`Backend::count_keys`], with the transaction's own writes so far.
+    /// Counts keys like [`Backend::count_keys`], including the transaction's own writes so far.
     pub(crate) fn count_keys(&self, table: Table, now: u64) -> Result<Option<u64>> {
         let is_flushed = match self.changes.ranges().iter().find(|range| range.table == table) {
             Some(range) if range.lower.is_empty() && range.upper.is_none() => true,
@@ -373,7 +373,7 @@ impl Txn {
         self.write_ahead(changes).map(|_| ())
     }
 
-    /// As `spill`, but returns the sequence number of the last write.
+    /// Writes `changes` at once like `spill`, and returns the sequence number of the last write.
     pub(super) fn write_ahead(&mut self, changes: &Changes) -> Result<u64> {
         match self.backend.commit(changes, &Conditions::NONE) {
             Ok(seq) => Ok(seq),

@@ -289,6 +289,7 @@ pub(crate) fn name((layer, block): (u32, u32)) -> [u8; 8] {
     (u64::from(layer) << 32 | u64::from(block)).to_be_bytes()
 }
 
+/// Writes one element of a filter, and counts it in the head unless it already exists (`stands`).
 fn write(keys: &mut Keyspace, of: &mut Collection<'_>, part: &[u8], value: Vec<u8>, stands: bool) {
     if !stands {
         of.head.count += 1;

@@ -58,7 +58,8 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
     pick_with(keys, of, ranks, true)
 }
 
-/// As [`pick`], with empty values unless `with_values` is set. The result is charged to the reply budget.
+/// Picks elements like [`pick`], with empty values unless `with_values` is set. The result is charged to the
+/// reply budget.
 fn pick_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -115,7 +116,7 @@ pub(crate) fn any_ranks(keys: &mut Keyspace, of: &Collection<'_>, count: u64) ->
     Ok((0..count).map(|_| super::random::below(of.head.count)).collect())
 }
 
-/// As [`pick_any`]; the values are empty unless `with_values` is set.
+/// Samples elements like [`pick_any`]; the values are empty unless `with_values` is set.
 pub(crate) fn pick_any_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -145,7 +146,7 @@ pub fn pick_distinct(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> An
     pick_distinct_with(keys, of, count, true)
 }
 
-/// As [`pick_distinct`]; the values are empty unless `with_values` is set.
+/// Samples elements like [`pick_distinct`]; the values are empty unless `with_values` is set.
 pub(crate) fn pick_distinct_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -156,7 +157,7 @@ pub(crate) fn pick_distinct_with(
     pick_with(keys, of, &ranks, with_values)
 }
 
-/// `count` different ranks in ascending order, or all if there are no more.
+/// Draws `count` different ranks in ascending order, or all ranks if the collection has no more.
 pub(crate) fn distinct_ranks(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<u64>> {
     let ranks = usize::try_from(count.min(of.head.count)).unwrap_or(usize::MAX);
     keys.budget().work(ranks.saturating_mul(size_of::<u64>()))?;

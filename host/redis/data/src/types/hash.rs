@@ -36,7 +36,7 @@ pub(crate) fn expiry_of(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) 
     Ok(stored_expiry(keys, of, field)?.filter(|time| *time == 0 || *time > keys.now()))
 }
 
-/// As [`expiry_of`], but also for a field that has expired.
+/// Returns the expiry like [`expiry_of`], but also for a field that has expired.
 fn stored_expiry(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<u64>> {
     check_name(field)?;
     if keys.has_element(of, field)? { keys.field_expiry(of, field).map(Some) } else { Ok(None) }
@@ -101,8 +101,8 @@ pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8]) -> Ans
     Ok(true)
 }
 
-/// As [`elements::walk`], without expired fields. Takes a collection of any type. From the start, a packed
-/// one comes in Redis's order.
+/// Opens a cursor like [`elements::walk`], without expired fields. It takes a collection of any type. If
+/// `from` is empty, a packed one comes in Redis's order.
 pub(crate) fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
     let fields = if from.is_empty() { keys.all_elements(of)? } else { elements::walk(keys, of, from)? };
     if !keys.has_due_fields(of) {

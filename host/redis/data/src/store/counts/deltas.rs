@@ -26,7 +26,7 @@ impl Delta {
 /// The changes of all spaces.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Deltas {
-    /// At most one for each space.
+    /// The changes, at most one for each space.
     pub(crate) spaces: Vec<Delta>,
     /// The number of hash fields that were deleted because they had expired.
     pub(crate) expired_fields: u64,

@@ -60,13 +60,15 @@ pub struct Embedded<V: Vfs, I: MemIndex> {
 enum Reads<V: Vfs, I: MemIndex> {
     /// The live database, waiting for the disk.
     Blocking,
-    /// See [`Backend::nonblocking`].
+    /// Reads fail instead of waiting: see [`Backend::nonblocking`].
     NonBlocking(Arc<ReadBudget>),
-    /// See [`Backend::snapshot`]. One transaction uses it, so the lock has no contention.
+    /// Reads see a snapshot: see [`Backend::snapshot`]. One transaction uses it, so the lock has no
+    /// contention.
     At(RwLock<Snapshot<V, I>>),
 }
 
-/// As [`Embedded::new`], but not generic, so that it is compiled with this package's optimisation level.
+/// Creates the backend like [`Embedded::new`], but is not generic, so that it is compiled with this package's
+/// optimisation level.
 ///
 /// # Errors
 /// As [`Embedded::new`].
@@ -103,8 +105,8 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
         // A database that no server has opened can still be exported: its missing tables are empty.
         let places =
             if db.options().read_only { ColumnFamilies::existing(&db) } else { ColumnFamilies::open(&db)? };
-        // Only strings: collections are read in ranges. A user who raises the threshold wants values in
-        // tables.
+        // Move large strings to the value log at flush. Collections are left out, because they are read in
+        // ranges. Skip this if the user has raised the threshold, and so wants values in tables.
         if (1..=nokv_db::Options::default().value_threshold_bytes)
             .contains(&db.options().value_threshold_bytes)
         {
@@ -174,7 +176,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.seq()
     }
 
-    /// The transaction continues, so the read budget is not refilled.
+    /// Moves the snapshot to the present. The transaction continues, so the read budget is not refilled.
     fn catch_up(&self) {
         self.renew_snapshot();
     }

@@ -27,8 +27,8 @@ use super::layout::ColumnFamilies;
 use crate::store::backend::Table;
 use crate::store::check::{Finding, Remedy, Report, Row, Severity, Source};
 
-/// Deleting a key leaves its expiry row to the second round, and deleting that row leaves others to the
-/// third.
+/// The maximum number of rounds of checking and fixing. Deleting a key leaves its expiry row to the second
+/// round, and deleting that row leaves others to the third.
 const ROUNDS_MAX: usize = 5;
 const SAVED_NAME: &str = "redis-rows.damaged";
 const BUFFER_BYTES: usize = 64 << 10;
@@ -87,6 +87,7 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
 }
 
 impl<V: Vfs, I: MemIndex> Inspection<V, I> {
+    /// Writes the remedy of `finding` in one batch.
     fn resolve(&self, finding: &Finding) -> Result<()> {
         let mut batch = WriteBatch::new();
         let mut scratch = Vec::new();

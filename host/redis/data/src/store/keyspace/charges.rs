@@ -21,7 +21,7 @@ pub(super) struct Counted {
     touched: usize,
     read: usize,
     bytes: usize,
-    /// The commands for replicas count apart.
+    /// The bytes of the commands for replicas, which are counted separately.
     stream_bytes: usize,
 }
 

@@ -13,7 +13,8 @@ const CHEAP_BYTES_MAX: usize = 16 << 10;
 /// The number of rewrites after which the setting is suggested.
 const REWRITES_TO_SUGGEST: u64 = 16;
 
-/// Counted for the process, as is its log: the keyspaces of workers and region leaders last for one request.
+/// The number of rewrites of large strings. It is counted per process, like the log, because the keyspaces of
+/// workers and region leaders last for only one request.
 static REWRITES: AtomicU64 = AtomicU64::new(0);
 
 impl Keyspace {

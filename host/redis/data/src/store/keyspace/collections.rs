@@ -107,7 +107,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// As [`Keyspace::save`], for a change that neither wakes blocked clients nor invalidates client caches.
+    /// Saves a collection like [`Keyspace::save`], for a change that neither wakes blocked clients nor
+    /// invalidates client caches.
     ///
     /// # Errors
     /// As [`Keyspace::save`].

@@ -21,7 +21,8 @@ impl Keyspace {
         self.put_as(slot, Kind::String, value, expires_at)
     }
 
-    /// As [`Keyspace::put`], for a string that is modified in place. See [`Keyspace::is_in_place`].
+    /// Sets a key like [`Keyspace::put`], for a string that is modified in place. See
+    /// [`Keyspace::is_in_place`].
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -41,7 +42,7 @@ impl Keyspace {
         self.in_place.has(self.space(db), key, value)
     }
 
-    /// As [`Keyspace::put`], for any type that is stored as a single entry.
+    /// Sets a key like [`Keyspace::put`], for any type that is stored as a single entry.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -68,7 +69,8 @@ impl Keyspace {
         Ok(true)
     }
 
-    /// As [`Keyspace::remove`], for a key that the same command then overwrites.
+    /// Deletes a key like [`Keyspace::remove`], for a key that the same command then overwrites. The
+    /// overwrite emits no `new` event.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -179,7 +181,7 @@ impl Keyspace {
         let space = self.space(from.db);
         let found = self.unjoined(space, from.key, &found)?.unwrap_or(found);
         self.leave(space, from.key, &found, false)?;
-        // A sweep would look under the old name.
+        // Delete the stale rows now, because a later sweep would look for them under the old name.
         self.reclaim_found(from.db, from.key, &found)?;
         self.txn.delete(Table::Keys(space), from.key);
         self.effects.counts.weigh(space, to.len() as u64, from.key.len() as u64);

@@ -30,6 +30,7 @@ const VAIN_LOOKS_MAX: usize = 8;
 
 /// The sampling passes that a fork scans ahead.
 const PASSES_AHEAD: usize = 4;
+/// How long a fork's empty sampling pass counts as proof that no key is evictable.
 const EMPTY_PASS_MS: u64 = 500;
 
 /// An eviction candidate.
@@ -52,7 +53,7 @@ pub(super) struct Hand {
     found: VecDeque<Candidate>,
     /// Sampling passes that a fork has scanned, and that are not ranked yet.
     scanned: VecDeque<Vec<Candidate>>,
-    /// After this time, an empty one of them no longer proves that no key can go.
+    /// The time after which an empty pass in `scanned` no longer proves that no key is evictable.
     scanned_until: u64,
     /// Moving average of the coldness (eviction priority) of recent candidates.
     usual: u64,
@@ -149,7 +150,7 @@ impl Keyspace {
             if let Some(candidate) = self.next_victim() {
                 let freed = self.evict_one(candidate.space, &candidate.key, policy);
                 tried.push(candidate);
-                // The transaction is lost, so they are all still to go.
+                // After an error the transaction is lost, so put all tried candidates back.
                 if freed.inspect_err(|_| {
                     for lost in tried.drain(..).rev() {
                         self.hand.found.push_front(lost);
@@ -178,7 +179,7 @@ impl Keyspace {
         Ok(gone)
     }
 
-    /// Skips the candidates that were accessed after they were ranked.
+    /// Takes the next candidate, skipping those that were accessed after they were ranked.
     fn next_victim(&mut self) -> Option<Candidate> {
         let is_by_use = self.hand.policy.is_lru() || self.hand.policy.is_lfu();
         std::iter::from_fn(|| self.hand.found.pop_front())
@@ -291,7 +292,8 @@ impl Keyspace {
         Ok(freed)
     }
 
-    /// Returns the freed bytes: 0 if the key is gone, or has lost the expiry that the policy needs.
+    /// Evicts one key, and returns the freed bytes: 0 if the key is gone, or has lost the expiry that the
+    /// policy needs.
     fn evict_one(&mut self, space: u8, key: &[u8], policy: Policy) -> Answer<u64> {
         let found = self.found_unread(space, key)?;
         let Some(found) = &found.filter(|found| !policy.is_volatile() || found.expires_at != 0) else {

@@ -140,7 +140,7 @@ impl Due {
     }
 }
 
-/// Makes the first reads that deleting a collection takes.
+/// Prefetches a collection that is about to be deleted, by making the first reads of that deletion.
 pub(super) fn read_collection(
     backend: &dyn Backend,
     space: u8,
@@ -210,7 +210,8 @@ impl Keyspace {
         Ok(done)
     }
 
-    /// Leaves half of a batch for the next key and the counters.
+    /// Returns whether a background step has written enough. On an embedded database, this leaves half of a
+    /// batch for the next key and the counters.
     pub(super) fn is_step_full(&self) -> bool {
         let changes = self.txn.changes();
         if self.is_shared {
@@ -283,7 +284,7 @@ impl Keyspace {
         self.expire_in(self.space(db), key)
     }
 
-    /// As [`Keyspace::expire_key`], given a space instead of a database.
+    /// Deletes what has expired like [`Keyspace::expire_key`], given a space instead of a database.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -312,7 +313,8 @@ impl Keyspace {
             && self.txn.expiry_of(Table::Keys(0), key)?.is_none_or(|time| self.is_over(time)))
     }
 
-    /// Makes replicas delete such a key, which they may still have, before the command that finds it missing.
+    /// Makes replicas delete a key that may have expired unnoticed, and that they may still have, before the
+    /// command that finds it missing.
     #[doc(hidden)]
     pub fn replicate_absence(&mut self, key: &[u8]) {
         let db = self.db_of(0);
@@ -392,7 +394,8 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::expire_due`], for the expiries that a replica's own clients set.
+    /// Deletes expired keys like [`Keyspace::expire_due`], but only those whose expiry a replica's own
+    /// clients set.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.

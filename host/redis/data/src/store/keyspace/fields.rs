@@ -143,7 +143,8 @@ impl Keyspace {
         )?)
     }
 
-    /// As [`Keyspace::save`], for a hash whose fields may have lost expiries.
+    /// Saves a hash like [`Keyspace::save`], after updating its earliest field expiry, because its fields may
+    /// have lost expiries.
     pub(crate) fn save_hash(&mut self, of: &mut Collection<'_>) -> Answer<()> {
         self.renew_first(of)?;
         self.save(of)

@@ -48,8 +48,8 @@ impl Keyspace {
         fork
     }
 
-    /// As [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. At most one such fork may
-    /// exist at a time.
+    /// Creates a fork like [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. At most
+    /// one such fork may exist at a time.
     pub fn fork_for_cleanup(&mut self, snapshot: Arc<dyn Backend>, now: u64) -> Self {
         let mut fork = self.fork(snapshot, Vec::new(), now);
         fork.due = self.due.lend();

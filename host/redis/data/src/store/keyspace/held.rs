@@ -205,7 +205,8 @@ impl Collection<'_> {
         self.elements.bytes = self.elements.bytes.saturating_add(bytes as u64);
     }
 
-    /// As [`Collection::note_length`], for a field and its value: the longer one counts as the length.
+    /// Records the lengths of a field and its value, like [`Collection::note_length`]. The longer one counts
+    /// as the element's length.
     pub fn note_pair(&mut self, field: usize, value: usize) {
         self.note_length(field.max(value));
         self.elements.bytes = self.elements.bytes.saturating_add(field.min(value) as u64);

@@ -34,23 +34,24 @@ impl Keyspace {
         self.find_stored(db, key)?.map(|found| self.joined(db, key, found)).transpose()
     }
 
-    /// As [`Keyspace::slot`], by [`Keyspace::find_stored`].
+    /// Looks a key up like [`Keyspace::slot`], but with [`Keyspace::find_stored`].
     pub(crate) fn stored_slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
         Ok(Slot { db, key, found: self.find_stored(db, key)? })
     }
 
-    /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it.
+    /// Looks a key up like [`Keyspace::find`], but a chunked string appears as the collection that stores it.
     pub(crate) fn find_stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
         self.look_up(db, key, Needed::Value)
     }
 
-    /// As [`Keyspace::find_stored`], for a command that reads a part of a string, and charges that part.
+    /// Looks a key up like [`Keyspace::find_stored`], for a command that reads a part of a string, and
+    /// charges that part.
     pub(crate) fn find_for_part(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
         self.look_up(db, key, Needed::Part)
     }
 
-    /// As [`Keyspace::slot`], by [`Keyspace::find_metadata`]. Enough to overwrite or delete the key, or to
-    /// set its expiry.
+    /// Looks a key up like [`Keyspace::slot`], but with [`Keyspace::find_metadata`]. The result is enough to
+    /// overwrite or delete the key, or to set its expiry.
     ///
     /// # Errors
     /// As [`Keyspace::slot`].

@@ -80,7 +80,7 @@ impl Keyspace {
             }
         }
 
-        // A release that does not know the row has removed elements.
+        // Drop the tags of missing elements, which a release that does not know the order row has removed.
         if tags.len() as u64 > of.head.count {
             let mut rows = self.txn.scan_keys(Table::Elements, &row, Some(&of.end()))?;
             let mut live = Vec::new();
@@ -118,7 +118,7 @@ pub fn in_redis_order(
         ranks.extend(order::decode(&stored.value).into_iter().zip(0..));
         ranks.sort_unstable();
     }
-    // One row more than the head counts, so that the caller still notices damage.
+    // Read one row more than the head counts, so that the caller still notices damage.
     Rows::sorted(&mut *rows, head.count + 1, |name| {
         let found = ranks.binary_search_by_key(&order::tag_of(name), |(tag, _)| *tag);
         (found.ok().map(|at| ranks[at].1), (kind == Kind::Set).then(|| parse_integer(name)))

@@ -122,8 +122,8 @@ impl Keyspace {
         self.switch_format(&[])
     }
 
-    /// As [`Keyspace::allow_packing`], for a new database. It also splits the large strings of space 0 by
-    /// default.
+    /// Enables packing like [`Keyspace::allow_packing`], for a new database. That database also splits the
+    /// large strings of space 0 by default.
     ///
     /// # Errors
     /// The commit failed.
@@ -346,7 +346,8 @@ impl Keyspace {
     }
 }
 
-/// As [`Keyspace::all_elements`], given the value of a collection's key. Returns `None` if it is not packed.
+/// Opens a cursor like [`Keyspace::all_elements`], given the value of a collection's key. Returns `None` if
+/// it is not packed.
 ///
 /// # Errors
 /// The value is corrupt.

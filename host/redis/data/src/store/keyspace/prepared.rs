@@ -12,7 +12,7 @@ use crate::store::ranks::Ranks;
 #[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Footprint {
-    /// The seq before its first read.
+    /// The sequence number before the command's first read.
     since: u64,
     /// The earliest expiry among its keys and their fields.
     first_expiry: Option<u64>,
@@ -34,7 +34,7 @@ impl Footprint {
         self.accesses.extend_from_slice(key);
     }
 
-    /// 0 means never.
+    /// Records the expiry time of a key or field that was read; 0 means never.
     pub(super) fn note_expiry(&mut self, time: u64) {
         if time != 0 {
             self.first_expiry = Some(self.first_expiry.map_or(time, |first| first.min(time)));
@@ -61,7 +61,7 @@ impl Footprint {
     }
 }
 
-/// On the thread that prepares.
+/// Methods for the thread that makes the reads ahead.
 #[doc(hidden)]
 impl Keyspace {
     /// A keyspace that never commits. A command that needs a rank index fails as after a cache miss.
@@ -75,7 +75,7 @@ impl Keyspace {
         self.allows_packed = is_optimized;
     }
 
-    /// As [`Keyspace::begin`], for [`Keyspace::take_footprint`].
+    /// Starts a transaction like [`Keyspace::begin`], and records its reads for [`Keyspace::take_footprint`].
     pub fn begin_footprint(&mut self, now: u64) {
         self.begin(now);
         let footprint = self.footprint.get_or_insert_default();
@@ -84,7 +84,8 @@ impl Keyspace {
         footprint.accesses.clear();
     }
 
-    /// `None` if the transaction has written, or has found something expired, which the server has to delete.
+    /// Returns what the transaction has read. `None` if it has written, or has found something expired, which
+    /// the server has to delete.
     pub fn take_footprint(&mut self) -> Option<Footprint> {
         let mut footprint = self.footprint.take()?;
         for (space, key) in self.read_keys() {
@@ -96,8 +97,8 @@ impl Keyspace {
     }
 }
 
-/// In the command's transaction. An error of the backend counts as a change: the command then meets it by
-/// itself.
+/// Methods for the command's own transaction. An error of the backend counts as a change: the command then
+/// runs into that error by itself.
 #[doc(hidden)]
 impl Keyspace {
     /// Returns whether no commit has written one of the keys since they were read.

@@ -38,9 +38,9 @@ impl Keyspace {
         Ok(Box::new(Live { all, now: self.now }))
     }
 
-    /// As [`Keyspace::all_keys`], but only the keys that start with `prefix`. On a cluster it neither reads
-    /// the regions after them, nor conflicts with writes there.
-    /// Unless `needs_values`, the backend may omit the values.
+    /// Opens a cursor like [`Keyspace::all_keys`], but only over the keys that start with `prefix`. On a
+    /// cluster it neither reads the regions after them, nor conflicts with writes there. Unless
+    /// `needs_values`, the backend may omit the values.
     pub(crate) fn all_keys_with(
         &self,
         db: u8,
@@ -58,7 +58,7 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::all_keys_with`], without values and expired keys.
+    /// Opens a cursor like [`Keyspace::all_keys_with`], without values and expired keys.
     pub(crate) fn keys_with(&self, db: u8, prefix: &[u8]) -> Result<Box<dyn Cursor>> {
         Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix, false)?, now: self.now }))
     }

@@ -46,7 +46,7 @@ const TRIES_MAX: usize = 8;
 /// Removals from the ends of collections since the last sweep.
 #[derive(Default)]
 pub(super) struct Removals {
-    /// By space and collection number.
+    /// The removals of each collection, by space and collection number.
     of: BTreeMap<(u8, u64), Removed>,
     /// Collections whose sweep needs the disk, with their keys.
     cold: Vec<((u8, u64), Vec<u8>)>,
@@ -125,6 +125,7 @@ impl Keyspace {
         is_busy
     }
 
+    /// Leaves `row` as a stale row, and deletes the accumulated ones by range once there are `ROWS_MAX`.
     fn leave_stale(&mut self, of: &mut Collection<'_>, row: Vec<u8>) {
         let removed = self.removals.of.entry((of.space, of.head.collection)).or_default();
         if !of.head.has(Head::STALE_ROWS) || removed.key.as_deref() != Some(of.key) {
@@ -171,7 +172,7 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::reclaim`], for a key of any type. Its head stays as it is.
+    /// Deletes stale rows like [`Keyspace::reclaim`], for a key of any type. Its head stays as it is.
     pub(super) fn reclaim_found(&mut self, db: u8, key: &[u8], found: &Found) -> Answer<()> {
         if matches!(found.kind, Kind::List | Kind::Stream) {
             let mut of = self.collection_of(db, key, found)?;
@@ -258,7 +259,8 @@ impl Keyspace {
         })
     }
 
-    /// Returns false if the key was written in the meantime.
+    /// Deletes the stale rows and the `stale` record of one collection, in a commit of its own. Returns false
+    /// if the key was written in the meantime.
     fn sweep_one(&mut self, (space, collection): (u8, u64), key: &[u8]) -> Answer<bool> {
         if let Some(stored) = self.txn.get(Table::Keys(space), key)? {
             self.reclaim_found(self.db_of(space), key, &found(stored)?)?;

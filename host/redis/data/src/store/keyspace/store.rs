@@ -4,6 +4,7 @@ use nokv_core::Result;
 
 use super::Keyspace;
 
+/// Shifts a time by `by_ms`. Only 0, which means never, maps to 0.
 fn shifted(ms: u64, by_ms: i64) -> u64 {
     if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
 }

@@ -130,7 +130,7 @@ impl<'k> Parts<'k> {
         Ok(bytes)
     }
 
-    /// As [`Parts::read`], without a copy if the string is stored whole.
+    /// Reads bytes like [`Parts::read`], without a copy if the string is stored whole.
     pub(crate) fn view(&self, keys: &mut Keyspace, range: Range<usize>) -> Answer<Cow<'_, [u8]>> {
         match self.whole.get(range.clone()) {
             Some(bytes) => keys.budget.spend(bytes.len() / BYTES_PER_EFFORT).map(|()| Cow::Borrowed(bytes)),

@@ -41,7 +41,7 @@ impl Keyspace {
         self.spares_uses = false;
     }
 
-    /// As [`Keyspace::starts`], but also sets the time against which expiries are checked.
+    /// Starts a command like [`Keyspace::starts`], and also sets the time against which expiries are checked.
     #[inline]
     pub fn starts_at(&mut self, now: u64, writes: bool) {
         self.now = now;
@@ -56,8 +56,8 @@ impl Keyspace {
         self.commit_by(Self::commit_rebuilt)
     }
 
-    /// As [`Keyspace::commit`], but fails if the changes exceed one batch. For callers that can split them
-    /// instead.
+    /// Commits like [`Keyspace::commit`], but fails if the changes exceed one batch. It is for callers that
+    /// can split them instead.
     ///
     /// # Errors
     /// As [`Keyspace::commit`].

@@ -69,7 +69,7 @@ pub struct Ranks {
     uses: u64,
     bytes: usize,
     sizes: Sizes,
-    /// Another thread has the indexes, so a command that needs one must run there.
+    /// Whether another thread has the indexes, so that a command that needs one must run there.
     are_elsewhere: bool,
 }
 
@@ -91,6 +91,7 @@ impl Ranks {
         Self { sizes: Sizes { entries_min: u64::MAX, ..SIZES }, ..Self::new() }
     }
 
+    /// A cache for a thread without the indexes: a lookup that needs one fails with `WouldBlock`.
     pub(super) fn elsewhere() -> Self {
         Self { are_elsewhere: true, ..Self::new() }
     }
@@ -161,6 +162,8 @@ impl Ranks {
         touched
     }
 
+    /// Adds the indexed keys of `space` that `writes` changes to `touched`. It iterates over the smaller of
+    /// the two sets.
     fn touched_of(&self, space: u8, writes: &Writes, touched: &mut Vec<Name>) {
         if writes.len() <= self.by_key.len() {
             let names = writes.iter().map(|(key, _)| (space, key.clone()));

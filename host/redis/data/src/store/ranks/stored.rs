@@ -66,7 +66,7 @@ impl Ranks {
         Ok(index.rank(table, &prefix, key)?.map(|stored| own.before(key, stored)))
     }
 
-    /// As [`Ranks::walk_to`], by the backend's index.
+    /// Plans a scan like [`Ranks::walk_to`], with the backend's index.
     pub(super) fn stored_walk_to(
         &mut self,
         txn: &Txn,

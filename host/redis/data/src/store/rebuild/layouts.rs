@@ -16,7 +16,7 @@ use crate::store::build::{WRITE_BYTES, record_name};
 use crate::store::changes::{Changes, Put};
 use crate::store::keyspace::{Found, Keyspace};
 
-/// Less than this is not worth moving: a head and a record take as much.
+/// The size below which rows are not worth moving out of the commit: a head and a record take as much.
 const BYTES_MIN: usize = 64;
 const ROW_TABLES: [Table; 2] = [Table::Elements, Table::Scores];
 
@@ -29,6 +29,7 @@ struct Piece {
 }
 
 impl Keyspace {
+    /// Shrinks the commit by writing the rows of its collections ahead, as the module describes.
     pub(super) fn write_layouts_ahead(&mut self) -> Result<()> {
         let mut piece = Piece::default();
         let mut created = std::mem::take(&mut self.builds().created);
@@ -111,6 +112,7 @@ impl Keyspace {
         Ok(())
     }
 
+    /// Commits a piece ahead of the transaction, and requires that its `building` records stay unchanged.
     fn write_piece(&mut self, piece: &mut Piece) -> Result<()> {
         let Piece { mut changes, records, .. } = std::mem::take(piece);
         if !changes.is_empty() {
@@ -124,7 +126,8 @@ impl Keyspace {
     }
 }
 
-/// The packed collections that are written, outside flushed spaces. There, all elements are new anyway.
+/// Returns the packed collections that are written. Flushed spaces are left out, because all elements there
+/// are new anyway.
 fn packed_keys(changes: &Changes) -> Vec<(u8, Vec<u8>, Kind)> {
     let mut keys = Vec::new();
     for (table, writes) in changes.tables() {

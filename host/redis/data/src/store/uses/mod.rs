@@ -232,6 +232,7 @@ impl Uses {
         (value as u8).saturating_sub(u8::try_from(fallen).unwrap_or(u8::MAX))
     }
 
+    /// Increments an LFU counter with a probability that falls as the counter grows.
     fn raised(&mut self, counter: u8, log_factor: u32) -> u8 {
         self.chance ^= self.chance << 13;
         self.chance ^= self.chance >> 7;

@@ -12,6 +12,7 @@ mod walk;
 
 /// Maximum number of writes in the sorted vector before switching to the tree.
 const FEW: usize = 32;
+/// The capacity of the largest key buffer that is kept for reuse.
 const SPARE_KEY_BYTES_MAX: usize = 256;
 
 /// Overhead of a write, in addition to its key and value.
@@ -28,7 +29,7 @@ fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
 #[derive(Debug, Default)]
 pub struct Writes {
     few: Vec<Write>,
-    /// The key buffers of earlier transactions.
+    /// The key buffers of earlier transactions, kept for reuse.
     spare: Vec<Vec<u8>>,
     /// Holds all writes once the vector has overflowed.
     many: SharedTree,

@@ -67,7 +67,8 @@ impl Cell {
         Self { column, row: part(place.latitude, LATITUDE_MAX, step), step }
     }
 
-    /// As `of`, but clamps a point on the grid's northern or eastern edge to the last row or column.
+    /// Returns the cell of a point like `of`, but clamps a point on the grid's northern or eastern edge to
+    /// the last row or column.
     pub fn around(place: GeoPoint, step: u32) -> Self {
         let cell = Self::of(place, step);
         let last = (1 << step) - 1;

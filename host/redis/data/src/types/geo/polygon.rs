@@ -2,7 +2,7 @@
 
 use super::{Area, EARTH_RADIUS, GeoPoint, Shape};
 
-/// At least three vertices, in order.
+/// A polygon, given by at least three vertices in order.
 pub(crate) struct Polygon(pub(crate) Vec<GeoPoint>);
 
 impl Polygon {
@@ -39,7 +39,7 @@ impl Polygon {
         Area { middle, shape: Shape::Circle(arc * EARTH_RADIUS) }
     }
 
-    /// A point is inside if a ray from it to the east crosses an odd number of edges.
+    /// Returns whether `point` is inside: a ray from it to the east then crosses an odd number of edges.
     pub(crate) fn contains(&self, point: GeoPoint) -> bool {
         let crosses = |(a, b): &(&GeoPoint, &GeoPoint)| {
             let along = (point.latitude - a.latitude) / (b.latitude - a.latitude);

@@ -5,7 +5,7 @@ use super::{REGISTERS, Registers};
 
 /// The highest possible register value, reached when the 50 remaining hash bits are all 0.
 const HIGHEST: usize = 51;
-/// 1 / (2 ln 2)
+/// The estimator's bias correction, 1 / (2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
 /// Estimates the cardinality from the registers.

@@ -4,7 +4,7 @@ use super::{DENSE, DENSE_BYTES, ENCODING_AT, HEADER_BYTES, STALE, STALE_AT, dens
 use crate::fail::Answer;
 use crate::store::keyspace::{Keyspace, Parts};
 
-/// Four registers fill three bytes.
+/// The registers of a group. Four registers fill three bytes, so a group is read and written whole.
 const GROUP_REGISTERS: usize = 4;
 const GROUP_BYTES: usize = 3;
 
@@ -12,7 +12,7 @@ const GROUP_BYTES: usize = 3;
 pub(crate) struct DenseHeader(Vec<u8>);
 
 impl DenseHeader {
-    /// `None` for any other string.
+    /// Reads the header of a dense HyperLogLog. Returns `None` for any other string.
     pub(crate) fn read(keys: &mut Keyspace, string: &Parts<'_>) -> Answer<Option<Self>> {
         if string.len() != DENSE_BYTES {
             return Ok(None);

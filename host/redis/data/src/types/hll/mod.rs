@@ -22,7 +22,7 @@ pub use selftest::selftest;
 
 use crate::fail::{Answer, Fail};
 
-/// Registers: 14 bits of an element's hash choose one.
+/// The number of registers: 14 bits of an element's hash choose one.
 pub const REGISTERS: usize = 1 << 14;
 /// Bytes before the registers.
 const HEADER_BYTES: usize = 16;
@@ -31,6 +31,7 @@ pub(crate) const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const ENCODING_AT: usize = 4;
+/// The offset of the byte whose `STALE` bit marks the cached cardinality as out of date.
 const STALE_AT: usize = 15;
 const STALE: u8 = 0x80;
 
