@@ -46,7 +46,7 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(Some(self.layout.span(table, &first, Some(&end))?.0))
     }
 
-    /// More numbers, for a transaction that has used those that it began with.
+    /// Returns another block of collection numbers, for a transaction that has used those that it began with.
     pub(crate) fn more_numbers(&self) -> Result<Range<u64>> {
         loop {
             let mut reserved = self.shared.numbers.lock();

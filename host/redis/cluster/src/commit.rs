@@ -123,6 +123,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(mutations)
     }
 
+    /// Commits `mutations` if the keys in `unchanged` and the scanned ranges have not changed. Otherwise
+    /// returns a conflict.
     pub(crate) fn commit_after(
         &self,
         cluster: &Cluster<N>,

@@ -77,7 +77,7 @@ impl<N: BlockingNet> Gateway<N> {
         Err(Error::WouldBlock)
     }
 
-    /// Takes the counts that reads have missed. An error is kept for the read that needs the count.
+    /// Fetches the counts that reads have missed. An error is kept for the read that needs the count.
     pub(crate) async fn fetch_counts(&self) {
         let missing = std::mem::take(&mut self.counts.lock().missing);
         for id in missing {

@@ -36,7 +36,7 @@ impl Entry {
 }
 
 impl<N: BlockingNet> Shared<N> {
-    /// One page of the index. Only the entries that are due at `at` have their values.
+    /// Reads one page of the expiry index. Only the entries that are due at `at` have their values.
     pub(crate) fn scan_due(&self, reader: &Reader<N>, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let began_ms = self.now_ms();
         let mut page = reader.scan(at, span, limit)?;

@@ -43,7 +43,8 @@ impl Evaluator for Commands {
         (close > open + 1).then_some(&key[..=close])
     }
 
-    /// Gives each key and each member a program of its own. Of a script, only the declared keys are read.
+    /// Splits a request into one request for each key and each member. Of a script, only the declared keys
+    /// are read.
     fn divide(&self, program: &Bytes, parts_max: usize) -> Option<Vec<Bytes>> {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;

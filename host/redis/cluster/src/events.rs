@@ -63,14 +63,17 @@ const VERSION_WAIT_MS: u64 = 8000;
 
 #[derive(Default)]
 struct Outbox {
+    /// The term of the newest known bus.
     board: u64,
     /// Events that the current bus has accepted, each with the time of acceptance. `waiting` holds the unsent
     /// events.
     posted: VecDeque<(u64, Notice)>,
     waiting: VecDeque<Notice>,
     bytes: usize,
+    /// The sequence number of the last queued event.
     number: u64,
     is_posting: bool,
+    /// No warning about a dropped event is logged before this time.
     quiet_until_ms: u64,
 }
 
@@ -389,6 +392,7 @@ struct Inbox {
     older: BTreeSet<u64>,
     /// The gateways that cannot read packed collections.
     without_packing: BTreeSet<u64>,
+    /// The time until which gateways may still be registering with the current bus.
     gathers_until_ms: u64,
 }
 

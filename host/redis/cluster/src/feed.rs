@@ -28,7 +28,7 @@ fn spans() -> Result<[Span; 2]> {
     Ok([first, Span { with_expired: true, ..front::KEYS.span(b"", b"", None) }])
 }
 
-/// What a stored key counts toward `maxmemory`.
+/// Returns the bytes that a stored key counts toward `maxmemory`.
 fn weight(key: &[u8], value: Value) -> u64 {
     if value.version == 0 || value.deleted {
         return 0;
@@ -54,12 +54,12 @@ pub(crate) async fn measure<N: Net>(cluster: Cluster<N>) -> Result<(u64, u64)> {
     Ok((at, bytes))
 }
 
-/// See [`KeyFeed::next`].
+/// Converts a feed error. Garbage-collected history becomes `Conflict`: see [`KeyFeed::next`].
 fn failed(error: ClusterError) -> Error {
     if matches!(error, ClusterError::HistoryGone(_)) { Error::Conflict } else { error.into() }
 }
 
-/// See the module.
+/// A change feed of Redis keys that returns whole transactions. See the module.
 pub(crate) struct RedisFeed<N: Net> {
     cluster: Cluster<N>,
     feed: Feed<N>,
@@ -67,6 +67,7 @@ pub(crate) struct RedisFeed<N: Net> {
     until: u64,
     /// The first changes of a transaction whose other changes have not arrived yet.
     partial: Vec<Change>,
+    /// Whether each batch also reports the change of the data size.
     measures: bool,
 }
 
@@ -106,7 +107,7 @@ impl<N: Net> RedisFeed<N> {
         Ok(KeyChanges { keys: keys.collect(), until, is_caught_up: self.feed.is_caught_up(), growth })
     }
 
-    /// By how much `changes`, which end at `until`, have changed the size.
+    /// Returns the change of the data size that `changes` cause. They end at the timestamp `until`.
     async fn growth(&self, changes: &[Change], until: u64) -> Result<i64> {
         let last: BTreeMap<&Bytes, &Change> = changes.iter().map(|change| (&change.key, change)).collect();
         let mut after = 0;

@@ -14,7 +14,7 @@ use nokv_redis::store::field_expiry::first_of;
 /// decoders skip it.
 pub(crate) const MARKER: &[u8] = &[0xf8, 0x01, 0x01];
 
-/// What a gateway has learned from the message bus.
+/// Whether a gateway may write a newer format, as it has learned from the message bus.
 #[derive(Default)]
 pub(crate) struct Permission {
     is_given: AtomicBool,
@@ -27,8 +27,8 @@ impl Permission {
         self.is_given.load(Ordering::Relaxed)
     }
 
-    /// Takes a response of the bus. `all_know` is about the stores and the listed gateways; `has_gathered`
-    /// says that the list is complete.
+    /// Updates the permission from a bus response. `all_know` says that the stores and the listed gateways
+    /// support the format; `has_gathered` says that the list is complete.
     pub(crate) fn update(&self, all_know: bool, has_gathered: bool) {
         if has_gathered || !all_know {
             self.is_given.store(all_know, Ordering::Relaxed);

@@ -105,7 +105,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(rest)
     }
 
-    /// Step c. Skips the rows that the same command wrote (`own`).
+    /// Deletes the elements and expiries of a flush (step c). Skips the rows that the same command wrote
+    /// (`own`).
     fn delete_flushed_rows(&self, changes: &Changes, at: u64, own: &HashSet<Bytes>) -> Result<()> {
         let used = self.used_collections(changes)?;
         let is_used = |key: &Bytes| {
@@ -177,7 +178,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(())
     }
 
-    /// A loader that has lost its fence must not delete what its successor has written.
+    /// Commits one page of deletes, under the fence if there is one. A loader that has lost its fence must
+    /// not delete what its successor has written.
     fn commit_page(&self, deletes: Vec<Mutation>) -> Result<()> {
         if self.fence.is_some() {
             self.catch_up();

@@ -40,7 +40,8 @@ use crate::view::DumpView;
 const FIRST_PAGE: u32 = 32;
 /// The factor by which each page of a scan is larger than the previous one.
 const PAGE_GROWTH: u32 = 8;
-/// The rows that a scan of a collection takes from the cache at first, and that a loader reads ahead.
+/// The number of rows that a scan of a collection takes from the cache at first. `LOADER_PAGE` is the number
+/// that a loader reads ahead.
 const FIRST_CACHED_PAGE: u32 = 2;
 const LOADER_PAGE: u32 = 512;
 
@@ -92,11 +93,11 @@ impl<N: BlockingNet> Shared<N> {
 /// Where a value of [`Gateway`] gets its snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// From each [`Backend::begin`], which blocks.
+    /// It takes a new snapshot in each [`Backend::begin`], which blocks.
     Standalone,
-    /// Nowhere: it serves the commands of the connection thread that need no keys.
+    /// It has no snapshot, and serves the commands of the connection thread that need no keys.
     Idle,
-    /// It was begun once, for one attempt of some units. They fetch rows until this deadline.
+    /// It has one snapshot, for one attempt of some units. They fetch rows until this deadline.
     Transaction { deadline_ms: u64 },
 }
 
@@ -104,7 +105,7 @@ enum Role {
 pub(crate) struct Snapshot<N: Net> {
     /// The read timestamp, or the reason why there is none.
     at: Result<u64>,
-    /// What conditions refer to: the start timestamp, or that of the last commit.
+    /// The timestamp that commit conditions refer to: the start timestamp, or that of the last commit.
     seq: u64,
     /// Cluster time when it began.
     unix_ms: u64,
@@ -159,14 +160,14 @@ pub struct Gateway<N: Net = Wire> {
     pub(crate) counts: Mutex<Counts>,
     /// The clients that wait for the commit.
     pub(crate) clients: Mutex<Vec<Cancellation>>,
-    /// See [`crate::loader`].
+    /// Whether this backend moves data in, and so ignores expiry. See [`crate::loader`].
     pub(crate) is_loader: bool,
     pub(crate) fence: Option<Fence>,
 }
 
 impl Gateway {
-    /// A new gateway, and the same as a backend. Not generic, so that it is compiled with this package's
-    /// optimisation level.
+    /// Creates a gateway, and returns it also as a backend. Not generic, so that it is compiled with this
+    /// package's optimisation level.
     #[doc(hidden)]
     #[inline(never)]
     pub fn on_wire(client: Client) -> (Arc<Self>, Arc<dyn Backend>) {
@@ -273,7 +274,7 @@ impl<N: BlockingNet> Gateway<N> {
         self.snapshot.lock().at.clone()
     }
 
-    /// When non-blocking reads give up.
+    /// Returns the deadline for fetching the rows that non-blocking reads have missed.
     pub(crate) fn fetch_deadline_ms(&self) -> u64 {
         let Role::Transaction { deadline_ms } = self.role else { return 0 };
         deadline_ms.saturating_add(self.counts.lock().spent_ms)

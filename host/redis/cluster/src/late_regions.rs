@@ -15,8 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A region is late after this time, plus a multiple of what a read of the expiry index has just taken.
 const REGION_TIMEOUT_MS: u64 = 1000;
 const REGION_TIMEOUT_FACTOR: u64 = 4;
+/// A region with an empty queue rejoins this long after its last answer.
 const IDLE_MS: u64 = 10_000;
+/// How long transactions wait for a region's reads after it has rejoined (rule 4).
 const AWAITED_MS: u64 = 10_000;
+/// A queue closes when it is this old (rule 3).
 const AGE_MS_MAX: u64 = 60_000;
 /// The queues share this much memory. A key counts with `ENTRY_BYTES` more.
 const BYTES_MAX: usize = 4 << 20;
@@ -43,6 +46,7 @@ struct Queue {
     skipped_from: BTreeMap<u8, u64>,
     since_ms: u64,
     answered_ms: u64,
+    /// Whether the last step took less than half the timeout.
     is_prompt: bool,
     has_overflowed: bool,
     has_declined: bool,
@@ -58,18 +62,18 @@ impl Queue {
 /// What the task of a late region does next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// These keys are of one space.
+    /// Delete these keys, which are all of one space.
     Delete(Vec<DueKey>),
     Wait,
     Rejoin,
 }
 
-/// See the module.
+/// The late regions of a gateway, with their queues of expired keys. See the module.
 #[derive(Default)]
 pub struct LateRegions {
     queues: BTreeMap<u64, Queue>,
     rewinds: Vec<(u8, u64)>,
-    /// By region; see rule 4.
+    /// For each region, the time until which transactions wait for its reads (rule 4).
     awaited_until_ms: BTreeMap<u64, u64>,
 }
 

@@ -91,7 +91,7 @@ pub(crate) struct Layout {
     colocates: AtomicBool,
     /// Whether hashes may get field expiries. Kept in the layout that a gateway's transactions share.
     pub(crate) field_expiry: Permission,
-    /// Whether collections may be packed. Kept there too.
+    /// Whether collections may be packed. Also kept in the shared layout.
     pub(crate) packing: Permission,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
@@ -110,7 +110,8 @@ impl Layout {
         self.colocates.store(colocates, Ordering::Relaxed);
     }
 
-    /// For a caller that reads the rows of each scanned key before it moves on.
+    /// Makes key scans cache the home of their current key, for a caller that reads the rows of each scanned
+    /// key before it moves on.
     pub(crate) fn follow_scans(&self) {
         self.follows_scans.store(true, Ordering::Relaxed);
     }

@@ -12,9 +12,10 @@ use crate::counts::clip;
 use crate::gateway::Gateway;
 use crate::rows::name_of;
 
-/// How long the regions' numbers of keys are reused. Old ones cost only uniformity.
+/// How long the regions' key counts are reused. Stale counts only make the draw less uniform.
 const WEIGHTS_MS: u64 = 1000;
-/// A smaller database is left to the keyspace's survey, which is exactly uniform.
+/// The smallest database that is sampled this way. A smaller one is left to the keyspace's survey, which is
+/// exactly uniform.
 const KEYS_MIN: u64 = 4096;
 
 /// The range of each region, with the number of keys up to its end.

@@ -157,11 +157,11 @@ pub type NextChanges<'f> = Pin<Box<dyn Future<Output = Result<KeyChanges>> + 'f>
 /// The changes of whole transactions.
 #[derive(Debug)]
 pub struct KeyChanges {
-    /// The commit timestamp and the key of each.
+    /// The commit timestamp and the key of each change.
     pub keys: Vec<(u64, SpaceKey)>,
     /// The feed is complete up to this timestamp.
     pub until: u64,
-    /// The next call polls the cluster again.
+    /// Whether no more changes are buffered, so that the next call polls the cluster again.
     pub is_caught_up: bool,
     /// By how many bytes the changes have made the data grow.
     pub growth: i64,
@@ -200,7 +200,7 @@ pub trait Transaction: Backend {
     /// The names of the keys with an expiry that it has read, each with that time.
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64>;
 
-    /// The keys that it has read, each after the commit timestamp of its last write or delete.
+    /// Returns the keys that it has read, each paired with the commit timestamp of its last write or delete.
     fn versions_read(&self) -> Vec<(u64, SpaceKey)>;
 
     /// From now on, a commit fails with a conflict if one of `clients` leaves first. Not for the connection

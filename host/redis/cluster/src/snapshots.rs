@@ -38,7 +38,7 @@ const KEYS_MAX: usize = 8192;
 const PACE_MS: u64 = 10;
 /// How long a shared request may take before each waiter's own deadline applies.
 const SHARED_MS: u64 = 500;
-/// The rows of a shared read are charged to their transactions only when all have arrived.
+/// The size limit of a shared read, whose rows are charged to their transactions only when all have arrived.
 const SHARED_BYTES_MAX: usize = 8 << 20;
 
 /// A new transaction.
@@ -52,7 +52,7 @@ pub(crate) struct Begun {
     pub(crate) numbers: Range<u64>,
     /// Its declared keys, with their stored versions.
     pub(crate) rows: Vec<(Bytes, Result<Value>)>,
-    /// Pays for these rows, and for later ones.
+    /// The memory meter that is charged for these rows, and for later ones.
     pub(crate) meter: Option<RowMeter>,
 }
 
@@ -64,7 +64,7 @@ struct Waiter {
     sender: oneshot::Sender<Result<Begun>>,
 }
 
-/// Collects the rows of one transaction. It is sent when the last read lets go of it.
+/// Collects the rows of one transaction, and sends them when the last read drops it.
 struct Gather {
     deadline_ms: u64,
     meter: Option<RowMeter>,
@@ -97,7 +97,7 @@ struct Queue {
     is_running: bool,
 }
 
-/// See the module.
+/// The queue of transactions that wait to begin. See the module.
 pub(crate) struct Snapshots<N: Net> {
     cluster: Cluster<N>,
     queue: Mutex<Queue>,
@@ -161,7 +161,8 @@ impl<N: Net> Snapshots<N> {
                 continue;
             }
 
-            // The cluster may only be slow, so they get all their time, beside the next batch.
+            // The cluster may only be slow, so the rest retry until their own deadlines, concurrently with
+            // the next batch.
             let own = self.clone();
             self.cluster.net().spawn(Box::pin(async move {
                 while !left.is_empty() {
@@ -171,7 +172,8 @@ impl<N: Net> Snapshots<N> {
         }
     }
 
-    /// Gives up after `ms`, or at the first deadline. Returns those that can wait for another attempt.
+    /// Begins a batch of transactions with one timestamp request. Gives up after `ms`, or at the first
+    /// deadline. Returns the waiters that have time for another attempt.
     async fn begin_together(
         &self,
         waiters: Vec<Waiter>,

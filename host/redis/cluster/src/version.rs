@@ -15,7 +15,7 @@ const REFRESH_MS: u64 = 3000;
 struct Known {
     version: u32,
     stores: Vec<StoreOverview>,
-    /// `u64::MAX` while a request is in flight.
+    /// The time of the next request for the store list; `u64::MAX` while one is in flight.
     refresh_at_ms: u64,
 }
 
@@ -45,7 +45,7 @@ impl VersionWatch {
         }));
     }
 
-    /// `None` until the bus has reported a version.
+    /// Returns the cluster version, or `None` until the bus has reported one.
     pub(crate) fn get(&self) -> Option<ClusterVersion> {
         let known = self.0.lock();
         let stores = known.stores.iter().filter_map(|row| Some((row.store.as_ref()?, row.state())));

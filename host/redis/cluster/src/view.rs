@@ -9,15 +9,15 @@ use nokv_redis::store::backend::{Backend, Cursor, Table, View};
 
 use crate::gateway::Gateway;
 
-/// See the module.
+/// A snapshot of all Redis tables for a dump, which the first scan takes.
 pub(crate) struct DumpView<N: BlockingNet> {
-    /// It pins the snapshot, so a dump may take longer than the GC lifetime.
+    /// The backend that pins the snapshot, so a dump may take longer than the GC lifetime.
     gateway: Gateway<N>,
     begun: Once,
 }
 
 impl<N: BlockingNet> DumpView<N> {
-    /// `gateway` is a standalone one that nothing else uses.
+    /// Creates a view. `gateway` must be a standalone one that nothing else uses.
     pub(crate) fn new(gateway: Gateway<N>) -> Self {
         gateway.layout.follow_scans();
         Self { gateway, begun: Once::new() }

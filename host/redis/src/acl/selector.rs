@@ -9,7 +9,7 @@ use crate::commands::Table;
 /// Which commands a rule is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Which {
-    /// All.
+    /// All commands.
     All,
     /// The commands of a category.
     Category(String, Categories),

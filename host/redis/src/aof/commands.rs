@@ -4,8 +4,8 @@
 //! command    := "*" count CRLF, count x ( "$" length CRLF, bytes, CRLF )
 //! annotation := "#" text LF                  such as the time of the commands that follow
 //! ```
-//! This is stricter than a client's protocol: other text is damage, and no inline command. Memory grows with
-//! the bytes that are read, never with a declared length.
+//! This is stricter than a client's protocol: other text is corruption, not an inline command. Memory grows
+//! with the bytes that are read, never with a declared length.
 
 use std::io::{BufRead, Read};
 
@@ -29,7 +29,7 @@ pub struct Commands<'i> {
 }
 
 impl<'i> Commands<'i> {
-    /// `offset` is the position of `input` in its file.
+    /// Creates a reader. `offset` is the position of `input` in its file.
     pub const fn new(input: &'i mut dyn BufRead, offset: u64) -> Self {
         Self { input, offset }
     }

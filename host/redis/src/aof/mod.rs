@@ -20,7 +20,8 @@ pub use replay::{Replay, Replayed};
 use crate::config::Config;
 use crate::fail::{Answer, Fail};
 
-/// Starts the name of an append-only file in the row `load`. No dump has it, because `dbfilename` is no path.
+/// The prefix that marks the name of an append-only file in the row `load`. No dump has it, because
+/// `dbfilename` cannot be a path.
 const NAME_PREFIX: &str = "./";
 const MANIFEST_EXTENSION: &str = "manifest";
 
@@ -29,7 +30,8 @@ pub(crate) fn is_name(name: &str) -> bool {
     name.starts_with(NAME_PREFIX)
 }
 
-/// Redis reads these files only with `appendonly yes`, which is not its default.
+/// Returns whether the configuration explicitly enables append-only files. Redis reads them only with
+/// `appendonly yes`, which is not its default.
 pub(crate) fn is_enabled(config: &Config) -> bool {
     config.appendonly && config.is_chosen("appendonly") && !config.dir.as_os_str().is_empty()
 }

@@ -27,7 +27,7 @@ pub struct Replayed {
     /// The keys of the dumps that the files start with.
     pub loaded: Loaded,
     pub commands: u64,
-    /// Says which end of the last file was left out.
+    /// A message about the truncated end of the last file, if one was left out.
     pub cut: Option<String>,
 }
 
@@ -36,7 +36,7 @@ pub struct Replay<'p> {
     server: Server,
     progress: &'p Progress,
     replayed: Replayed,
-    /// `aof-load-truncated`.
+    /// The setting `aof-load-truncated`.
     allows_cut: bool,
     /// The bytes of the files before the current one.
     bytes_before: u64,
@@ -123,7 +123,7 @@ impl<'p> Replay<'p> {
         self.commands(Commands::new(&mut input, offset), is_last)
     }
 
-    /// Returns the length of the dump.
+    /// Loads the dump that a file starts with, and returns its length.
     fn dump(&mut self, input: &mut dyn Read) -> Outcome<u64> {
         let Self { server, progress, replayed, bytes_before, logged, .. } = self;
         let mut look = |loaded: &Loaded| {
@@ -177,7 +177,7 @@ impl<'p> Replay<'p> {
         Ok(())
     }
 
-    /// Removes the commands that it has applied from `run`.
+    /// Applies the commands in `run`, and removes those that it has applied.
     fn apply(&mut self, master: &mut Master, run: &mut Vec<u8>) -> Result<(), String> {
         let mut taken = 0;
         loop {
@@ -191,7 +191,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// Returns the keys, which are not synced yet.
+    /// Ends the load. Returns the keyspace, which is not synced yet, and a summary.
     pub fn finish(self) -> (Keyspace, Replayed) {
         (self.server.keys, self.replayed)
     }

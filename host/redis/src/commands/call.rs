@@ -43,7 +43,7 @@ impl Call<'_> {
         self.with_data(|call| call.read(key))
     }
 
-    /// The string of a key, for a command that only reads; counts as a hit or a miss.
+    /// Reads the string of a key for a read-only command, and counts a hit or miss.
     ///
     /// # Errors
     /// As [`Call::read`]; the key holds another type.

@@ -220,7 +220,7 @@ fn on_or_off(arg: &[u8]) -> Answer<bool> {
     }
 }
 
-/// The line of CLIENT LIST.
+/// Formats a client's line of `CLIENT LIST`.
 pub fn line(client: &Client) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut flags = String::new();
@@ -338,7 +338,7 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Verbatim("txt", text))
 }
 
-/// `CLIENT LIST args`, for the clients of this server.
+/// Runs `CLIENT LIST args` for the clients of this server.
 pub(crate) fn list_own(state: &State, args: &[&[u8]]) -> Answer<String> {
     let mut of_kind = None;
     let mut ids: Option<Vec<u64>> = None;

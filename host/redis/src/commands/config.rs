@@ -133,7 +133,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         if !setting.is_mutable {
             // Setting the current value is allowed.
             if setting.get(&config).as_bytes() == value {
-                // Only by itself, so that a tool which sets all values again asks for nothing.
+                // Request a backup only if this is the sole setting, so that a tool which sets all values
+                // again does not trigger one.
                 if setting.name == "nokv-backup" && pairs.len() == 1 {
                     call.state.publish_standing(|standing| standing.requests += 1);
                 }

@@ -1,4 +1,4 @@
-//! The type of a released field of the server's state. The keyspace counts the keys that expire.
+//! An empty type, kept for a public field of the server's state. The keyspace counts the keys that expire.
 
 /// Holds nothing.
 #[derive(Debug, Default)]

@@ -69,7 +69,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     Ok(())
 }
 
-/// Bytes as `967.13K`.
+/// Formats a byte count such as `967.13K`.
 fn human(bytes: u64) -> String {
     let units = ["B", "K", "M", "G", "T"];
     let mut size = bytes as f64;
@@ -97,7 +97,7 @@ static PROGRAM: LazyLock<String> = LazyLock::new(|| {
     std::env::current_exe().map_or_else(|_| String::new(), |file| file.display().to_string())
 });
 
-/// As in Redis, it is read once.
+/// The total memory of the system. As in Redis, it is read once.
 static SYSTEM_MEMORY_BYTES: LazyLock<Option<u64>> =
     LazyLock::new(|| bytes_in(&read_proc("/proc/meminfo")?, "MemTotal:"));
 
@@ -218,7 +218,7 @@ fn fragmentation(status: &str, allocated: u64, out: &mut String) {
     line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - in_use as i64));
 }
 
-/// Where the memory budget goes.
+/// Writes the fields that show how the memory budget is used.
 fn budget(call: &mut Call<'_>, out: &mut String) {
     if let Some(process) = PROCESS_MEMORY.get() {
         line(out, format_args!("nokv_memory_budget:{}", process.budget_bytes));

@@ -123,7 +123,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Before a change of libraries on a cluster: reads what other servers have stored, and makes this
+/// Prepares a change of libraries on a cluster: reads what other servers have stored, and makes this
 /// transaction conflict with their next change.
 fn refresh(call: &mut Call<'_>) -> Answer<()> {
     /// A sentinel row that is never stored. Every library change deletes it, so concurrent changes conflict.

@@ -70,8 +70,8 @@ pub(super) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = write!(out, "{text}\r\n");
 }
 
-/// This server's clients: all, blocked, tracking, blocked with a timeout, subscribed, watching. Peers rely on
-/// the order.
+/// Counts this server's clients: all, blocked, tracking, blocked with a timeout, subscribed, watching. Peers
+/// rely on the order.
 pub(crate) fn client_counts(state: &State) -> [usize; 6] {
     let mut blocked = 0;
     let mut timed = 0;

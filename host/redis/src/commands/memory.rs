@@ -107,7 +107,8 @@ const RATIOS: &[(&str, &str)] = &[
     ("allocator-rss.ratio", "mem_fragmentation_ratio"),
     ("fragmentation", "mem_fragmentation_ratio"),
 ];
-/// These measure structures of Redis and its allocator that NoKV does not have.
+/// The fields that are always 0, because they measure structures of Redis and its allocator that NoKV does
+/// not have.
 const ABSENT: &[&str] = &[
     "replica.fullsync.buffer",
     "clients.normal.shared",

@@ -13,8 +13,8 @@ use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
-/// Ticks until `+switch-master` is published. A client's search for the master often reveals the departure,
-/// and ioredis stops reconnecting for good if the message arrives during that search.
+/// The delay of `+switch-master`, in ticks. A client's search for the master often reveals the departure, and
+/// ioredis stops reconnecting for good if the message arrives during that search.
 const SWITCH_DELAY_TICKS: u8 = 2;
 const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 const UNKNOWN_MASTER: Fail = Fail::of("ERR No such master with that name");

@@ -38,7 +38,7 @@ pub struct Entry {
     pub command: &'static Command,
     /// The parent, for a subcommand.
     pub parent: Option<&'static Command>,
-    /// `get`, `config|get`.
+    /// The full name, such as `get` or `config|get`.
     pub full: String,
     /// Its categories.
     pub categories: Categories,

@@ -93,7 +93,8 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     Ok(())
 }
 
-/// As `load`, but leaves relative paths unresolved, because a following [`read`] may change `dir`.
+/// Reads a file like `load`, but leaves relative paths unresolved, because a following [`read`] may change
+/// `dir`.
 ///
 /// # Errors
 /// [`ConfError`].
@@ -147,7 +148,7 @@ pub fn directives_of_file(path: &Path, checked: &mut Config) -> Result<Vec<Direc
     read_file(path, checked, Some(Vec::new()))
 }
 
-/// As [`directives_of_file`], for a line that stands in no file.
+/// Parses and checks one line that is not from a file, like [`directives_of_file`].
 ///
 /// # Errors
 /// [`ConfError`].

@@ -16,7 +16,7 @@ use crate::acl::Acl;
 use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
 use crate::settings::{self, Setting};
 
-/// The server makes these absolute at its start, which is no change.
+/// The settings that are paths. The server makes them absolute at startup, which does not count as a change.
 const PATHS: [&str; 5] = ["aclfile", "dir", "logfile", "pidfile", "unixsocket"];
 pub(super) const ROLE: &str = "replicaof";
 

@@ -17,7 +17,8 @@ use super::rewrite::{ROLE, quoted, setting_line};
 use crate::config::Config;
 use crate::settings::{self, Setting};
 
-/// No setting has a space in its name.
+/// The key of the records in `Config::noted`. It cannot collide with a setting, because no setting has a
+/// space in its name.
 const ENTRY: &str = "sources of settings";
 
 /// Where a value comes from.
@@ -103,7 +104,7 @@ impl Sources {
         record.split_once(' ').map(|(_, file)| file)
     }
 
-    /// Another file follows, so those read so far are not rewritten.
+    /// Marks the files read so far as other files, because only the one that follows is rewritten.
     pub(super) fn start_next_file(&mut self) {
         for record in self.0.values_mut().flatten().filter(|record| record.source == Source::File) {
             record.source = Source::OtherFile;

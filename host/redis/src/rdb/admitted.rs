@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::store::backend::Backend;
 
-/// Asks before each write, so it belongs behind a buffer.
+/// A writer that asks the backend for disk space before each write, so it belongs behind a buffer.
 pub(crate) struct Admitted<'a, W> {
     pub out: W,
-    /// So many more bytes are written without asking.
+    /// The number of further bytes that are written without asking for space.
     pub exempt_bytes: u64,
     backend: Arc<dyn Backend>,
     dir: PathBuf,
@@ -23,7 +23,8 @@ impl<'a, W> Admitted<'a, W> {
         Self { out, exempt_bytes: 0, backend: backend.clone(), dir: dir.to_owned(), stop }
     }
 
-    /// Makes room for a whole dump. Once its scans have begun, they keep the garbage.
+    /// Frees disk space for a whole dump in advance. Once its scans have begun, they keep garbage from being
+    /// reclaimed.
     pub fn prepare(&self) -> io::Result<()> {
         match self.backend.copy_bytes_in_reach().map(|bytes| self.admit(bytes)) {
             // The size is an estimate, so only the writes themselves are refused.

@@ -113,7 +113,7 @@ pub fn write_file(source: &Source, path: &Path, stop: &AtomicBool) -> Answer<Wri
     write_via(source, path, ".tmp", stop)
 }
 
-/// As [`write_file`]. The temporary file has the name of `path` with `suffix`.
+/// Writes a dump like [`write_file`], through a temporary file that is named `path` plus `suffix`.
 fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> Answer<Written> {
     let failed = |error: std::io::Error| not_written(&error);
     let mut name = path.as_os_str().to_owned();

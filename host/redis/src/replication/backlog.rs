@@ -9,7 +9,7 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 /// The most recent bytes of the replication stream.
 #[derive(Debug)]
 pub struct Backlog {
-    /// All but the last are full.
+    /// The stream's bytes. All chunks but the last are full.
     chunks: VecDeque<Vec<u8>>,
     /// The replication offset of the first chunk.
     base: u64,
@@ -65,7 +65,7 @@ impl Backlog {
         Some(self.chunks.get(at / CHUNK_BYTES).map_or(&[], |chunk| &chunk[at % CHUNK_BYTES..]))
     }
 
-    /// Returns whether that began a chunk.
+    /// Appends `bytes`, and returns whether that began a new chunk.
     pub(super) fn append(&mut self, bytes: &[u8]) -> bool {
         self.end += bytes.len() as u64;
         let mut rest = bytes;

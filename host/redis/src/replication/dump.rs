@@ -34,7 +34,7 @@ pub(super) enum Piece {
     End(Answer<Vec<u8>>),
 }
 
-/// The thread ends early if `stop` is set, or the receiver is dropped.
+/// Starts the thread that writes the dump. It ends early if `stop` is set, or the receiver is dropped.
 pub(super) fn start(source: Source, framing: Framing, stop: Arc<AtomicBool>) -> io::Result<Receiver<Piece>> {
     let (sender, pieces) = channel(QUEUED_PIECES);
     let run = move || {

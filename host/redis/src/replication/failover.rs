@@ -36,7 +36,7 @@ pub(crate) enum Failover {
 
 #[derive(Default)]
 pub(crate) struct Options {
-    /// Without one, the first replica that has caught up.
+    /// The replica to promote. Without one, it is the first replica that has caught up.
     target: Option<Address>,
     deadline: Option<Instant>,
     /// At the deadline, switch although the target is behind.
@@ -74,7 +74,7 @@ impl Options {
 }
 
 impl Replica {
-    /// `None` for a client that only reads the stream.
+    /// Returns the replica's address, or `None` for a client that only reads the stream.
     fn server_address(&self) -> Option<Address> {
         let host = self.address.clone()?;
         (self.reads_stream() && self.port != 0).then_some((host, self.port))
@@ -172,8 +172,8 @@ impl State {
         }
     }
 
-    /// Returns whether the next `PSYNC` must ask for the takeover, and notes that it may happen from now on.
-    /// The result says whether that was so before.
+    /// Returns `Some` if the next `PSYNC` must ask for the takeover, and notes that it may happen from now
+    /// on. The flag says whether it was already in doubt.
     pub(super) fn ask_for_takeover(&mut self) -> Option<bool> {
         match &mut self.resync.failover {
             Some(Failover::InProgress { is_in_doubt }) => Some(std::mem::replace(is_in_doubt, true)),
@@ -215,7 +215,8 @@ impl Server {
         }
     }
 
-    /// The link to the replica has failed. Aborts, unless the replica may have taken over.
+    /// Handles a failure of the link to the replica. Aborts the failover, unless the replica may have taken
+    /// over.
     pub(super) fn note_failed_handover(&mut self, error: &str) {
         if matches!(self.state.resync.failover, Some(Failover::InProgress { is_in_doubt: false })) {
             self.give_up_failover(error);

@@ -110,7 +110,8 @@ impl State {
         }
     }
 
-    /// `None` if the backlog has lost the bytes at the replica's cursor.
+    /// Moves the next piece of the backlog to the replica's output. Returns `None` if the backlog has lost
+    /// the bytes at its cursor.
     fn poll_stream(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<Option<()>> {
         let Some(replica) = self.replication.replicas.get_mut(&client.id) else { return Poll::Ready(None) };
         if let Some(bytes) =

@@ -316,8 +316,8 @@ impl Synced {
     }
 }
 
-/// Only writes store the position by themselves. `stored` is the offset at which this last did; `None` on a
-/// new link, which may have brought a new id.
+/// Stores the replication position if that is due, because otherwise only writes store it. `stored` is the
+/// offset at which this last did; `None` on a new link, which may have brought a new id.
 fn store_position_if_due(server: &mut Server, stored: &mut Option<u64>) -> Followed<()> {
     let offset = server.state.replication.offset;
     if stored.is_none_or(|stored| offset - stored >= UNSTORED_BYTES_MAX) && !server.are_writes_stopped() {

@@ -22,9 +22,9 @@ const NUMBERS_MAX: u32 = 32 << 10;
 const FRAME_BYTES: usize = 64;
 /// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
 pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
-/// The limit instead, while a region's requests have fewer than [`FULL_WAVE`] commands. During a slow sync
-/// they collect in the leader's next Raft entry, whereas a write that is still queued here misses that
-/// entry's sync too.
+/// The limit on concurrent requests per region that applies while they have fewer than [`FULL_WAVE`] commands
+/// in total. During a slow sync they collect in the leader's next Raft entry, whereas a write that is still
+/// queued here misses that entry's sync too.
 const SMALL_IN_FLIGHT_MAX: usize = 8;
 /// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the
 /// fast ones.
@@ -46,20 +46,21 @@ pub(super) struct Program {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiter>,
-    /// The requests in flight, and their commands.
+    /// The number of requests in flight. `commands` is the number of their commands.
     running: usize,
     commands: usize,
 }
 
+/// A wave in flight. `running` counts its unfinished requests.
 struct Wave {
     id: u64,
     begun_ms: u64,
     running: usize,
 }
 
-/// See the module.
+/// The per-region queues of a gateway's reads, or of its writes. The module describes when batches leave.
 pub(super) struct Lane {
-    /// By region id. Each has a waiting batch or a request in flight.
+    /// The queues by region id. Each has a waiting batch or a request in flight.
     queues: BTreeMap<u64, Queue>,
     waves: Vec<Wave>,
     waves_max: usize,
@@ -67,7 +68,7 @@ pub(super) struct Lane {
     last_wave: u64,
     /// The commands that were queued since the last wave.
     arrived: usize,
-    /// A wave might take a batch that the last one could not.
+    /// Whether a wave might take a batch that the last one could not.
     has_work: bool,
 }
 

@@ -44,7 +44,8 @@ mod lane;
 /// The maximum number of units in one coprocessor request. `PROGRAM_BYTES_MAX` limits its size.
 pub(crate) const COMMANDS_MAX: usize = 1024;
 pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
-/// The waves in flight. A second wave of writes works while the first one waits for the disks.
+/// The maximum number of waves in flight. A second wave of writes works while the first one waits for the
+/// disks.
 const READ_WAVES_MAX: usize = 1;
 const WRITE_WAVES_MAX: usize = 2;
 /// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases
@@ -69,7 +70,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The Redis server may have stopped, so nobody may be listening.
+    /// Sends the result to the client. The Redis server may have stopped, so a closed channel is ignored.
     fn answer(self, result: Result<RedisReport>) {
         drop(self.sender.send(result));
     }
@@ -78,7 +79,7 @@ impl Waiter {
 struct State {
     /// The reads, and the writes.
     lanes: [Lane; 2],
-    /// The task exists. It ends at a check of the deadlines that finds no batch.
+    /// Whether the batcher's task is running. It ends at a check of the deadlines that finds no batch.
     is_running: bool,
     waker: Option<Waker>,
     /// The task has a timer for the age of waves.
@@ -100,7 +101,7 @@ impl State {
     }
 }
 
-/// See the module.
+/// Combines clients' batches into coprocessor requests, and sends them to region leaders. See the module.
 pub(crate) struct Batcher<N: Net> {
     cluster: Cluster<N>,
     layout: Arc<Layout>,
@@ -313,8 +314,8 @@ impl<N: Net> Batcher<N> {
         self.state.lock().lane(writes).end(region, wave, commands, again);
     }
 
-    /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others,
-    /// to be queued again.
+    /// Fails the batches of a request. A request gives up at the earliest deadline of its batches. If it
+    /// timed out without effect, returns the batches that have time left, to be queued again.
     fn fail(&self, waiters: Vec<Waiter>, error: &ClusterError) -> Vec<Waiter> {
         let late_ms = self.cluster.net().now_ms() + REAP_MS;
         let has_timed_out = error.next_step() == NextStep::TryAgain
@@ -327,6 +328,8 @@ impl<N: Net> Batcher<N> {
         again
     }
 
+    /// Hands each batch its report. A write batch that met a lock before its first reply waits for the lock
+    /// first.
     fn deliver(&self, writes: bool, waiters: Vec<Waiter>, mut reports: Vec<RedisReport>) {
         if planted::is(Bug::ReportsAreMisdelivered) {
             reports.reverse();

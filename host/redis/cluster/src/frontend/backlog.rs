@@ -11,9 +11,9 @@ use std::cell::Cell;
 use nokv_redis::store::backend::Table;
 use tokio::sync::Notify;
 
-/// A cleanup is behind from this lag on.
+/// A cleanup counts as behind when its lag exceeds this.
 pub(super) const BEHIND_MS: u64 = 1000;
-/// The least time between two reports, and how long one holds.
+/// The minimum interval between two reports. `VALID_MS` is how long a received report stays valid.
 const REPORT_MS: u64 = 100;
 const VALID_MS: u64 = 3000;
 /// Above this lag, writers are slowed if the debt exceeds `OWED_MAX` or is older than `DEBT_MS_MAX`.
@@ -35,6 +35,7 @@ pub(super) struct Backlog {
     own: Cell<Option<Report>>,
     /// Another gateway's report, when it arrived, and that gateway's id.
     other: Cell<Option<(Report, u64, u64)>>,
+    /// The number of deletions that writers of expiring keys owe (rule 1).
     owed: Cell<usize>,
     owed_since_ms: Cell<Option<u64>>,
     /// When this gateway last reported that it is behind; `None` if it has since reported that it is not.
@@ -54,7 +55,7 @@ impl Backlog {
         self.other.get().map(|(report, ..)| report).or(self.own.get())
     }
 
-    /// `None` unless a cleanup is behind.
+    /// Returns the lag of the cleanup, or `None` if no cleanup is behind.
     pub(super) fn lag_ms(&self) -> Option<u64> {
         self.report().map(|report| report.lag_ms).filter(|ms| *ms > BEHIND_MS)
     }
@@ -97,7 +98,7 @@ impl Backlog {
         self.own.set(Some(Report::default()));
     }
 
-    /// Returns whether the others have to be told.
+    /// Ends this gateway's cleanup. Returns whether the other gateways must be notified.
     pub(super) fn end(&self) -> bool {
         self.own.set(None);
         self.owed_since_ms.set(None);

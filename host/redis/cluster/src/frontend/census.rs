@@ -16,7 +16,8 @@ use super::Task;
 use super::refresh::Refresh;
 use crate::services::Transaction;
 
-/// With more keys than this, the next count is at least [`EVERY_MS`] later, and [`TIMES`] its duration.
+/// A count that finds more keys than this is reused for [`EVERY_MS`], or for [`TIMES`] its duration if that
+/// is longer.
 const SMALL: u64 = 2000;
 const EVERY_MS: u64 = 10_000;
 const TIMES: u64 = 20;
@@ -44,7 +45,7 @@ pub(crate) struct Census {
     last: Option<CompletedCount>,
     /// The counts are good enough until this time.
     until_ms: u64,
-    /// They were invalidated since the latest count began.
+    /// Whether the counts were invalidated since the latest count began.
     is_outdated: bool,
     /// Set while an `INFO` runs that has got a count of its own.
     pub(super) is_exact: bool,

@@ -1,4 +1,5 @@
-//! What a gateway remembers of the keys of its recent transactions. It only chooses routes and leases.
+//! Tracks which keys of a gateway's recent transactions are contended. This affects only the choice of routes
+//! and leases.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +13,28 @@ use super::Frontend;
 const USED_MS: u64 = 2000;
 const LEASED_MS: u64 = 1000;
 const GROUPED_MS: u64 = 100;
-/// The keys that are recorded for one transaction, and in all. Longer keys are not recorded.
+/// The maximum number of keys recorded for one transaction. `KEYS_MAX` limits the total. Keys longer than
+/// `KEY_BYTES_MAX` are not recorded.
 const TRANSACTION_KEYS_MAX: usize = 64;
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The times until which a key counts as:
+/// The times until which each record about a key is valid.
 #[derive(Default, Clone, Copy)]
 struct Until {
-    /// used across regions;
+    /// Until then, the key counts as used across regions.
     used_ms: u64,
-    /// wanted by other writers, so that a transaction leases it from its first attempt;
+    /// Until then, other writers want the key, so a transaction leases it from its first attempt.
     leased_ms: u64,
-    /// written by one group after another, so that a write at its leader would only make them conflict.
+    /// Until then, one group after another writes the key, so a write at its leader would only make them
+    /// conflict.
     grouped_ms: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Contention {
     keys: BTreeMap<SpaceKey, Until>,
+    /// The latest times of any key. They save the lookups once all records have expired.
     latest: Until,
 }
 

@@ -158,7 +158,8 @@ impl Task {
         }
     }
 
-    /// Pauses after a step that began at `began_ms`, and `deleted` keys that expired at `due_ms`.
+    /// Records a step that began at `began_ms` and deleted `deleted` keys that expired at `due_ms`. Then
+    /// pauses, unless the lag or the debt is too large.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
         let lag_ms = self.expiry_lag_ms(due_ms);
         let owed = self.backlog.owed();

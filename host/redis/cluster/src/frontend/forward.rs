@@ -258,7 +258,8 @@ fn batch<'u>(
     (target, batch)
 }
 
-/// A unit with the usual names of its commands: the leader does not know `rename-command`.
+/// Returns the unit with the original names of its commands, because the leader does not know
+/// `rename-command`.
 fn for_leader<'u>(server: &Server, unit: &'u Unit) -> Cow<'u, Unit> {
     if server.state.config.renamed.is_empty() {
         return Cow::Borrowed(unit);

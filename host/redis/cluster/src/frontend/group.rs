@@ -29,7 +29,8 @@ use super::waiters::{Gathered, Member, STALL_MS, Waiter};
 use crate::callers::rows_up_to;
 use crate::services::{Lease, Transaction};
 
-/// While this many transactions are in flight, arrivals collect for the next one.
+/// The number of slots for mixed groups. While this many transactions are in flight, arrivals collect for the
+/// next one.
 pub(super) const SLOTS: usize = 2;
 /// A transaction gives up its slot after this long, so that a slow one does not delay the others.
 const SLOT_MS: u64 = 20;
@@ -199,7 +200,7 @@ impl Task {
             let meter = rows_up_to(self.server().state.reply_room().max(ROW_BYTES_MIN));
             let begin = self.router.begin(keys.clone(), Some(version), now_ms + SHARED_WAIT_MS, Some(meter));
             let begun = if is_mixed { self.router.within(STALL_MS, begin).await } else { Some(begin.await) };
-            // Alone, only the members that an error concerns meet it again.
+            // On an error the members run alone, so that only those that it concerns meet it again.
             let Some(Ok(transaction)) = begun else { break };
             if let Some(lease) = lease.as_ref() {
                 transaction.use_lease(lease);
@@ -255,7 +256,8 @@ impl Task {
         Some(())
     }
 
-    /// Answers the members if the commit allows it. Releases those, and the ones that were left out.
+    /// Replies to the members if the commit has succeeded or its outcome is unknown. Releases the answered
+    /// members, and those that were left out.
     fn finish_group(
         &self,
         group: &mut Vec<Waiter>,

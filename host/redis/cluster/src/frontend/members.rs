@@ -24,10 +24,11 @@ use crate::messages::{BusEvent, BusUpdate};
 /// Polling intervals for the keys of blocked clients, with and without a working message bus.
 const BLOCKED_POLL_MS: u64 = 1000;
 const BLOCKED_POLL_WITHOUT_BUS_MS: u64 = 90;
-/// Keys of blocked clients that are read at a time.
+/// The number of blocked clients' keys that one poll reads.
 const BLOCKED_POLL_KEYS: usize = 32;
 /// The interval between scans for expiries set by any gateway.
 const EXPIRY_POLL_MS: u64 = 60_000;
+/// The interval instead, while a late region's queue has overflowed.
 const RARE_EXPIRY_POLL_MS: u64 = 20 * EXPIRY_POLL_MS;
 /// The silence after which a gateway probes the cluster. A working bus answers every second.
 const PROBE_AFTER_MS: u64 = 2000;
@@ -106,7 +107,7 @@ impl Frontend {
         }
     }
 
-    /// For how long the cluster has not answered.
+    /// Returns the time since the cluster last answered.
     pub(super) fn silence_ms(&self) -> u64 {
         self.router.now_ms().saturating_sub(self.members.contact_ms.get())
     }

@@ -74,7 +74,7 @@ pub(crate) use self::inbound::check_complete;
 
 const STOPPED: Fail = Fail::Store(nokv_core::Error::Closed);
 
-/// See the module. The server owns it.
+/// The state of a gateway on the connection thread. The server owns it. See the module.
 struct Frontend {
     this: Weak<Self>,
     router: Arc<dyn Router>,
@@ -86,7 +86,7 @@ struct Frontend {
     slow_routes: slow_routes::Counts,
     backlog: backlog::Backlog,
     waiters: RefCell<waiters::Waiters>,
-    /// See [`group::SLOTS`]. It is never closed.
+    /// The permits for mixed group commits: see [`group::SLOTS`]. The semaphore is never closed.
     slots: Semaphore,
     contention: RefCell<contention::Contention>,
     census: RefCell<census::Census>,
@@ -95,7 +95,7 @@ struct Frontend {
     change_log: RefCell<Option<tracking::ChangeLog>>,
     /// The address of the gateway that follows the cluster's master.
     follower: RefCell<Option<String>>,
-    /// This gateway is the one.
+    /// Whether this gateway is the one that follows the master.
     is_following: Cell<bool>,
 }
 
@@ -122,7 +122,7 @@ impl Task {
 }
 
 impl Frontend {
-    /// `None` once the server is gone.
+    /// Returns a context for a task, or `None` once the server is gone.
     fn task(&self) -> Option<Task> {
         Some(Task { frontend: self.this.upgrade()?, host: self.scheduler.task()? })
     }

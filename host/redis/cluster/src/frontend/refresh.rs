@@ -15,7 +15,7 @@ pub(super) struct Refresh {
     /// The callers of the next run.
     waiting: RefCell<Vec<oneshot::Sender<Answer<()>>>>,
     is_running: Cell<bool>,
-    /// A caller has given up since the last run that succeeded.
+    /// Whether a caller has timed out, or a run has failed, since the last run that succeeded.
     is_slow: Cell<bool>,
 }
 
@@ -59,8 +59,8 @@ impl Refresh {
         receiver.await.unwrap_or(Err(Fail::Store(nokv_core::Error::Closed)))
     }
 
-    /// As [`Refresh::run`], for a caller that can do with older state. It waits at most `wait_ms`, and not at
-    /// all while runs are slow or fail. Returns whether a new run has succeeded.
+    /// Waits for a new run like [`Refresh::run`], for a caller that can use older state. It waits at most
+    /// `wait_ms`, and not at all while runs are slow or fail. Returns whether a new run has succeeded.
     pub(super) async fn run_briefly<F: Future<Output = Answer<()>> + 'static>(
         self: &Rc<Self>,
         task: &Task,

@@ -22,7 +22,8 @@ const KEY_BYTES_MAX: usize = 1024;
 /// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot
 /// delete.
 const ROUNDS_MAX: usize = 8;
-/// The keys of a late region's step: what a gateway has in flight for one region.
+/// The maximum number of keys in a late region's step. It matches what a gateway has in flight for one
+/// region.
 const LATE_STEP_KEYS: usize = 2048;
 /// How often an empty queue is checked.
 const POLL_MS: u64 = 100;
@@ -126,8 +127,8 @@ impl Task {
         self.router.now_ms() >= sent_ms + region_timeout_ms(0) && !error.is_no_space()
     }
 
-    /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has
-    /// handled.
+    /// Asks a region's leader to delete expired keys, all of one space. Waits up to `wait_ms` for each
+    /// answer. Returns how many keys the leader has handled.
     pub(super) async fn expire_in_region(
         &self,
         region: u64,
@@ -169,7 +170,8 @@ impl Task {
         Ok(handled)
     }
 
-    /// A task awaits the answer, so that the events are published even if the caller has left.
+    /// Sends one request to delete expired keys. A separate task awaits the answer, so that the events are
+    /// published even if the caller has left.
     fn request_expiry(
         &self,
         region: u64,

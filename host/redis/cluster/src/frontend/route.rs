@@ -56,8 +56,9 @@ const GRACE_MS: u64 = 100;
 /// What the previous attempt has found out about the next unit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing: route it by its keys.
+    /// Nothing is known, so the unit is routed by its keys.
     Any,
+    /// The unit must run in a transaction.
     Transaction,
 }
 
@@ -66,8 +67,7 @@ enum Route {
     Transaction { reason: Reason, count: usize },
 }
 
-/// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a
-/// row.
+/// Counts how often in a row a leader has declined each script, by the script's hash and the region.
 #[derive(Default)]
 pub(crate) struct Detours(BTreeMap<(u64, u64), u32>);
 
@@ -104,6 +104,7 @@ impl Detours {
         *declines = declines.wrapping_add(1);
     }
 
+    /// Returns whether this call should bypass the leader, because it keeps declining the script.
     fn skips(&mut self, unit: &Pending, region: u64) -> bool {
         let id = (!self.0.is_empty()).then(|| Self::id(unit, region)).flatten();
         let Some(declines) = id.and_then(|id| self.0.get_mut(&id)) else { return false };
@@ -114,7 +115,8 @@ impl Detours {
 }
 
 impl Task {
-    /// Every command allocates and moves this future, so the large futures of the rare steps are boxed.
+    /// Routes and runs a client's units in order. Every command allocates and moves this future, so the large
+    /// futures of the rare steps are boxed.
     pub(crate) async fn run_units(&self, client: &ClientRef, mut units: Vec<Pending>) -> Option<()> {
         let mut next = Next::Any;
         // Whether the shared state has all changes from before these units arrived, once that was asked.
@@ -368,7 +370,7 @@ impl Frontend {
 
         let shared =
             if client.borrow().routing.may_share() && run < RUN_MIN { shareable(server, units) } else { 0 };
-        // Two runs take four rounds, and a transaction that writes takes five.
+        // Two batches for leaders take four round trips, and a transaction that writes takes five.
         let jumps = |rest: &[Pending]| match self.region_of(server, &rest[0]) {
             Ok(second) => {
                 !units[..shared].iter().any(Pending::writes)
@@ -551,7 +553,8 @@ fn shareable(server: &Server, units: &[Pending]) -> usize {
     shareable.count()
 }
 
-/// Blocked clients are served right after the write that wakes them, before the writer's next command.
+/// Returns whether a unit writes a key that a client is blocked on. Blocked clients are served right after
+/// the write that wakes them, before the writer's next command.
 pub(super) fn wakes_clients(server: &Server, unit: &Pending) -> bool {
     let waiting = &server.state.common.waiting;
     unit.writes() && unit.keys.iter().any(|(db, key)| waiting.is_for(*db, key))

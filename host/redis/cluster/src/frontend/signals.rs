@@ -106,7 +106,8 @@ impl Signal {
     }
 }
 
-/// Handles the signals at a member of the bus that serves no clients. The evictor waits for its answers, too.
+/// Discards the events of a bus member that serves no clients. It still answers coldness queries, because the
+/// evictor waits for every member.
 pub(super) fn dismiss(bus: &dyn Bus, events: Vec<BusEvent>) {
     for event in events {
         if let BusEvent::Signal(bytes) = event

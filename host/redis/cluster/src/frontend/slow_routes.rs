@@ -22,7 +22,7 @@ pub(super) enum Reason {
     Size,
 }
 
-/// In the order of [`Reason`].
+/// The names of the reasons in `INFO`, in the order of [`Reason`].
 const NAMES: [&str; Reason::Size as usize + 1] =
     ["regions", "command", "declined", "contention", "tracking", "monitor", "settings", "size"];
 

@@ -62,7 +62,7 @@ pub(super) struct ChangeLog {
     own: BTreeSet<(u64, u64)>,
     /// The tracked reads of this gateway's last transaction. A script need not declare them.
     read: Vec<Vec<u8>>,
-    /// The feed does not work.
+    /// Whether the feed is failing or too slow, so that changes may be missed.
     is_blind: bool,
 }
 
@@ -163,8 +163,8 @@ impl Frontend {
         }
     }
 
-    /// After the replies of units that have read at `snapshot`: invalidates what is outdated already, and
-    /// schedules the invalidation of keys that expire.
+    /// Invalidates the keys that units have read at `snapshot` if they are outdated already, and schedules
+    /// the invalidation of keys that expire. Call it after the units' replies.
     pub(super) fn check_cached(
         &self,
         state: &mut State,
@@ -202,7 +202,8 @@ impl Frontend {
         state.invalidate_remote_writes(written);
     }
 
-    /// The feed has failed, or works again from the timestamp `resumed` on.
+    /// Records that the feed has failed (`None`), or works again from the timestamp `resumed` on, and flushes
+    /// the caches of clients.
     fn set_feed_state(&self, state: &mut State, resumed: Option<u64>) {
         let Some(mut log) = self.log().filter(|log| log.is_blind || resumed.is_none()) else { return };
         let was_blind = std::mem::replace(&mut log.is_blind, resumed.is_none());

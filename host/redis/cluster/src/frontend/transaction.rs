@@ -482,8 +482,8 @@ impl Task {
     }
 }
 
-/// A function can keep what it reads in variables of its library, which outlive the call. So it must never
-/// see a guess.
+/// Returns whether a job calls a function. A function can keep what it reads in variables of its library,
+/// which outlive the call. So it must never see a speculative guess.
 pub(super) fn calls_function(job: &Job) -> bool {
     job.units.iter().flat_map(Pending::code).any(|code| code.sha1.is_none())
 }
@@ -527,8 +527,8 @@ fn is_watch(unit: &Pending) -> bool {
 /// The error of an attempt of `WATCH` that has only deleted expired keys.
 const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
 
-/// A key that has expired before `WATCH` must not count as changed when it is deleted later. So it is deleted
-/// first, in a transaction of its own.
+/// Deletes the expired keys of a `WATCH` first, in a transaction of its own. A key that has expired before
+/// `WATCH` must not count as changed when it is deleted later.
 fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
     if !is_watch(unit) {
         return Ok(());

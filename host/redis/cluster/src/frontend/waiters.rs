@@ -23,7 +23,7 @@ use super::route::SHARED_BYTES_MAX;
 /// A group takes no further member once it has this many units, or bytes of arguments.
 const UNITS_MAX: usize = 256;
 const BYTES_MAX: usize = 1 << 20;
-/// The same for the keys of a mixed group. One outside write to any of them aborts it.
+/// The maximum number of keys of a mixed group. One outside write to any of them aborts it.
 const MIXED_KEYS_MAX: usize = 256;
 /// How many of the oldest waiters a leader considers.
 const CANDIDATES_MAX: usize = 1024;
@@ -34,10 +34,10 @@ const REGIONS_MAX: usize = 4096;
 /// The units of one client that take the transaction route together.
 pub(super) struct Member {
     pub(super) client: ClientRef,
-    /// Empty once they have replies.
+    /// The units to run. Empty once they have replies.
     pub(super) units: Vec<Pending>,
     pub(super) keys: Vec<SpaceKey>,
-    /// See [`Frontend::mixable_regions`].
+    /// The regions of the keys, if the member may join a mixed group: see [`Frontend::mixable_regions`].
     pub(super) regions: Option<BTreeSet<u64>>,
     /// The units are several single commands.
     pub(super) is_pipeline: bool,
@@ -45,7 +45,7 @@ pub(super) struct Member {
     pub(super) started: Instant,
 }
 
-/// A member, and the way back to its own task.
+/// A member, and the channel that hands it back to its own task.
 pub(super) type Waiter = (Member, oneshot::Sender<Member>);
 
 /// The result of [`Frontend::gather`].
@@ -73,7 +73,7 @@ impl Waiters {
         self.arrivals
     }
 
-    /// `None` if a group has taken the waiter.
+    /// Removes a waiter. Returns `None` if a group has taken it.
     pub(super) fn remove(&mut self, id: u64) -> Option<Waiter> {
         self.queue.remove(&id).map(|(waiter, _)| waiter)
     }

@@ -89,7 +89,7 @@ impl Missing {
     }
 }
 
-/// See the module.
+/// The row cache and read path of one transaction. See the module.
 pub(crate) struct Reader<N: Net> {
     client: Client<N>,
     /// The client's cluster, under the transaction's version of the shared state, and with its meter.
@@ -117,8 +117,8 @@ impl<N: BlockingNet> Reader<N> {
         self.client.wait(operation)
     }
 
-    /// As [`Reader::wait`], for an operation with many responses. It runs as a task, so this thread is woken
-    /// once.
+    /// Blocks like [`Reader::wait`], on an operation with many responses. It runs as a task, so this thread
+    /// is woken only once.
     pub(crate) fn wait_in_background<T: Send + 'static>(
         &self,
         operation: impl Future<Output = ClusterResult<T>> + Send + 'static,
@@ -186,7 +186,7 @@ impl<N: BlockingNet> Reader<N> {
         matches!(self.cache.lock().row(at, key), Some(Ok(row)) if row.version == 0 || row.deleted)
     }
 
-    /// As [`Reader::stored`], without tombstones.
+    /// Reads keys like [`Reader::stored`], but returns `None` for tombstones and absent keys.
     pub(crate) fn live(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         Ok(self
             .stored(at, keys)?

@@ -14,7 +14,7 @@ struct Covered {
 #[derive(Default)]
 pub(super) struct Ranges {
     rows: BTreeMap<Bytes, Value>,
-    /// By start key. They neither overlap nor touch.
+    /// The covered ranges by start key. They neither overlap nor touch.
     covered: BTreeMap<Bytes, Covered>,
 }
 

@@ -42,13 +42,14 @@ impl Trial {
         self.first_miss.is_some()
     }
 
+    /// Records a cache hit, which may be the read that the previous trial missed first.
     pub(super) fn hit(&mut self, key: &Bytes) {
         if self.expected.as_ref() == Some(key) {
             self.expected = None;
         }
     }
 
-    /// As [`Trial::hit`] for a scan, whose pages end at other keys in each trial.
+    /// Records a cache hit like [`Trial::hit`], for a scan, whose pages end at other keys in each trial.
     pub(super) fn hit_span(&mut self, span: &Span) {
         if self.expected.as_ref().is_some_and(|expected| (&span.start..=&span.end).contains(&expected)) {
             self.expected = None;
@@ -60,6 +61,7 @@ impl Trial {
         if is_large && !self.has_guessed() {
             return Ok(false);
         }
+        // Stop guessing if this trial has not repeated the first miss of the previous one (rule 2).
         self.is_on &= self.expected.is_none();
         if self.guessed_bytes >= GUESSED_BYTES_MAX {
             return Err(Error::WouldBlock);

@@ -50,7 +50,7 @@ struct ProgramState {
 pub(crate) struct Region {
     state: Arc<Mutex<ProgramState>>,
     layout: Arc<Layout>,
-    /// The request's time, as a timestamp, and wall time minus cluster time.
+    /// The request's time, as a timestamp. `clock_offset_ms` is wall time minus cluster time.
     timestamp: u64,
     clock_offset_ms: i64,
 }
@@ -143,6 +143,7 @@ fn read(rows: &mut CoprocessorRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>
     keys.iter().map(|key| rows.get(key).map_err(|NeedsTransaction| Error::Conflict)).collect()
 }
 
+/// Returns `table`, or fails if a coprocessor request may not access it (rule 2).
 const fn reach(table: Table) -> Access<Table> {
     if matches!(table, Table::System) { Err(NeedsTransaction) } else { Ok(table) }
 }

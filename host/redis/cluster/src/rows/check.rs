@@ -46,7 +46,7 @@ async fn counters_at<N: Net>(cluster: &Cluster<N>, at: u64) -> nokv_client::Resu
     Ok(Some(Counters { totals: std::array::from_fn(|space| sum(&regions, space as u8)), are_all_exact }))
 }
 
-/// As [`check()`], for tests: returns the faults as text.
+/// Runs [`check()`] for tests, and returns the faults as text.
 ///
 /// # Errors
 /// As [`check()`].
@@ -195,7 +195,8 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
         self.counters
     }
 
-    /// GC removes expired keys whatever snapshots are open, and subtracts them from the counters.
+    /// Returns whether the expiries of `space` have changed since the snapshot. GC removes expired keys
+    /// whatever snapshots are open, and subtracts them from the counters.
     fn may_have_lost_expired(&self, space: u8) -> Result<bool> {
         let cluster = self.client.cluster();
         let now = self.client.wait(async { counters_at(cluster, cluster.timestamps(1).await?).await })?;

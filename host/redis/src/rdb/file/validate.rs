@@ -8,7 +8,7 @@ use super::{Checked, FileReader, Key, Outcome, Record, Trouble};
 use crate::fail::{Answer, Fail};
 use crate::rdb::rules;
 
-/// Logs name the public module.
+/// The log target, which names the public module.
 const LOG_TARGET: &str = "nokv_redis::rdb::file";
 
 /// Validates a whole file, including that its supported keys can be stored.
@@ -19,7 +19,7 @@ pub fn check(input: impl Read) -> Outcome<Checked> {
     check_with(input, &mut |_| Ok(()))
 }
 
-/// As [`check`]; `accept` sees each record, and may refuse it.
+/// Validates a file like [`check`], and passes each record to `accept`, which may refuse it.
 ///
 /// # Errors
 /// As [`check`], or the error of `accept`.
@@ -27,7 +27,7 @@ pub fn check_with(mut input: impl Read, accept: &mut dyn FnMut(&Record) -> Answe
     check_records(&mut input, accept)
 }
 
-/// Not generic, so that the decoders are compiled once.
+/// Does the work of `check_with`. Not generic, so that the decoders are compiled once.
 fn check_records(input: &mut dyn Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
     let mut reader = FileReader::new(input)?;
     let mut checked = Checked::default();

@@ -35,7 +35,7 @@ use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
 const BUFFER_BYTES: usize = 256 << 10;
-/// A dump starts with fewer fields about itself.
+/// The number of leading aux fields that `is_own_dump` reads. A dump starts with fewer.
 const ABOUT_FIELDS_MAX: usize = 16;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
@@ -156,7 +156,8 @@ pub(crate) fn wanted_by(backend: &dyn Backend, config: &Config) -> Answer<Option
     Ok(name)
 }
 
-/// Redis and Valkey write the field `used-mem` into every dump that has a time. NoKV does not.
+/// Returns whether NoKV wrote this dump. Redis and Valkey write the field `used-mem` into every dump that has
+/// a time. NoKV does not.
 fn is_own_dump(path: &Path) -> bool {
     let Some(mut reader) = open(path).ok().and_then(|input| FileReader::new(input).ok()) else {
         return false;
@@ -266,7 +267,7 @@ pub(crate) fn fill_from_aof(
     Ok((Keyspace::open(backend, now)?, replayed.loaded))
 }
 
-/// Step b.
+/// Empties the database, and records the file that is being loaded (step b).
 fn begin_load(
     backend: Arc<dyn Backend>,
     name: &str,
@@ -284,7 +285,8 @@ fn begin_load(
     Ok(keys)
 }
 
-/// Steps d and e. `known` is the fingerprint of the dump that the database has seen.
+/// Marks the load as complete, and syncs (steps d and e). `known` is the fingerprint of the dump that the
+/// database has seen.
 fn end_load(
     keys: &mut Keyspace,
     now: u64,

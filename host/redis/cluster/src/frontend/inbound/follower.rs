@@ -28,7 +28,8 @@ use crate::services::{Loader, Releases};
 
 const LOG_TARGET: &str = "nokv_redis::cluster::inbound::follower";
 
-/// See the module.
+/// The task that competes for the writer's lease, and follows the master while it holds the lease. See the
+/// module.
 pub(in crate::frontend) struct Follower {
     pub(in crate::frontend) task: Task,
 }
@@ -59,7 +60,7 @@ impl Follower {
         done.map_err(|error| Fail::text(format!("ERR {error}")))?
     }
 
-    /// Runs as long as the server.
+    /// Takes part in following the master whenever the cluster is a replica. Runs as long as the server.
     pub(crate) async fn run(self) {
         let changed = self.task.server().state.replication.changed.clone();
         loop {
@@ -72,6 +73,7 @@ impl Follower {
         }
     }
 
+    /// Polls the lease, and follows the master whenever this gateway gets it.
     async fn stand_by(&self) -> Infallible {
         let mut watch = Watch::default();
         let mut pause = Pause::NONE;
@@ -397,7 +399,7 @@ async fn keep_alive<T>(wire: &mut Wire, work: impl Future<Output = T>) -> T {
     }
 }
 
-/// Reads what has arrived, up to a batch.
+/// Reads the input that has already arrived, up to the size of a batch. Does not wait.
 fn read_ready(wire: &mut Wire) {
     if wire.input.is_empty() {
         wire.input.shrink_to(2 * BATCH_BYTES);

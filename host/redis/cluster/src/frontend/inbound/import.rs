@@ -99,7 +99,8 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// An import stores no role, so older nodes do not matter.
+/// Checks that all gateways respect the writer's lease. An import stores no role, so older nodes do not
+/// matter.
 fn check_gateways(cluster: &dyn Router) -> Answer<()> {
     match cluster.bus().releases() {
         Releases::OlderNodes => Ok(()),

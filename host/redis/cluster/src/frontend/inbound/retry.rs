@@ -23,7 +23,7 @@ pub(super) fn is_transient(fail: &Fail) -> bool {
     }
 }
 
-/// See the module.
+/// The retry policy of a writer, with its latest failure and its cancellation flag.
 pub(super) struct Retry {
     /// Waits before the next attempt. Returns false if there must be none.
     wait: Box<dyn Fn(bool) -> bool + Send + Sync>,
@@ -33,7 +33,8 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// `wait` is told whether the failure is the first one since the last progress.
+    /// Creates a policy that calls `wait` before each retry. Its argument says whether the failure is the
+    /// first one since the last progress.
     pub(super) fn new(wait: impl Fn(bool) -> bool + Send + Sync + 'static) -> Self {
         Self { wait: Box::new(wait), cause: Mutex::default(), is_cancelled: AtomicBool::new(false) }
     }
@@ -76,7 +77,7 @@ impl Retry {
         }
     }
 
-    /// As [`Retry::run`], for a step that reads a dump.
+    /// Retries a step that reads a dump, like [`Retry::run`]. An error in the dump itself is not retried.
     pub(super) fn run_on_dump(&self, mut step: impl FnMut() -> Outcome<()>) -> Outcome<()> {
         self.run(|| match step() {
             Err(Trouble::Taker(fail)) => Err(fail),

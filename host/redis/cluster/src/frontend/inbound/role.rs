@@ -40,12 +40,12 @@ pub(super) const fn check_releases(releases: Releases) -> Answer<()> {
     }))
 }
 
-/// The row that says that the cluster has followed `master`.
+/// Returns the key of the row that records that the cluster has followed `master`.
 fn followed_key((host, port): &(String, u16)) -> Vec<u8> {
     format!("replicaof/{host} {port}").into_bytes()
 }
 
-/// `REPLICAOF host port`. Returns whether the cluster follows that master already.
+/// Runs `REPLICAOF host port`. Returns whether the cluster follows that master already.
 pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16), releases: Releases) -> Answer<bool> {
     let rows = Rows::read(call.keys.txn())?;
     if rows.role.as_ref().is_some_and(|role| role.master == master) {
@@ -57,7 +57,7 @@ pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16), releases: Relea
     Ok(false)
 }
 
-/// `REPLICAOF NO ONE`; with `is_forced`, `REPLICAOF ABORT SYNC`.
+/// Runs `REPLICAOF NO ONE`, or `REPLICAOF ABORT SYNC` if `is_forced` is set.
 pub(crate) fn stop(call: &mut Call<'_>, is_forced: bool) -> Answer<()> {
     let rows = Rows::read(call.keys.txn())?;
     if !is_forced && rows.role.as_ref().is_some_and(|role| role.is_partial) {

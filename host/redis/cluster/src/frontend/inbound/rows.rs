@@ -34,7 +34,7 @@ const POLLS_MAX: u32 = 10;
 
 const LINKS: [LinkState; 4] = [LinkState::Down, LinkState::Connecting, LinkState::Syncing, LinkState::Up];
 
-/// The cluster follows a master.
+/// The replica role of a cluster, which is stored while it follows a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Role {
     pub(super) master: (String, u16),
@@ -109,6 +109,7 @@ impl Status {
 pub(super) struct Rows {
     pub(super) role: Option<Role>,
     pub(super) lease: Option<Lease>,
+    /// The writer's heartbeat: the snapshot timestamp of the transaction that last stored the status.
     beat: u64,
     pub(super) status: Status,
     pub(super) position: Option<Followed>,
@@ -157,7 +158,7 @@ impl Rows {
         }
     }
 
-    /// Stores the position of the keys. Without one they are partial.
+    /// Stores the data's position in the master's stream. `None` marks the data as partial.
     pub(super) fn set_position(&self, txn: &mut Txn, position: Option<&Followed>) {
         require(txn, &[SYSTEM_MASTER]);
         match position {
@@ -256,7 +257,7 @@ pub(super) fn release(
     Ok(released?.0)
 }
 
-/// Steps d and f of the crash table. All gateways know the result afterwards.
+/// Stores or deletes the position, and announces that to all gateways: steps d and f of the crash table.
 pub(super) fn announce_position(loader: &Arc<dyn Loader>, position: Option<&Followed>) -> Answer<()> {
     let ((), version) = transact(loader.clone(), |txn, rows| {
         rows.set_position(txn, position);
@@ -292,7 +293,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Call it every [`POLL_MS`].
+    /// Records a poll, and returns whether the lease is free or has expired. Call it every [`POLL_MS`].
     pub(super) fn is_free(&mut self, rows: &Rows) -> bool {
         self.polls = if rows.has_lease_of(&self.last) { self.polls.saturating_add(1) } else { 0 };
         self.last = rows.clone();

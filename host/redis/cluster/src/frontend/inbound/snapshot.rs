@@ -23,7 +23,7 @@ use crate::services::Loader;
 const LOG_TARGET: &str = "nokv_redis::cluster::inbound::snapshot";
 
 const BUFFER_BYTES: usize = 256 << 10;
-/// How far names are read ahead: one batch of the load.
+/// The read-ahead limit in keys, and below in bytes. It covers one batch of the load.
 const AHEAD_KEYS: usize = 2048;
 const AHEAD_BYTES: u64 = 1 << 20;
 
@@ -96,8 +96,8 @@ pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()
     Ok(())
 }
 
-/// A second reader of a dump. It fetches the keys of each batch in one round, which the load would read one
-/// by one.
+/// A second reader of a dump, which prefetches the keys of each batch in one round trip. The load would read
+/// them one by one.
 struct ReadAhead<R> {
     reader: Option<FileReader<R>>,
     /// The end offset, the database and the name of the next keys.

@@ -53,7 +53,7 @@ pub(super) struct Decoder {
     parser: Parser,
     open: Unit,
     in_multi: bool,
-    /// `nokv-skip-unsupported`.
+    /// The setting `nokv-skip-unsupported`.
     pub(super) skips: bool,
     skipper: Skipper,
 }
@@ -118,13 +118,13 @@ pub(super) struct Context {
     pub(super) history: [u8; 40],
     pub(super) settings: Settings,
     pub(super) listened: Class,
-    /// `nokv-skip-unsupported`.
+    /// The setting `nokv-skip-unsupported`.
     pub(super) skips: bool,
 }
 
 /// The result of a commit.
 pub(super) struct Applied {
-    /// The number of units, from the first one on.
+    /// The number of units that were applied, counted from the first one.
     pub(super) units: usize,
     pub(super) position: Followed,
     pub(super) effects: Effects,
@@ -189,7 +189,7 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     mark_changes(&mut keys);
     let changes_state = keys.txn().changes().has_written(Table::System, GUARD);
 
-    // A commit with an unknown outcome would discard them.
+    // Take the effects first, because a commit with an unknown outcome would discard them.
     let effects = std::mem::take(keys.effects());
     let commit = match committed(keys.commit()) {
         Ok(commit) => {
@@ -224,8 +224,8 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     Ok(Applied { units: units.len(), position, effects, commit: commit? })
 }
 
-/// A server of its own for one batch, because a master also sends server commands, such as `SWAPDB` and
-/// `FUNCTION`.
+/// A private server state that runs one batch. It is needed because a master also sends server commands, such
+/// as `SWAPDB` and `FUNCTION`.
 struct Runner<'c> {
     state: State,
     client: ClientRef,

@@ -28,11 +28,13 @@ const ELECTION_MS: u64 = 200;
 /// The pause between two measurements, unless a gateway asks for the size.
 const PAUSE_MS: u64 = 250;
 const RETRY_MS: u64 = 1000;
+/// The pause before the regions' counters are requested again, after they were not available.
 const COUNTERS_RETRY_MS: u64 = 10_000;
 /// Eviction frees this fraction of `maxmemory` more than necessary, so that commands seldom wait for it.
 const SLACK_PARTS: u64 = 32;
 const SLACK_BYTES_MAX: u64 = 16 << 20;
-/// The keys of the first transaction, and of any.
+/// The maximum number of keys that the first transaction evicts. It doubles with each success, up to
+/// `KEYS_MAX`.
 const FIRST_KEYS: u64 = 16;
 const KEYS_MAX: u64 = 512;
 /// After this many transactions in a row whose keys could not be evicted, the data counts as full.
@@ -48,7 +50,7 @@ pub(super) const WORKER_FAILED: Fail = Fail::of("ERR a worker ended early");
 /// What the task shares with its gateway.
 pub(super) struct Evictor {
     pub(super) id: u64,
-    /// The size is wanted, or the task may have to end.
+    /// Wakes the task when a gateway wants the size, or when the task may have to end.
     pub(super) wake: Notify,
     pub(super) poll: RefCell<Poll>,
 }
@@ -74,7 +76,7 @@ struct Progress {
     rescan_ms: u64,
     /// The counters were not available, and are not asked for until this time.
     counters_ms: u64,
-    /// The changes after that timestamp.
+    /// The feed of the changes after `measured`.
     feed: Option<Box<dyn KeyFeed>>,
     /// The limit was exceeded, and the slack is not free yet.
     is_evicting: bool,
@@ -82,6 +84,7 @@ struct Progress {
     /// The most keys for the next transaction, and the mean size of those of the last one.
     keys_max: u64,
     key_bytes: u64,
+    /// The number of transactions in a row that could evict none of their keys.
     misses: u32,
 }
 

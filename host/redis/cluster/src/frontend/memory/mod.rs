@@ -38,8 +38,8 @@ pub(super) use self::victims::coldness;
 
 /// The evictor sends a signal at least this often.
 const HEARTBEAT_MS: u64 = 500;
-/// Without a signal for this long it counts as dead. Without a newer size for this long, commands do not wait
-/// for one.
+/// An evictor that sends no signal for this long counts as dead. Without a newer size for this long, commands
+/// do not wait for one.
 const SILENT_MS: u64 = 3000;
 /// How long a command waits for a current size, or for eviction.
 const WAIT_MS: u64 = 2000;
@@ -67,7 +67,7 @@ pub(super) struct Size {
 }
 
 impl Size {
-    /// The evictor with the lowest rank stays.
+    /// Returns the evictor's rank in an election. The one with the lowest rank stays.
     const fn rank(&self) -> (bool, u64) {
         (self.at == 0, self.evictor)
     }
@@ -85,15 +85,15 @@ struct MaxMemory {
 pub(super) struct Memory {
     /// `maxmemory` and its policy, as last seen.
     settings: MaxMemory,
-    /// They have changed since the last current size.
+    /// Whether the settings have changed since the last current size.
     is_outdated: bool,
     size: Size,
     /// When the last signal of an evictor was sent or heard, and when the size last advanced.
     signal_ms: Option<u64>,
     progress_ms: u64,
     advanced: Rc<Notify>,
-    /// The bytes that this gateway has ever admitted: in all, until the last size arrived, and those that the
-    /// size includes.
+    /// The total bytes that this gateway has admitted. `admitted_before` is that total when the last size
+    /// arrived, and `included` is the part that the size includes.
     admitted: u64,
     admitted_before: u64,
     included: u64,
@@ -118,7 +118,8 @@ impl Memory {
         self.advanced.notify_waiters();
     }
 
-    /// Returns whether a command has to wait that follows `more` bytes, which are not admitted yet.
+    /// Returns whether a command must wait for a current size. `more` is the bytes of earlier commands that
+    /// are not admitted yet.
     const fn must_wait(&self, more: u64, now_ms: u64) -> bool {
         let Size { bytes, freed, limit, is_full, .. } = self.size;
         let added = (self.admitted - self.included + more) * (self.other_gateways + 1);

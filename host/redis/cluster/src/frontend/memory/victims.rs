@@ -1,9 +1,9 @@
 //! Chooses the keys to evict on a cluster.
 //!
-//! The evictor walks over the keys round and round, as an embedded server does, and samples
-//! `maxmemory-samples` keys for each victim. Every gateway records the uses of its own clients, so the
-//! evictor asks all of them about its candidates. A key is as warm as at the gateway that has used it most.
-//! Cold keys that were not needed stay in a pool, so that a stretch of warm keys is passed over.
+//! The evictor scans the keys cyclically, as an embedded server does, and samples `maxmemory-samples` keys
+//! for each victim. Every gateway records the uses of its own clients, so the evictor asks all of them about
+//! its candidates. A key is as warm as at the gateway that has used it most. Cold keys that were not needed
+//! stay in a pool, so that a stretch of warm keys is passed over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub(super) struct Victims {
     policy: Policy,
     /// The space and the row at which the next sample begins.
     position: SpaceKey,
-    /// The coldest first.
+    /// The candidates left over from earlier samples, coldest first.
     pool: Vec<Candidate>,
 }
 
@@ -149,7 +149,8 @@ pub(in crate::frontend) fn coldness(server: &mut Server, keys: &[SpaceKey]) -> V
 }
 
 impl Task {
-    /// Returns up to `wanted` keys, the best victim first. None means that the policy allows none.
+    /// Returns up to `wanted` keys, the best victim first. An empty result means that the policy allows no
+    /// eviction.
     pub(super) async fn choose_victims(
         &self,
         evictor: &Evictor,
@@ -198,7 +199,7 @@ impl Task {
         Ok(ranked.into_iter().map(|(_, key)| key).collect())
     }
 
-    /// The coldness of keys at all gateways that answer in time.
+    /// Pairs each key with its lowest coldness among this gateway and the others that answer in time.
     async fn rank(&self, evictor: &Evictor, keys: Vec<SpaceKey>) -> Vec<Candidate> {
         let id = evictor.poll.borrow().id.wrapping_add(1);
         let poll = Poll { coldness: coldness(&mut self.server(), &keys), ..Poll::new(id) };

@@ -53,7 +53,7 @@ impl Frontend {
         self.peers.borrow_mut().caches.announced = if is_on && is_sent { self.last_request() } else { 0 };
     }
 
-    /// Repeats the announcement among all counts.
+    /// Repeats the announcement that this gateway tracks, as part of a full resend of its counts.
     pub(super) fn repeat_tracking(&self) {
         if self.change_log.borrow().is_some() {
             self.send_query(&[TRACKING, &[1]], true);

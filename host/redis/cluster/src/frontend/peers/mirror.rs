@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nokv_redis::internal::{Subscribers, Subscription};
 
-/// The memory of an entry. Its name is stored here and in the sums.
+/// Estimates the memory of an entry. Its name is stored twice: here and in the sums.
 pub(super) fn bytes_of((_, name): &Subscription) -> usize {
     128 + 2 * name.len()
 }
@@ -23,7 +23,7 @@ pub(super) struct Mirror {
     pub(super) bytes: usize,
     /// The first and last of the requests that have arrived without a gap.
     received: RequestRange,
-    /// No change of the counts was missed.
+    /// Whether no change of the counts was missed.
     pub(super) is_complete: bool,
 }
 

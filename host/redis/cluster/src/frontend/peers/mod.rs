@@ -35,7 +35,7 @@ pub(super) const PEER_WAIT_MS: u64 = 1000;
 const REPAIR_MS: u64 = 1000;
 /// A gateway's first messages may overtake its member info by this long.
 const UNLISTED_MS: u64 = 2000;
-/// The bus admits no more members.
+/// The maximum number of peers. The bus admits no more members.
 const PEERS_MAX: usize = 1024;
 /// The memory limit for the counts of all peers, and that for the answers that are being gathered.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -49,11 +49,11 @@ const ANSWER_BYTES_MAX: usize = 7 << 20;
 struct Link {
     mirror: Mirror,
     created_ms: u64,
-    /// The last request that it has answered.
+    /// The last request of this gateway that the peer has answered.
     answered: u64,
-    /// It is not waited for until it has answered this request.
+    /// The peer is not waited for until it has answered this request.
     overdue: u64,
-    /// Its last request that said that its clients track, or 0.
+    /// The peer's last request that said that its clients track keys, or 0.
     tracks_since: u64,
 }
 
@@ -121,6 +121,7 @@ impl Frontend {
         sends
     }
 
+    /// Sends a query that changes state at the peers, without collecting the answers.
     pub(super) fn order_peers(&self, query: &[&[u8]]) {
         self.send_query(query, true);
     }
@@ -226,7 +227,8 @@ impl Frontend {
         self.link_peers(state, listed);
     }
 
-    /// Makes up for lost messages.
+    /// Recovers from lost messages: asks for missing counts, resends its own, and probes peers that owe
+    /// answers.
     pub(super) fn repair_peers(&self, state: &State) {
         let mut peers = self.peers.borrow_mut();
         let now_ms = self.router.now_ms();

@@ -93,7 +93,8 @@ impl Task {
         }
     }
 
-    /// The answers that arrive within `wait_ms`, or `None` if the query was not sent.
+    /// Sends a query to the peers. Returns the answers that arrive within `wait_ms`, or `None` if the query
+    /// was not sent.
     pub(super) async fn ask_peers(&self, query: &[&[u8]], wait_ms: u64) -> Option<Vec<String>> {
         if !self.send_query(query, false) {
             return None;

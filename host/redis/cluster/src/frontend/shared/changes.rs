@@ -84,8 +84,8 @@ impl SharedState {
         }
     }
 
-    /// Before a change: shows the users and settings of the transaction's snapshot, and makes the transaction
-    /// conflict with any other change.
+    /// Prepares a change: applies the users and settings of the transaction's snapshot, and makes the
+    /// transaction conflict with any other change.
     pub(crate) fn stage(&mut self, call: &mut Call<'_>) -> Answer<()> {
         if self.staged.is_some() {
             return Ok(());

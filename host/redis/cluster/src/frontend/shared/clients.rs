@@ -53,8 +53,8 @@ impl Frontend {
     }
 
     /// Gives clients the new rules of their users. Disconnects those whose user was deleted, even if
-    /// `recreated`, and subscribers that have lost a channel. `was_open`: the default user needed no password
-    /// before.
+    /// `recreated`, and subscribers that have lost a channel. `was_open` says that the default user needed no
+    /// password before.
     pub(super) fn update_clients(&self, state: &mut State, recreated: &BTreeSet<String>, was_open: bool) {
         let is_closed_now = was_open && state.acl.at_start().is_none();
         let unverified_from = if is_closed_now { self.shared.borrow().unverified_from } else { None };

@@ -56,6 +56,7 @@ pub(super) use self::clients::restore_login;
 pub use self::rows::SharedRow;
 pub(super) use self::scripts::store_script;
 
+/// The key of the row that every change writes. Its commit timestamp is the version of the shared state.
 pub(super) const GUARD: &[u8] = b"shared";
 /// How often a gateway with requests reads the rows without having heard of a new version.
 const POLL_MS: u64 = 1000;
@@ -117,7 +118,8 @@ struct Snapshot {
     changed: Option<StoredState>,
 }
 
-/// `known_guard` also says whether a restore was unfinished.
+/// Reads the shared state. Skips the libraries and rows if `known_guard` is still current: it holds the
+/// guard's version, and whether a restore was unfinished.
 fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<(u64, bool)>) -> Answer<Snapshot> {
     transaction.prefetch(Table::System, &[GUARD, SYSTEM_SPACES, SharedRow::RESTORING]);
     let is_restoring = transaction.get(Table::System, SharedRow::RESTORING)?.is_some();
@@ -206,7 +208,7 @@ impl Task {
             && load.run_briefly(self, LOAD_WAIT_MS, Self::load_shared_state).await
     }
 
-    /// After a commit that has changed the shared state: makes it hold at all gateways.
+    /// Announces a commit that has changed the shared state, so that the change holds at all gateways.
     pub(super) async fn announce_changes(
         &self,
         keys: &mut Keyspace,
@@ -250,8 +252,8 @@ impl Task {
         Ok(())
     }
 
-    /// At the start, after the first load: records that this gateway's files own the stored users that they
-    /// define too. Otherwise deleting such a user from the files would bring the stored one back.
+    /// Records that this gateway's files own the stored users that they define too. Runs at startup, after
+    /// the first load. Otherwise deleting such a user from the files would bring the stored one back.
     pub(super) async fn claim_users(&self) -> Answer<()> {
         let deadline_ms = self.deadline();
         while self.with_shared_state(|shared| shared.own.unclaimed(&shared.rows).next().is_some()) {

@@ -17,7 +17,7 @@
 use nokv_redis::acl::User;
 use nokv_redis::acl::user::Hash;
 
-/// As a bound on the start of gateways: all of them.
+/// The bound on start timestamps that includes every gateway.
 pub(super) const ALWAYS: u64 = u64::MAX;
 /// Stands for `nopass` among revoked passwords.
 const NO_PASSWORD: Hash = [0; 32];
@@ -25,7 +25,7 @@ const NO_PASSWORD: Hash = [0; 32];
 const DEFINITIONS_MAX: usize = 64;
 const REVOKED_MAX: usize = 256;
 
-/// What the last command has left of a user.
+/// The state in which the last command has left a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
     Allowed,
@@ -38,7 +38,8 @@ enum Status {
 pub(super) struct Ownership {
     /// A gateway whose files lack the user has it only if it started up to this timestamp.
     pub(super) visible_until: u64,
-    /// When a command last switched it on. That overrides `off` in the files of gateways that were running.
+    /// The timestamp at which a command last switched the user on. That overrides `off` in the files of
+    /// gateways that were running.
     enabled_at: u64,
     status: Status,
     /// The definitions in files that the stored one replaces, each at the gateways that started up to a
@@ -74,7 +75,7 @@ impl Ownership {
         row
     }
 
-    /// A damaged row keeps the user out everywhere, until a command defines it again.
+    /// Decodes a row. A corrupt row locks the user out everywhere, until a command defines it again.
     pub(super) fn decode(row: &[u8]) -> Self {
         Self::parse(row).unwrap_or_else(|| Self { visible_until: 0, status: Status::Off, ..Self::default() })
     }
@@ -107,7 +108,8 @@ impl Ownership {
         started > self.enabled_at
     }
 
-    /// A definition from a file, without what commands have taken away.
+    /// Returns a definition from a file without what commands have revoked, or `None` if the user was
+    /// deleted.
     pub(super) fn restrict(&self, mut user: User) -> Option<User> {
         user.passwords.retain(|password| !self.revoked.contains(password));
         user.takes_any_password &= !self.revoked.contains(&NO_PASSWORD);
@@ -128,7 +130,8 @@ impl Ownership {
         self.status = Status::Off;
     }
 
-    /// From the timestamp `now` on, a gateway that starts has only what its files define.
+    /// Hands the user to the files: a gateway that starts after the timestamp `now` has only what its files
+    /// define.
     pub(super) fn hand_to_files(&mut self, now: u64) {
         self.visible_until = now;
         for (_, until) in &mut self.replaced {

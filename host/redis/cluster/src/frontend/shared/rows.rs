@@ -46,16 +46,16 @@ const OWNER: &[u8] = b"shared/owner/";
 const SETTING: &[u8] = b"shared/setting/";
 const ADOPTED: &[u8] = b"shared/adopted/";
 
-/// What a row of the system table is to a restore.
+/// The kinds of system table rows that a restore treats specially.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SharedRow<'a> {
     /// A part of the user with this name.
     User(&'a [u8]),
-    /// It decides whether a gateway's own definition applies.
+    /// A row that decides whether a gateway's own definition applies.
     Adopted,
     /// A setting.
     Setting,
-    /// Its commit timestamp is the version of the shared state.
+    /// The guard row, whose commit timestamp is the version of the shared state.
     Guard,
 }
 
@@ -65,7 +65,8 @@ impl<'a> SharedRow<'a> {
     /// A new value under this key disconnects the clients of the default user.
     pub const DEFAULT_CREATED: &'static [u8] = b"shared/created/default";
 
-    /// This row exists during a restore. It is read beside the guard, so it needs no change of that.
+    /// The key of a row that exists during a restore. Gateways read it together with the guard, so writing it
+    /// needs no change of the guard.
     pub const RESTORING: &'static [u8] = b"restoring";
 
     /// Returns whether a row holds scripts or functions, which clients load when they connect.
@@ -83,7 +84,7 @@ impl<'a> SharedRow<'a> {
         decode_user(DEFAULT, definition).is_ok_and(|user| is_open(&user))
     }
 
-    /// Returns `None` for any other row.
+    /// Classifies a row by its key. Returns `None` if it is of none of these kinds.
     pub fn of(key: &'a [u8]) -> Option<Self> {
         match key {
             Self::GUARD => Some(Self::Guard),

@@ -35,10 +35,11 @@ const END: &[u8] = b"script0";
 /// A gateway writes the note of a script that is in use once in each period.
 const PERIOD_MS: u64 = 12 * 3_600_000;
 const NOTE_MS: u64 = 2 * PERIOD_MS;
-/// What a gateway writes in one period. Further scripts, and larger ones, stay in its own cache.
+/// The most bytes of notes that a gateway writes in one period. Further scripts, and those above
+/// `TEXT_BYTES_MAX`, stay in its own cache.
 const PERIOD_BYTES_MAX: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// What a note counts beside its text. This limits their number too.
+/// The overhead that a note counts in addition to its text. This limits the number of notes too.
 const NOTE_BYTES: usize = 1024;
 const NOTES_AT_ONCE: usize = 4;
 const NOTE_WAIT_MS: u64 = 1000;
@@ -75,7 +76,7 @@ impl Notes {
 }
 
 impl SharedState {
-    /// `SCRIPT FLUSH`.
+    /// Runs `SCRIPT FLUSH`: deletes the stored scripts and starts a new epoch.
     pub(crate) fn delete_scripts(&mut self, call: &mut Call<'_>) -> Answer<()> {
         self.stage(call)?;
         let epoch = call.keys.txn().since().to_be_bytes().to_vec();
@@ -197,7 +198,8 @@ impl Task {
         true
     }
 
-    /// After a failure the notes stay queued, for the next unit that uses one of the scripts.
+    /// Writes the queued notes. After a failure they stay queued, for the next unit that uses one of the
+    /// scripts.
     async fn write_notes(self) -> Answer<()> {
         let (epoch, queued) =
             self.with_shared_state(|shared| (shared.script_epoch(), shared.notes.queued.clone()));
@@ -217,7 +219,7 @@ impl Task {
     }
 }
 
-/// `SCRIPT LOAD`.
+/// Stores a script for `SCRIPT LOAD`.
 pub(crate) fn store_script(call: &mut Call<'_>, text: &[u8]) {
     call.keys.txn().set(Table::System, &row_key(&name_of(text)), text.to_vec());
 }
