@@ -136,7 +136,7 @@ impl Bench {
         self.client.borrow_mut().protocol = protocol;
     }
 
-    /// Lines `> command`, each followed by the reply that it must have.
+    /// Runs the lines `> command` of a script, and asserts that each gets the reply on the next line.
     pub fn script(&mut self, script: &str) {
         let mut got = String::new();
         let mut wanted = String::new();

@@ -20,7 +20,7 @@ pub struct UnitBatch<U = Unit> {
     pub writes: bool,
     /// Report the keys that transactions and scripts write, because clients may be blocked on them.
     pub reports_writes: bool,
-    /// The total size of the replies that the gateway has room for; 0 for any.
+    /// The limit on the total size of the replies, which the gateway has memory for; 0 for no limit.
     pub reply_bytes_max: usize,
 }
 

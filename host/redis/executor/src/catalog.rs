@@ -167,7 +167,7 @@ impl Catalog {
         self.resolve_found(command, args)
     }
 
-    /// As [`Catalog::resolve`], given the top-level command of `args`.
+    /// Resolves `args` like [`Catalog::resolve`], given their top-level command.
     pub(crate) fn resolve_found<'c>(&'c self, command: &'c Spec, args: &[&[u8]]) -> Answer<&'c Spec> {
         if command.subcommands == 0 || args.len() < 2 {
             return if command.takes(args.len()) { Ok(command) } else { Err(Fail::arity(command.name)) };

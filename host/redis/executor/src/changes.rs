@@ -4,7 +4,8 @@
 
 use crate::resp::reply::Reply;
 
-/// The changes of a command that has written a key, and whose handler has reported no number.
+/// Returns the number of changes of a command that has written a key, and whose handler has reported no
+/// number.
 pub(crate) fn of_write(command: &str, args: &[&[u8]], reply: &Reply) -> u64 {
     let words = args.len() as u64;
     let replied = if let Reply::Int(count) = reply { u64::try_from(*count).unwrap_or(0) } else { 0 };

@@ -33,7 +33,7 @@ use crate::store::keyspace::Keyspace;
 const COMMAND_EFFORT: usize = 512;
 const ARG_EFFORT: usize = 128;
 
-/// Abandons an attempt, so that the unit takes another route.
+/// The error that abandons an attempt, so that the unit takes another route.
 pub const WOULD_BLOCK: Fail = Fail::Store(Error::WouldBlock);
 
 /// The error when `maxmemory` is exceeded and nothing can be evicted.

@@ -50,15 +50,16 @@ pub struct Audited {
 pub struct Journal {
     /// Record every command for `MONITOR`.
     pub is_monitored: bool,
-    /// Measure commands, and record those that take this long. `None` at a leader, which reads no clock.
+    /// The duration from which a command is recorded as slow. With `None`, commands are not timed, as at a
+    /// leader, which reads no clock.
     pub slow_from: Option<Duration>,
     pub calls: Vec<(&'static Spec, Calls)>,
     pub errors: Vec<(String, u64)>,
     pub traces: Vec<Trace>,
     pub slow: Vec<(&'static Spec, Args, Duration)>,
     pub logs: Vec<(u8, String)>,
-    /// Includes the unit's own command. The server takes these records when it knows the result of the
-    /// commit.
+    /// The audit records, including that of the unit's own command. The server takes them when it knows the
+    /// result of the commit.
     pub audited: Vec<Audited>,
     bytes: usize,
 }
@@ -84,6 +85,7 @@ impl Journal {
         self.slow_from.is_some()
     }
 
+    /// Charges an item of `bytes` to the journal, and returns whether it is still within its size limit.
     const fn has_room(&mut self, bytes: usize) -> bool {
         self.bytes = self.bytes.saturating_add(ITEM_BYTES + bytes);
         self.bytes <= TEXT_BYTES_MAX

@@ -29,8 +29,9 @@ use crate::store::backend;
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
-/// The replies of a write batch are stored with its writes, for retries. The reads between two writes may add
-/// this many bytes, which costs about as much as the two rounds that ending the batch would take.
+/// The most reply bytes that the reads between two writes may add to a write batch. Its replies are stored
+/// with its writes, for retries. This size costs about as much as the two round trips that ending the batch
+/// would take.
 const STORED_READS_BYTES_MAX: usize = 16 << 10;
 /// After the last write, a read with a longer reply ends the batch, and is resent in a read-only one.
 const LAST_READ_BYTES_MAX: usize = 128;
@@ -74,7 +75,7 @@ impl Runner {
         }
     }
 
-    /// A new request begins: its batches share one budget.
+    /// Resets the budget for a new request, whose batches share it.
     pub const fn begin_request(&mut self) {
         self.slices = 0;
         self.report_bytes = 0;

@@ -159,7 +159,7 @@ impl Site<'_> {
         }
     }
 
-    /// `None` on a worker or leader, where scripts do not pause.
+    /// Returns where a paused script is kept. `None` on a worker or leader, where scripts do not pause.
     pub(crate) fn paused(&mut self) -> Option<Paused<'_>> {
         match self {
             Self::Server(server) => Some(server.paused()),
@@ -247,6 +247,8 @@ impl<'d> Detached<'d> {
         WOULD_BLOCK
     }
 
+    /// Counts the subscribers that a message reaches. `None` if the caller's lists do not tell, or a pattern
+    /// cannot be matched.
     fn count_subscribers(&self, to: Listeners, channel: &[u8]) -> Option<usize> {
         let audience = &self.caller.audience;
         let known = audience.channels.iter().find(|(kind, name, _)| *kind == to && name == channel);

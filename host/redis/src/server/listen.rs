@@ -51,7 +51,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a gateway that stops waits for its requests to the cluster, in all.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Lets a gateway that stops finish some work, unless the cluster does not answer.
+/// Waits during a gateway's shutdown while `is_running` holds, at most until `until`. Does not wait if the
+/// gateway is cut off from its cluster.
 async fn finish_in_flight(shared: &Shared, until: Instant, is_running: fn(&State) -> bool) {
     let waits = || {
         let server = shared.server.borrow();
@@ -148,7 +149,8 @@ impl Bound {
         self.host = host;
     }
 
-    /// Says that the caller runs `nokv-backup`, and keeps these lines of `INFO persistence` current.
+    /// Declares that the caller runs `nokv-backup`. The caller keeps `lines`, a part of `INFO persistence`,
+    /// current.
     #[doc(hidden)]
     pub fn report_backup(&mut self, lines: Arc<std::sync::Mutex<String>>) {
         self.backup = Some(lines);
@@ -160,7 +162,8 @@ impl Bound {
         self.standing = Some(standing);
     }
 
-    /// Resolves host names once, so that the addresses checked are the addresses bound.
+    /// Validates the settings. Resolves host names only once, so that the addresses checked are the addresses
+    /// bound.
     fn checked(config: &Config) -> io::Result<Checked> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
         let acl = Acl::new(config).map_err(wrong)?;
@@ -275,7 +278,8 @@ impl Bound {
         self.run_with(backend, connector, stop)
     }
 
-    /// As [`Bound::run`]. With the `connector` of a remote `backend`, the server is its gateway.
+    /// Serves `backend` like [`Bound::run`]. Given the `connector` of a remote `backend`, the server is its
+    /// gateway.
     ///
     /// # Errors
     /// [`ServeError`].
@@ -416,7 +420,7 @@ impl Bound {
             task.abort();
         }
         following.abort();
-        // Before the replicas are disconnected, which forgets how far each has come.
+        // Read this before the replicas are disconnected, which discards their acknowledged offsets.
         let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();

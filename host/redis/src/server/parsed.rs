@@ -7,21 +7,22 @@ use crate::commands::{Entry, Table};
 use crate::executor::Borrowed;
 use crate::resp::request::{Limits, Parser, ProtocolError};
 
+/// The capacity to which the list of argument ranges shrinks when requests are removed.
 const KEPT_PLACES_MAX: usize = 4096;
 
 /// A complete request.
 #[derive(Clone)]
 pub(super) struct Parsed {
-    /// Its place in the input.
+    /// The request's offset in the input.
     pub(super) start: usize,
     pub(super) len: usize,
-    /// Its part of [`Requests::places`].
+    /// The indexes of its arguments in [`Requests::places`].
     args: Range<usize>,
     /// `None` if the command is unknown, or has the wrong number of arguments.
     pub(super) entry: Option<&'static Entry>,
     /// It has failed in a shared commit, so it runs alone.
     pub(super) is_unbatched: bool,
-    /// A rehearsal has found no miss in it.
+    /// A rehearsal (a trial run) has found no cache miss in it.
     pub(super) is_warm: bool,
 }
 
@@ -35,7 +36,7 @@ impl Parsed {
 #[derive(Default)]
 pub(super) struct Requests {
     pub(super) list: Vec<Parsed>,
-    /// The place of each argument within its request.
+    /// The byte range of each argument within its request.
     places: Vec<Range<usize>>,
     /// Where the next request begins.
     pub(super) end: usize,
@@ -108,7 +109,8 @@ impl Requests {
         self.places.len()
     }
 
-    /// Removes the first `count` requests, and follows the removal of the first `bytes` of the input.
+    /// Removes the first `count` requests, and adjusts the offsets for the removal of the first `bytes` of
+    /// the input.
     pub(super) fn remove(&mut self, count: usize, bytes: usize) {
         let args = self.list.get(count).map_or(self.places.len(), |first| first.args.start);
         self.list.drain(..count);

@@ -56,7 +56,8 @@ pub(crate) fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 impl State {
-    /// `has` says whether the request has an option. A script that does not end must not delay the stop.
+    /// Returns whether the server can stop without waiting for replicas or a dump. `has` says whether the
+    /// request has an option. A script that does not end must not delay the stop.
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
         let saves =
             has("save") || (!has("nosave") && self.stopping.as_ref().is_some_and(|stopping| stopping.saves));
@@ -134,7 +135,8 @@ impl State {
         self.shutdown = true;
     }
 
-    /// The next tick ends the pause, unless `CLIENT PAUSE` has asked for a longer one.
+    /// Cancels the shutdown, and fails the waiting `SHUTDOWN` commands. The next tick ends the write pause,
+    /// unless `CLIENT PAUSE` has asked for a longer one.
     fn cancel_shutdown(&mut self) {
         if let Some(stopping) = self.stopping.take() {
             self.answer_shutdown(&stopping.clients, || Reply::Error(FAILED.into()));

@@ -137,7 +137,7 @@ pub struct State {
     pub clients_bytes: usize,
     pub(super) pool: Arc<Pool>,
     pub(crate) watch: Watch,
-    /// What the commands of the open pipeline run in.
+    /// The execution state that the commands of the open pipeline share.
     pub(super) joined: Option<Box<super::dispatch::Execution>>,
     pub(crate) prepared_reads: super::prepare::ReadCounts,
     /// Sampled memory usage.

@@ -140,10 +140,12 @@ const fn setting(name: &'static str, is_mutable: bool, help: &'static str, how: 
     Setting { name, is_mutable, is_list: false, is_protected: false, alias: "", help, is_shared: false, how }
 }
 
+/// Gives `setting` an alias.
 const fn also(alias: &'static str, setting: Setting) -> Setting {
     Setting { alias, ..setting }
 }
 
+/// A setting that `CONFIG SET` cannot change.
 const fn at_start(
     name: &'static str,
     help: &'static str,
@@ -153,6 +155,7 @@ const fn at_start(
     setting(name, false, help, How::Field { get, set })
 }
 
+/// A setting that `CONFIG SET` can change.
 const fn live(
     name: &'static str,
     help: &'static str,
@@ -162,6 +165,7 @@ const fn live(
     setting(name, true, help, How::Field { get, set })
 }
 
+/// A mutable setting on which all gateways of a cluster must agree.
 const fn shared(
     name: &'static str,
     help: &'static str,

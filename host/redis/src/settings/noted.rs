@@ -93,6 +93,7 @@ fn one(text: &str, names: &[&'static str]) -> Result<&'static str, String> {
     values::one_of(text, &pairs)
 }
 
+/// A mutable setting that is accepted only for compatibility.
 const fn noted(name: &'static str, default: &'static str, takes: Takes) -> Setting {
     Setting {
         name,

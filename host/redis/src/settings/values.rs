@@ -58,6 +58,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
+/// Checks that `text` is `value`, the only one supported, ignoring case.
 pub(super) fn only(text: &str, value: &str) -> Result<(), String> {
     if text.eq_ignore_ascii_case(value) {
         return Ok(());

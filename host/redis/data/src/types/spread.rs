@@ -71,6 +71,7 @@ fn spacing(left: &Half, right: &Half, slots: u64) -> Option<(u64, u64)> {
     Some((below, (behind - below) / (slots + 1)))
 }
 
+/// Reads up to `size` elements of `range`, beginning at `side`, as one half of a window.
 fn half(
     keys: &mut Keyspace,
     of: &Collection<'_>,

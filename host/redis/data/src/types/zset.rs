@@ -16,9 +16,9 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 /// Bytes of a score in a key.
 const SCORE_BYTES: usize = 8;
-/// Members counted by scanning before switching to rank lookups.
+/// A range count scans up to this many members, and then switches to rank lookups.
 const COUNT_BY_WALK: u64 = 128;
-/// A larger offset into a range is found by rank.
+/// The largest offset into a range that is skipped by scanning. A larger one is found by rank.
 const SKIP_BY_WALK: u64 = 256;
 
 /// A member and its score.
@@ -311,6 +311,7 @@ impl Members {
 /// # Errors
 /// Returns an error if a storage operation fails.
 pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<Vec<Scored>> {
+    /// Approximate cost of a seek by rank, in cursor steps.
     const STEPS_OF_A_SEEK: u64 = 128;
     let mut picked: Vec<Scored> = Vec::with_capacity(ranks.len());
     // The open cursor, and the rank of its next entry.

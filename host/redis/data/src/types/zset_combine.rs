@@ -58,6 +58,7 @@ impl Aggregate {
     }
 }
 
+/// Returns `score`, or 0 if it is NaN.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }

@@ -120,7 +120,7 @@ fn start(bytes_max: usize) -> Lua {
     lua
 }
 
-/// Valkey also calls the table `server`.
+/// Stores the API table as the global `redis`, and as `server`, which Valkey also offers.
 fn set_api(lua: &mut Lua, globals: TableId, api: TableId) {
     for name in ["redis", "server"] {
         lua.heap.set_field(globals, name, Value::Table(api));

@@ -47,7 +47,8 @@ pub struct Bridge<'b, 'c> {
 const CALL_STEPS: usize = 200;
 
 impl Host for Bridge<'_, '_> {
-    /// A tentative attempt also has limits of rows and bytes, which end it if its calls are large.
+    /// Returns the step cost of a command, in a tentative attempt only. Such an attempt also has limits of
+    /// rows and bytes, which end it if its calls are large.
     fn steps_per_call(&mut self) -> Option<usize> {
         self.executor.keys.budget().is_tentative().then_some(CALL_STEPS)
     }

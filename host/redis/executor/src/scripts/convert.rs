@@ -37,7 +37,8 @@ pub(super) fn trim_newlines(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// A number without its fraction. One that does not fit is the smallest integer, as in Redis on x86-64.
+/// Truncates a number to an integer. One that does not fit becomes the smallest integer, as in Redis on
+/// x86-64.
 fn integer(number: f64) -> i64 {
     if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }
@@ -155,7 +156,8 @@ pub fn to_reply(heap: &mut Heap, value: Value, protocol: Protocol) -> Reply {
         .unwrap_or_else(|fail| Reply::Error(fail.line().into_owned().into()))
 }
 
-/// As [`to_reply`], charged piece by piece: a script may return the same string or table any number of times.
+/// Converts a script's result like [`to_reply`], but charges `budget` piece by piece: a script may return the
+/// same string or table any number of times.
 pub(super) fn to_reply_within(
     heap: &mut Heap,
     value: Value,

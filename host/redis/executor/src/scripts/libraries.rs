@@ -85,7 +85,8 @@ pub fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
 }
 
 impl Libraries {
-    /// With `slices_max`, loading a library is limited to that many slices of steps, instead of by the clock.
+    /// Creates an empty set of libraries. With `slices_max`, loading one is limited to that many slices of
+    /// steps, instead of by the clock.
     pub(crate) fn with_slices_max(slices_max: Option<u32>) -> Self {
         Self { slices_max, ..Self::default() }
     }

@@ -74,7 +74,7 @@ impl Run {
     }
 }
 
-/// `KEYS` and `ARGV`.
+/// Splits the arguments of a script command into `KEYS` and `ARGV`.
 fn lists<'a, 'c>(args: &'a [&'c [u8]], source: Source) -> Answer<[&'a [&'c [u8]]; 2]> {
     let wrong = if source == Source::Function {
         Fail::of("ERR Bad number of keys provided")
@@ -330,7 +330,7 @@ impl Executor<'_> {
     }
 }
 
-/// Was this error counted when its command failed?
+/// Returns whether this error was already counted in the statistics when its command failed.
 fn is_counted(lua: &mut Lua, value: Value) -> bool {
     matches!(value, Value::Table(table) if lua.heap.field(table, "ignore_error_stats_update").is_true())
 }

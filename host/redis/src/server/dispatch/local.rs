@@ -34,11 +34,12 @@ use crate::server::request::Phase;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
-/// A transaction that holds more memory commits on a worker.
+/// A transaction that holds more memory than this commits on a worker, not on the connection thread.
 const INLINE_COMMIT_BYTES: usize = 256 << 10;
 
 /// The state of a unit across its attempts.
 struct Attempts {
+    /// The keys that the next attempt must own.
     keys: Vec<SpaceKey>,
     /// Hold the commit lock for the whole attempt.
     is_exclusive: bool,
@@ -60,6 +61,7 @@ struct AtSnapshot {
 }
 
 impl Attempts {
+    /// Adds `keys` to those that the next attempt owns. With more than `KEYS_MAX`, it runs exclusively.
     fn own<'k>(&mut self, keys: impl Iterator<Item = (u8, &'k [u8])>) {
         self.keys.extend(keys.take(2 * KEYS_MAX).map(|(space, key)| (space, key.to_vec())));
         self.keys.sort_unstable();
@@ -69,6 +71,8 @@ impl Attempts {
 }
 
 impl Task {
+    /// Runs a deferred unit, retrying up to `TRIES` times, and writes its reply. `None` if a worker has
+    /// failed.
     pub(super) async fn run_locally(&self, client: &ClientRef, mut unit: Pending) -> Option<()> {
         if let Deferral::Eviction { grows } = unit.deferral {
             unit.lacks_room = !self.until_evicted().await?;
@@ -159,7 +163,7 @@ impl Task {
     }
 
     /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be
-    /// waiting for memory, so while anybody does, this ends at the next tick.
+    /// waiting for memory, so the wait ends at the next tick if the memory pool has waiters.
     async fn until_served(&self, keys: &[SpaceKey]) {
         if !self.scheduler.served.is_empty() {
             let ticket = self.scheduler.served.enqueue(keys);
@@ -190,10 +194,12 @@ impl Task {
         self.scheduler.worker(false).await?.run(read).await
     }
 
+    /// Acquires the commit lock, for a writer or for a reader.
     async fn turn_for(&self, writes: bool) -> Option<Turn<'_>> {
         if writes { self.turn_to_write().await } else { self.scheduler.turn().await }
     }
 
+    /// Runs the unit on the connection thread again. On `Err`, it has had no effect and must wait or retry.
     async fn retry_inline(
         &self,
         client: &ClientRef,
@@ -384,7 +390,8 @@ impl Server {
         Ok(self.keys.fork(snapshot, keys, self.clock.unix_ms()))
     }
 
-    /// Checks what the commit of a worker's transaction does not check by itself.
+    /// Returns whether a worker's result is still valid. Checks only what its commit does not check by
+    /// itself.
     fn validate(
         &mut self,
         client: &ClientRef,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
 const SCRIPTS_MAX: usize = 256;
+/// The most consecutive runs of a script that skip the inline attempt.
 const SKIPS_MAX: u32 = 64;
 
 #[derive(Default)]
@@ -17,7 +18,8 @@ struct Backoff {
     skips_left: u32,
 }
 
-/// A script is known by the hash of its text, SHA-1 or function name. A collision costs only time.
+/// The backoff of each long script, keyed by the hash of its text, SHA-1 or function name. A collision costs
+/// only time.
 #[derive(Default)]
 pub(in crate::server) struct LongScripts(RefCell<BTreeMap<u64, Backoff>>);
 
@@ -34,6 +36,8 @@ impl LongScripts {
         true
     }
 
+    /// Records that `script` has run out of steps inline, which doubles the number of runs that skip that
+    /// attempt.
     pub(in crate::server) fn note_ran_out(&self, script: &[u8]) {
         let mut scripts = self.0.borrow_mut();
         if scripts.len() >= SCRIPTS_MAX {

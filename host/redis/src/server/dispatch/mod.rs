@@ -84,7 +84,8 @@ impl Deferred {
         server.defer(client, self.entry, (args, self.multi), self.deferral)
     }
 
-    /// The parts whose misses its attempt may not have reached.
+    /// Splits the request into small commands, to find the cache misses that its attempt may not have
+    /// reached.
     pub(super) fn parts<'a>(&'a self, table: &'static Table, args: &[&'a [u8]]) -> Parts<'a> {
         let mut parts = Parts::new(table);
         match &self.multi {
@@ -111,7 +112,8 @@ impl Deferred {
 }
 
 impl Server {
-    /// Answers a request, unless it has to wait. `entry` saves the lookup of its command.
+    /// Answers a request on the connection thread, or returns it as deferred if it has to wait. `entry`, if
+    /// given, saves the lookup of its command.
     pub(super) fn try_inline(
         &mut self,
         client: &ClientRef,
@@ -226,7 +228,8 @@ impl Server {
         self.error_reply(client, fail)
     }
 
-    /// As [`Server::failed`], for a command that was admitted. That leaves the client's transaction intact.
+    /// Turns the error of an admitted command into a reply, and counts it. Unlike [`Server::failed`], this
+    /// leaves the client's transaction intact.
     pub(super) fn error_reply(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
         let line = fail.line().into_owned();
         self.state.note_error(&line);

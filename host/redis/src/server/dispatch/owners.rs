@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 /// A unit owns at most this many keys.
 pub(super) const KEYS_MAX: usize = 4096;
 
+/// A unit's entry in the queues of its keys.
 #[derive(Default)]
 struct Claim {
     /// The number of queues in which other units come first.

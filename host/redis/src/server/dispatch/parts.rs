@@ -6,11 +6,11 @@ use crate::acl::User;
 use crate::commands::{Flags, Table};
 use crate::executor::{Executor, Request, would_block};
 
-/// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative
-/// attempt.
+/// The most commands of one rehearsal, a trial run that only finds cache misses. On the connection thread,
+/// they share the budget of one tentative attempt.
 pub(super) const COMMANDS_MAX: usize = 128;
 
-/// The commands of a rehearsal.
+/// The commands of a rehearsal: a trial run that finds cache misses, and never commits.
 pub struct Parts<'a> {
     table: &'static Table,
     pub all: Vec<Vec<&'a [u8]>>,
@@ -51,8 +51,8 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Runs the parts that `user` may run, so that the thread's fetch has all their misses. Returns whether
-    /// there were none. The transaction must not commit.
+    /// Runs the parts that `user` may run, so that the thread's fetch records all their cache misses. Returns
+    /// whether nothing missed. The transaction must not commit.
     pub(in crate::server) fn find_misses(&self, executor: &mut Executor<'_>, user: Option<&User>) -> bool {
         // A write that misses may leave its key half changed. Only plain commands can follow each other
         // there.

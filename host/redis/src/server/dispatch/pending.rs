@@ -133,7 +133,8 @@ impl Pending {
     }
 }
 
-/// A read of streams blocks only with its option. A name that looks like the option costs only a batch.
+/// Returns whether a command may block. A stream read blocks only with `BLOCK`. Mistaking a name for that
+/// option is harmless: it only ends the batch early.
 fn may_block(entry: &Entry, args: &[&[u8]]) -> bool {
     let reads_streams = matches!(entry.command.keys, Keys::Streams);
     let has_option = || args.iter().any(|arg| arg.eq_ignore_ascii_case(b"block"));

@@ -78,8 +78,8 @@ impl<'f> Conclusion<'f> {
 }
 
 impl Server {
-    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR`, the audit log and
-    /// the statistics.
+    /// Concludes a unit after its last attempt: applies its session to the client, and records the unit in
+    /// `MONITOR`, the audit log and the statistics.
     pub(crate) fn conclude(
         &mut self,
         client: &ClientRef,
@@ -293,7 +293,8 @@ impl State {
         }
     }
 
-    /// Shows the nested commands of a unit, and clears its journal.
+    /// Passes the nested commands of a unit to `MONITOR`, the statistics and the logs, and clears its
+    /// journal.
     pub(crate) fn publish_journal(&mut self, client: &ClientRef, journal: &mut Journal) {
         let table = self.table;
         for trace in &journal.traces {

@@ -28,9 +28,9 @@ use crate::server::state::State;
 /// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the
 /// cluster, so there are more than cores. When all are taken, units wait in the order of arrival.
 const WORKERS: usize = 128;
-/// An attempt is charged for a value only after it has read it. So one may start for each such part of the
-/// memory pool, but at least [`STARTS_MIN`]. After [`START`] it is slow rather than large, and lets the next
-/// one start.
+/// The memory assumed for an attempt that is starting, because it is charged for a value only after it has
+/// read it. One attempt may start per this many bytes of the memory pool, but at least [`STARTS_MIN`]. After
+/// [`START`], an attempt counts as slow rather than large, and lets the next one start.
 const START_BYTES: usize = 4 << 20;
 const STARTS_MIN: usize = 4;
 const START: Duration = Duration::from_millis(250);
@@ -46,7 +46,7 @@ pub struct Scheduler {
     workers: Semaphore,
     /// Scripts may loop for ever, so they get only half of the pool.
     script_workers: Semaphore,
-    /// See [`START_BYTES`].
+    /// Limits how many attempts of unknown size start at once: see [`START_BYTES`].
     starts: Semaphore,
     pub owners: Rc<Owners>,
     /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
@@ -209,7 +209,7 @@ impl Scheduler {
     }
 }
 
-/// See [`Scheduler::control`].
+/// Keeps a job's script control registered, and aborts the script on drop: see [`Scheduler::control`].
 pub struct ControlGuard<'s> {
     scheduler: &'s Scheduler,
     client: u64,
@@ -276,7 +276,8 @@ impl Flight {
         Self { client: client.clone(), expected: own.common.waiting.expect(keys), has_ended: false }
     }
 
-    /// Without an outcome the client is disconnected, because its replies are missing.
+    /// Ends the in-flight state. If `outcome` is `None`, the client is disconnected, because its replies are
+    /// missing.
     pub fn end(mut self, task: &Task, outcome: Option<()>) {
         self.has_ended = outcome.is_some();
         let client = self.client.clone();

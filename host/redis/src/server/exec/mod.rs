@@ -106,9 +106,9 @@ impl Call<'_> {
         answer.map(|reply| self.reply_or_block(reply, wait))
     }
 
-    /// Runs the commands of a queue as one transaction, after those that have `replies`, and returns the
-    /// replies of all. If a script among them pauses, [`crate::scripts::Scripts::replies`] has the replies so
-    /// far.
+    /// Runs the queued commands as one transaction, and returns all replies. `replies` has those of the
+    /// commands that have already run. If a script among them pauses, [`crate::scripts::Scripts::replies`]
+    /// has the replies so far.
     ///
     /// # Errors
     /// A storage error, or an exceeded request limit: nothing was written then.

@@ -19,7 +19,7 @@ pub(crate) struct CacheLoan {
 }
 
 impl CacheLoan {
-    /// `clients_bytes` is the clients' share of the memory budget.
+    /// Creates a loan with nothing lent yet. `clients_bytes` is the clients' share of the memory budget.
     pub(in crate::server) fn new(caches: Arc<TableShared>, clients_bytes: usize) -> Self {
         Self { caches: AssertUnwindSafe(caches), step_bytes: (clients_bytes / 2 / STEPS).max(1), kept: STEPS }
     }
@@ -32,7 +32,8 @@ impl CacheLoan {
         }
     }
 
-    /// Called periodically.
+    /// Resizes the loan for clients that use `used` bytes. It grows by at most one step per call. Called
+    /// periodically.
     pub(in crate::server) fn tick(&mut self, used: usize) {
         self.kept = (used.saturating_mul(2) / self.step_bytes).clamp(self.kept.saturating_sub(1), STEPS);
         self.caches.set_loan((STEPS - self.kept) * self.step_bytes);

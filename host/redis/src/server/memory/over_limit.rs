@@ -1,6 +1,7 @@
 //! Reports data above `maxmemory`, and the first eviction.
 //!
-//! A full cache exceeds its limit a little after many writes. That is no condition while eviction keeps up.
+//! A full cache exceeds its limit a little after many writes. That is not reported as a health condition
+//! while eviction keeps up.
 
 use std::sync::atomic::Ordering;
 
@@ -15,9 +16,10 @@ const COUNTING: &str =
 /// A small excess is reported after this many ticks without an eviction. A condition also outlasts its cause
 /// by as many, so that data near the limit does not flood the log.
 const SETTLE_TICKS: u32 = 20;
-/// An excess above this fraction of the limit is reported at once.
+/// An excess above `maxmemory / LARGE_PARTS` is reported at once.
 const LARGE_PARTS: u64 = 8;
 
+/// The state of the health condition for data above `maxmemory`.
 #[derive(Default)]
 pub(in crate::server) struct Excess {
     cause: String,

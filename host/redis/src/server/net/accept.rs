@@ -26,8 +26,8 @@ pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 impl State {
-    /// Checks `maxclients` and the memory. Sending the refusal is best effort: the send buffer is empty, so
-    /// it should fit.
+    /// Checks that `maxclients` and the memory allow another connection, or returns the error reply. Sending
+    /// that is best effort: the send buffer is empty, so it should fit.
     pub(in crate::server) fn admit_connection(&mut self) -> Result<(), &'static [u8]> {
         if self.clients.len() < self.config.clients_max && self.has_memory_for_client() {
             return Ok(());

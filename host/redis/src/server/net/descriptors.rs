@@ -17,7 +17,8 @@ pub fn room_for(wanted: usize, kept: usize) -> usize {
     clients_within(usize::try_from(limit).unwrap_or(usize::MAX), wanted, kept)
 }
 
-/// If the limit is too low for both, files get at most half of it.
+/// Returns how many of `wanted` clients fit within `limit` descriptors, with `kept` reserved for files. If
+/// the limit is too low for both, files get at most half of it.
 fn clients_within(limit: usize, wanted: usize, kept: usize) -> usize {
     let room = limit.saturating_sub(kept).max(limit / 2);
     wanted.min(room.max(1))

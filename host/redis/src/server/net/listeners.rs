@@ -109,7 +109,7 @@ fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<st
 pub(in crate::server) struct Listening(Rc<RefCell<Option<ShutdownOnDrop<TcpListener>>>>);
 
 impl Listening {
-    /// Must be called inside the Tokio runtime.
+    /// Registers `listener` with the Tokio runtime. Must be called inside that runtime.
     pub(in crate::server) fn new(listener: std::net::TcpListener) -> io::Result<Self> {
         Ok(Self(Rc::new(RefCell::new(Some(ShutdownOnDrop(TcpListener::from_std(listener)?))))))
     }
@@ -198,6 +198,7 @@ impl Listeners {
         open.chain(self.fresh.iter().filter_map(|listener| listener.local_addr().ok())).collect()
     }
 
+    /// Binds the previous addresses again, after a failed change.
     fn return_to(&mut self, addresses: Vec<SocketAddr>, backlog: i32) {
         let port = addresses.first().map_or(0, SocketAddr::port);
         let host = |address| Host { addresses: vec![address], is_optional: false };

@@ -24,7 +24,8 @@ enum Stream {
     Unix(UnixStream),
 }
 
-/// A socket that the connection, or its I/O thread, shares with the client. No holder of the lock waits.
+/// A socket that the connection, or its I/O thread, shares with the client. The lock is never held during a
+/// wait.
 #[derive(Debug, Clone)]
 pub struct Socket(Arc<RwLock<Stream>>);
 
@@ -81,7 +82,8 @@ impl Socket {
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
-    /// As [`Socket::is_read_closed`], but asks the kernel. Only Linux reports a close behind unread input.
+    /// Returns whether the peer has closed its side. Unlike [`Socket::is_read_closed`], this asks the kernel.
+    /// Only Linux reports a close behind unread input.
     pub(in crate::server) fn probe_close(&self) -> bool {
         let plain = self.plain();
         #[cfg(target_os = "linux")]

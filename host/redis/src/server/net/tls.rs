@@ -2,7 +2,7 @@
 //!
 //! The files are checked every second and on SIGHUP. New connections use their last valid content.
 //! A connection ends when a list in the CA file revokes its certificate.
-//! `no_tls.rs` stands for this one in a build without the feature `tls`.
+//! `no_tls.rs` replaces this file in a build without the feature `tls`.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ pub(in crate::server) struct Tls {
 }
 
 impl Tls {
-    /// Reads the files; `None` without a port.
+    /// Reads the certificate files. Returns `None` if no TLS port is set.
     ///
     /// # Errors
     /// A file is missing or invalid. The message names its setting.

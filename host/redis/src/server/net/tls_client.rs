@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, Error, StreamOwned};
 
 use crate::config::Config;
 
-/// A plain-text port of Redis never answers a handshake, so only a timeout reveals it.
+/// The handshake timeout. A plain-text port of Redis never answers a handshake, so only a timeout reveals it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name of a setting, and its file.
@@ -59,7 +59,7 @@ impl TlsClient {
         done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(explain)
     }
 
-    /// The timeouts of `socket` limit the handshake.
+    /// Performs the handshake on this thread. The timeouts of `socket` limit it.
     pub(crate) fn connect_blocking(
         &self,
         host: &str,

@@ -92,7 +92,8 @@ impl Server {
         self.join_command(pipeline, client, Request::command(entry, args))
     }
 
-    /// As [`Server::join`], for a command that is known to be plain.
+    /// Runs a command that is known to be plain (eligible for batching) in the pipeline, like
+    /// [`Server::join`].
     #[inline]
     pub(super) fn join_command(
         &mut self,
@@ -106,7 +107,7 @@ impl Server {
         self.run_joined(pipeline, client, request, self.clock.unix_ms())
     }
 
-    /// As [`Server::join`], for the requests from the `MULTI` at `first` to its `EXEC`.
+    /// Runs the requests from the `MULTI` at `first` to its `EXEC` in the pipeline, like [`Server::join`].
     pub(super) fn join_transaction(
         &mut self,
         pipeline: &mut Pipeline,
@@ -168,7 +169,7 @@ impl Server {
         Ok(())
     }
 
-    /// Returns whether the pipeline takes more. Begins its transaction if it is empty.
+    /// Returns whether another command may join the pipeline. Begins its transaction if it is empty.
     #[inline]
     fn extend(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
         let state = &self.state;
@@ -216,6 +217,7 @@ impl Server {
             || self.objection_to(client, entry, args).is_some())
     }
 
+    /// Runs one command in the pipeline's transaction, and appends its reply to the client's output.
     fn run_joined(
         &mut self,
         pipeline: &mut Pipeline,

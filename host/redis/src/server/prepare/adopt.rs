@@ -20,7 +20,7 @@ use crate::server::dispatch::Execution;
 use crate::server::exec::Server;
 use crate::store::effects::Class;
 
-/// The rules that a test breaks, one at a time, to show that it would notice.
+/// The validation rules. A test disables them one at a time, to show that it would notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
     Database,
@@ -42,6 +42,7 @@ impl Rule {
 }
 
 impl View {
+    /// Returns whether the client and the server are still in the state that this view assumes.
     pub(super) fn holds(&self, server: &Server, client: &Client, settings: &Settings) -> bool {
         let caller = &self.caller;
         (caller.db == client.db || Rule::Database.is_broken())
@@ -84,7 +85,7 @@ impl Server {
             .execute(&mut self.keys, client, execution, is_tentative, |executor| executor.execute(request))
     }
 
-    /// Returns whether the command need not run.
+    /// Uses a prepared result if it is still valid. Returns whether the command need not run.
     #[inline(never)]
     fn adopt(
         &mut self,

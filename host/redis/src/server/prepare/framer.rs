@@ -11,15 +11,15 @@ use crate::resp::request::{Limits, Parser};
 use crate::server::net::io::{Charge, Credit};
 use crate::server::parsed::Requests;
 
-/// A larger request runs on a worker anyway.
+/// The largest request that the framer buffers. A larger request runs on a worker anyway.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const LIMITS: Limits = Limits { args_max: 2048, bulk_bytes_max: REQUEST_BYTES_MAX };
 
 #[derive(Default)]
 pub(in crate::server) struct Framer {
-    /// The bytes of all input so far.
+    /// The number of input bytes so far.
     position: u64,
-    /// The incomplete request that ends there.
+    /// The incomplete request that ends at `position`.
     tail: Vec<u8>,
     parser: Parser,
     charge: Charge,

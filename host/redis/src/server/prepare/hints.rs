@@ -10,7 +10,8 @@ use crate::server::clients::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::parsed::{Parsed, Requests};
 
-/// A connection with this many unused batches is held up, and further results would go stale.
+/// With this many unused batches, a connection's input is no longer prepared: the connection is delayed, and
+/// further results would go stale.
 const BATCHES_MAX: usize = 2;
 
 /// A view, and the user that it was made for.
@@ -21,7 +22,7 @@ struct UserView {
 
 #[derive(Default)]
 pub(in crate::server) struct Hints {
-    /// None is empty.
+    /// The batches in input order. Each has at least one request.
     batches: VecDeque<Batch>,
     view: Option<UserView>,
     /// The position in the input at which the query buffer starts.
@@ -62,7 +63,8 @@ impl Hints {
         }
     }
 
-    /// Returns the credit of a connection that may wait for long.
+    /// Drops all results and the view, which releases their memory credit. For a connection that may wait for
+    /// long.
     pub(in crate::server) fn give_up(&mut self) {
         self.batches.clear();
         self.view = None;

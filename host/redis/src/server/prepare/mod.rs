@@ -59,7 +59,7 @@ pub(crate) enum Prepared {
 pub(crate) struct Read {
     view: Arc<View>,
     footprint: Footprint,
-    /// Encoded. Empty once it is taken.
+    /// The encoded reply. Empty once it is taken.
     reply: Cell<Vec<u8>>,
     reply_bytes: Cell<usize>,
     hits: u64,
@@ -74,7 +74,7 @@ struct Batch {
     /// The position of the piece in the connection's input.
     start: u64,
     requests: super::parsed::Requests,
-    /// Each with the position of its request, in that order.
+    /// The prepared results, each with the input position of its request, in that order.
     results: VecDeque<(u64, Prepared)>,
     charge: Charge,
 }
@@ -82,7 +82,7 @@ struct Batch {
 /// A piece of a connection's input.
 pub(super) struct Input {
     bytes: Vec<u8>,
-    /// The connection has the bytes before this offset.
+    /// The connection has already read the bytes before this offset.
     taken: usize,
     _charge: Charge,
     batch: Batch,

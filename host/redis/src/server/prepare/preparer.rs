@@ -23,25 +23,28 @@ use crate::server::prefetch::prefetch;
 use crate::store::backend::{self, Backend};
 use crate::store::keyspace::Keyspace;
 
-/// The requests of one step.
+/// The most requests that one step prepares.
 const STEP_REQUESTS: usize = 32;
-/// With less credit, replies would often be built only to be dropped.
+/// The least free credit at which requests are prepared. With less, replies would often be built only to be
+/// dropped.
 const ROOM_BYTES_MIN: usize = 64 << 10;
 /// A job ends when its results take this much.
 const JOB_BYTES_MAX: usize = 2 << 20;
-/// A smaller value is compressed in about the time that passing it on takes.
+/// The smallest value that is compressed ahead. A smaller one is compressed in about the time that passing it
+/// on takes.
 const COMPRESSED_BYTES_MIN: usize = 1 << 10;
-/// Enough for the header and the end of a reply.
+/// The bytes reserved for the header and the terminator of a reply.
 const FRAME_BYTES: usize = 16;
 
 /// The preparation of one piece of input.
 pub(in crate::server) struct Job {
     input: Input,
     view: Option<Arc<View>>,
-    /// The numbers of the requests that have had no attempt.
+    /// The indexes of the requests that have not been attempted yet.
     fresh: Range<usize>,
-    /// The requests whose blocks are loaded, and of those that wait for the next load.
+    /// The indexes of the requests whose missed blocks have been loaded.
     loaded: VecDeque<usize>,
+    /// The indexes of the requests that wait for the next load.
     missed: VecDeque<usize>,
     loads: u32,
     pub(in crate::server) fetch: Fetch,
@@ -125,8 +128,8 @@ impl Preparer {
         self.now_ms = now_ms;
         self.keys.assume(view.caller.spaces, view.is_optimized);
         let scope = std::mem::take(&mut job.fetch).enter();
-        // A command may see a collection's head and rows of different commits. That must cost no more than
-        // its result.
+        // Without a snapshot, a command may see a collection's head and rows of different commits, and panic.
+        // That must lose only the prepared result.
         let progress = catch_unwind(AssertUnwindSafe(|| self.run(job, &view, credit))).unwrap_or_else(|_| {
             *self = Self::new(self.table, self.keys.txn_ref().backend().clone());
             Progress::Done
@@ -194,7 +197,7 @@ impl Preparer {
         Progress::More
     }
 
-    /// Each result comes with the memory that it holds.
+    /// Runs a read-only command. Returns its result, and the bytes of memory that the result holds.
     fn read(
         &mut self,
         view: &Arc<View>,
@@ -218,6 +221,8 @@ impl Preparer {
         Some((Prepared::Read(Read { view, footprint, reply, reply_bytes, hits, misses, is_adopted }), bytes))
     }
 
+    /// Looks up the keys of a write and, if all are cached, compresses its large values. Returns those and
+    /// their memory.
     fn write(&mut self, view: &View, entry: &Entry, args: &[&[u8]]) -> Option<(Prepared, usize)> {
         self.keys.txn().begin();
         let store = self.keys.txn_ref().backend();

@@ -16,16 +16,17 @@ use crate::server::clients::client::{ClientRef, Close};
 use crate::server::dispatch::take_multi;
 use crate::server::state::State;
 
-/// A gateway hears from its cluster every second. After this long without contact, Sentinel clients are sent
-/// elsewhere.
+/// After this long without contact, Sentinel clients are sent elsewhere. A gateway normally hears from its
+/// cluster every second.
 pub(crate) const SUSPECT_MS: u64 = 3000;
-/// After this long, which outlasts an election, the gateway is cut off.
+/// After this long without contact, the gateway is cut off. It is longer than an election.
 const CUT_OFF_MS: u64 = 6000;
-/// It must also have run for this many ticks since [`SUSPECT_MS`], because the silence may be a pause of its
-/// own process.
+/// To be cut off, the gateway must also have run this many ticks since [`SUSPECT_MS`], because the silence
+/// may be a pause of its own process.
 const SUSPECT_TICKS_MIN: u32 = 20;
 
-/// Clients repeat a command after this error, so it is only for those that had no effect.
+/// The error of a gateway that is cut off. Clients retry after it, so it is only for commands that had no
+/// effect.
 const CLUSTER_DOWN: &str = "CLUSTERDOWN this gateway is cut off from its cluster";
 
 #[derive(Default)]
@@ -37,7 +38,7 @@ pub(super) struct Contact {
 }
 
 impl Contact {
-    /// Returns whether the state has changed.
+    /// Updates whether the gateway is cut off, and returns whether that has changed.
     fn tick(&mut self, silence_ms: u64, is_behind: bool) -> bool {
         self.suspect_ticks = if silence_ms < SUSPECT_MS { 0 } else { self.suspect_ticks.saturating_add(1) };
         let is_cut_off = is_behind || silence_ms >= CUT_OFF_MS && self.suspect_ticks >= SUSPECT_TICKS_MIN;
@@ -62,7 +63,8 @@ impl State {
         self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
     }
 
-    /// The state ends with the first answer, without waiting for a tick.
+    /// Returns whether the gateway is cut off. That ends with the cluster's first answer, without waiting for
+    /// a tick.
     #[inline]
     pub(crate) fn is_cut_off(&self) -> bool {
         self.remote_status.contact.is_cut_off
@@ -83,7 +85,8 @@ impl State {
         Some(Condition::new("cut_off", severity, cause, action))
     }
 
-    /// Called on each tick.
+    /// Updates the cut-off state. When it begins, closes each connection after its running command. Called on
+    /// each tick.
     pub(super) fn check_contact(&mut self) {
         let silence_ms = self.silence_ms();
         let contact = &mut self.remote_status.contact;
@@ -113,7 +116,8 @@ impl State {
         Ok(())
     }
 
-    /// The error for a unit that has had no effect.
+    /// Returns the error for a unit that has had no effect. While the gateway is cut off, an unavailable
+    /// store becomes `CLUSTERDOWN`, which clients retry.
     pub(crate) fn retryable(&self, fail: Fail) -> Fail {
         match fail {
             Fail::Store(error @ nokv_core::Error::Unavailable(_)) if self.is_cut_off() => {

@@ -40,7 +40,7 @@ mod waiters;
 
 /// A boxed future of the connection thread.
 pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
-/// As [`Later`], for a future that borrows.
+/// A boxed future like [`Later`], but one that may borrow.
 pub type Scoped<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Where a server's data is. Code below the server asks
@@ -136,7 +136,7 @@ pub trait Remote {
     /// What `CONFIG REWRITE` writes, if that is not the server's current configuration.
     fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)>;
 
-    /// Whether the servers' files or the store own an existing user.
+    /// Names the owner of an existing user: the servers' files or the store.
     fn owner_of(&self, user: &str) -> &'static str;
 
     /// The last known statistics.
@@ -146,7 +146,7 @@ pub trait Remote {
     fn close(&self);
 }
 
-/// See [`Remote::notify`].
+/// An event that the server reports to its remote store: see [`Remote::notify`].
 pub enum Event<'e> {
     /// A client has connected.
     Connected(&'e ClientRef),
@@ -174,7 +174,7 @@ pub enum Event<'e> {
     Order(&'e [&'e [u8]]),
 }
 
-/// See [`Remote::change`].
+/// A change to the state that all servers share: see [`Remote::change`].
 pub enum Change<'c> {
     /// Loads the users and settings as of the transaction's snapshot. It must precede any change to them.
     Begin,
@@ -259,10 +259,10 @@ impl RemoteStatus {
     }
 }
 
-/// See [`Remote::statistics`].
+/// The last known statistics of a remote store: see [`Remote::statistics`].
 #[derive(Default)]
 pub struct Statistics {
-    /// By key space.
+    /// The key counts, by key space.
     pub keys: [KeyCount; SPACES],
     /// `keys` holds estimates, not counts made for the current command.
     pub are_keys_estimated: bool,

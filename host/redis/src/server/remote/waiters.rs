@@ -16,6 +16,7 @@ use crate::server::clients::wait_queues::{Class, Key};
 use crate::server::exec::Server;
 use crate::server::state::State;
 
+/// The number of ticks for which a written key is left to a peer's older client.
 const YIELD_TICKS: u8 = 3;
 
 /// Encodes the name under which a wait queue is reported to peers; `None` if its clients do not compete for

@@ -54,7 +54,7 @@ impl RequestState {
             || self.socket.as_ref().is_some_and(|socket| socket.is_read_closed() || socket.probe_close())
     }
 
-    /// Returns whether a tick has found the request held up.
+    /// Returns whether a tick has found the request waiting.
     #[inline]
     pub(in crate::server) fn has_waited(&self) -> bool {
         self.wait.has_waited()
@@ -123,7 +123,7 @@ impl Client {
         self.is_cancelled()
     }
 
-    /// Records a reply. A client that has given up meanwhile loses the requests behind this one.
+    /// Records a reply. If the client has disconnected during the wait, its later requests are cancelled.
     #[inline]
     pub(in crate::server) fn note_reply(&mut self) {
         if self.request.has_waited() {
@@ -138,7 +138,7 @@ impl Client {
         self.check_cancelled();
     }
 
-    /// Called on each tick at which the request is held up.
+    /// Advances the wait state, and checks for a close. Called on each tick at which the request is waiting.
     pub(super) fn note_held_up(&mut self, lacks_connections: bool) {
         if lacks_connections {
             self.request.apply(WaitEvent::OutOfConnections);

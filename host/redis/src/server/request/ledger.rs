@@ -24,17 +24,18 @@ use crate::store::effects::Listeners;
 /// A client is stuck after this many ticks in which it has moved less than [`PROGRESS_BYTES`].
 const STUCK_TICKS: u32 = 10;
 const PROGRESS_BYTES: usize = 4 << 10;
-/// It can be disconnected after this many.
+/// A stuck client can be disconnected after this many ticks without progress.
 const EVICTION_TICKS: u32 = 30;
-/// The same while it is sent the reply to a write, which it cannot ask for again. TCP shows a reader's
-/// progress in steps of 100 KB or more, so a slow one looks stuck between them.
+/// The longer limit for a client that is being sent the reply to a write, which it cannot ask for again. TCP
+/// shows a reader's progress in steps of 100 KB or more, so a slow one looks stuck between them.
 const WRITER_EVICTION_TICKS: u32 = 200;
 /// Idle time after which a client's empty buffers are freed.
 const IDLE: Duration = Duration::from_secs(2);
 /// The most that clients may grow between two checks of the limit.
 const HEADROOM_BYTES_MAX: usize = 16 << 20;
 
-/// The total is [`State::clients_bytes`]. Messages are pushed with only `&State`, hence the cells.
+/// The state for enforcing `maxmemory-clients`. The total usage is [`State::clients_bytes`]. Messages are
+/// pushed with only `&State`, hence the cells.
 #[derive(Default)]
 pub(crate) struct Ledger {
     /// The memory limit of a request where `maxmemory-clients` does not raise it.
@@ -112,7 +113,8 @@ impl State {
         self.charge(client, [0; 2]);
     }
 
-    /// Returns false if the allowances can shrink no further, and clients do use their memory.
+    /// Returns whether there is memory for another client. False if the allowances can shrink no further, and
+    /// clients do use their memory.
     pub(in crate::server) fn has_memory_for_client(&self) -> bool {
         let half = self.config.clients_limit() / 2;
         let allowances = 2 * ALLOWANCE_BYTES_MIN * self.clients.len();
@@ -154,9 +156,10 @@ impl State {
         self.counters.evicted_clients += self.ledger.evicted.take();
     }
 
-    /// The largest client goes first, as in Redis, with exceptions where the limit leaves room for the pool.
-    /// A client in overdraft has the whole limit for itself. Subscribers and stuck clients cannot push out
-    /// those in the pool, and nobody can push out one within its allowance.
+    /// Disconnects clients until the total is within `maxmemory-clients`. The largest goes first, as in
+    /// Redis, with exceptions where the limit leaves room for the pool. A client in overdraft has the whole
+    /// limit for itself. Subscribers and stuck clients cannot push out those in the pool, and nobody can push
+    /// out one within its allowance.
     #[cold]
     fn enforce_limit(&self) {
         let max = Some(self.config.clients_limit()).filter(|max| *max > 0).unwrap_or(usize::MAX);
@@ -209,7 +212,8 @@ impl State {
         self.note_bytes(client);
     }
 
-    /// Finds the stuck clients, and takes them out of the way.
+    /// Finds the stuck clients. Moves them out of the pool, or disconnects them if others wait for their
+    /// memory.
     pub(super) fn watch_memory(&mut self) {
         let mut stuck = Vec::new();
         let mut aside_bytes = 0;

@@ -25,7 +25,7 @@ const SPARE_BYTES_MAX: usize = 256 << 10;
 /// What a client holds of the pool, and what it waits for.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryAccount {
-    /// By [`Need`]: the buffers that the pool knows of.
+    /// The buffer bytes that are charged to the pool, by [`Need`].
     charged: [usize; 2],
     /// The arguments of the units in flight.
     pub(crate) unit_bytes: usize,
@@ -38,11 +38,12 @@ pub(crate) struct MemoryAccount {
     attempt: Option<Reservation>,
     /// What the next attempt reserves before it starts.
     wanted_bytes: usize,
+    /// The bytes received or sent since the client last counted as making progress.
     pub(super) moved_bytes: usize,
     pub(super) stalled_ticks: u32,
     /// A reply that is not yet sent may be that of a write.
     pub(crate) has_written: bool,
-    /// The messages among the output that is not yet sent.
+    /// The bytes of pushed messages in the unsent output.
     pub(super) pushed_bytes: usize,
     /// The client is stuck, and has left the pool.
     pub(crate) is_set_aside: bool,
@@ -75,7 +76,8 @@ impl Client {
         self.is_listener() || self.feed.is_some()
     }
 
-    /// A few bytes behind a large reply double the output buffer, which the pool has not granted.
+    /// Shrinks an output buffer with much spare capacity. A few bytes after a large reply double the buffer,
+    /// and the pool has not granted that memory.
     #[inline]
     pub(in crate::server) fn trim_output(&mut self) {
         let len = self.out.len();
@@ -85,7 +87,7 @@ impl Client {
         }
     }
 
-    /// What the pool should know of the client's buffers, by [`Need`].
+    /// The buffer bytes to charge to the pool, by [`Need`]. A kind within `allowance` counts as 0.
     #[inline]
     pub(super) fn buffers(&self, allowance: usize) -> [usize; 2] {
         let own = &self.request.memory;
@@ -157,7 +159,8 @@ impl State {
         self.pool.set_capacity(self.pool_capacity(), self.clients.len());
     }
 
-    /// What a client may hold of each kind without an account.
+    /// The bytes that a client may hold for requests, and again for replies, without being charged to the
+    /// pool.
     #[doc(hidden)]
     #[inline]
     pub fn allowance(&self) -> usize {

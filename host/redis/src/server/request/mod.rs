@@ -41,7 +41,8 @@ mod watch;
 /// A longer gap between two ticks means that the process has stood still.
 const TICK_GAP_MS: u64 = 1000;
 
-/// Who has a client's oldest unanswered request. A blocked command is `Ready` between its attempts.
+/// The processing phase of a client's oldest unanswered request. A blocked command is `Ready` between its
+/// attempts.
 ///
 /// ```text
 /// Postponed <-> Ready <-> InFlight <-> Paused, Draining
@@ -61,12 +62,12 @@ pub(super) enum Phase {
     Draining(Rc<Notify>),
 }
 
-/// What a connection is waiting for. It transfers in every [`Phase`].
+/// The I/O that a connection is waiting for. I/O can happen in every [`Phase`].
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transfer {
     #[default]
     Idle,
-    /// It would see the client leave.
+    /// It is reading, so it would notice that the client closes.
     Reading,
     /// Its replies wait for durability.
     Syncing,
@@ -88,7 +89,7 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    /// In the order of the variants.
+    /// The names of the causes, in the order of the variants.
     const NAMES: [&str; 5] = ["memory", "pause", "cluster", "storage", "blocking"];
 }
 
@@ -101,7 +102,7 @@ pub struct RequestState {
     pub cancellation: Cancellation,
     /// Bytes have arrived, or were sent, since the last tick.
     has_moved: bool,
-    /// Also for a TLS connection.
+    /// The client's socket. Set for a TLS connection too.
     pub(super) socket: Option<Socket>,
     /// An I/O thread serves the socket.
     pub(super) is_piped: bool,

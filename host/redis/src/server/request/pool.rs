@@ -49,7 +49,7 @@ pub(super) struct Accounts {
     capacity: usize,
     /// The sum of [`Accounts::charge`].
     used: usize,
-    /// None is empty.
+    /// The accounts by id. Empty ones are removed.
     accounts: BTreeMap<AccountId, Account>,
     /// By [`Need`]: the client in overdraft. There is one while anybody waits for that kind.
     overdrawn: [Option<u64>; 2],
@@ -67,6 +67,8 @@ impl Accounts {
         self.overdrawn[need as usize] == Some(client)
     }
 
+    /// The bytes that an account counts against the pool: none in overdraft, and at most half of the
+    /// capacity.
     fn charge(&self, id: AccountId) -> usize {
         if self.is_overdrawn(id) { 0 } else { self.size(id).min(self.capacity / 2) }
     }
@@ -123,7 +125,7 @@ impl Accounts {
     }
 }
 
-/// See the module.
+/// The memory pool of all requests. The module's documentation has its rules.
 #[derive(Default)]
 pub(crate) struct Pool {
     ledger: Mutex<Accounts>,
@@ -160,7 +162,8 @@ impl Pool {
         self.share.load(Ordering::Relaxed)
     }
 
-    /// What a client may hold of each kind without an account.
+    /// The bytes that a client may hold for requests, and again for replies, without being charged to the
+    /// pool.
     #[inline]
     pub(crate) fn allowance(&self) -> usize {
         (self.share() / 4).clamp(ALLOWANCE_BYTES_MIN, ALLOWANCE_BYTES_MAX)
@@ -184,7 +187,7 @@ impl Pool {
         self.free.load(Ordering::Relaxed) / 2
     }
 
-    /// The memory that is in no client's buffers.
+    /// The bytes that are reserved, as opposed to held in clients' buffers.
     #[inline]
     pub(crate) fn reserved(&self) -> usize {
         self.reserved.load(Ordering::Relaxed)

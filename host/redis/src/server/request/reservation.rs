@@ -21,11 +21,12 @@ pub struct Meter {
     pub(super) account: AccountId,
     /// The size that was asked for at first.
     pub(super) asked: usize,
-    /// It changes only under the pool's lock.
+    /// The bytes granted so far. Changes only under the pool's lock.
     reserved: AtomicUsize,
     granted: Notify,
-    /// The most that the attempt has built, and the rows that it has fetched from a cluster.
+    /// The peak size of what the attempt has built.
     built: AtomicUsize,
+    /// The bytes of the rows that the attempt has fetched from a cluster.
     fetched: AtomicUsize,
     is_refused: AtomicBool,
     is_closed: AtomicBool,

@@ -15,6 +15,7 @@ const GAP_MAX: Duration = Duration::from_millis(super::TICK_GAP_MS);
 /// The time for the runtime to accept and read the closed connections.
 const HEAD_START: Duration = Duration::from_millis(20);
 
+/// Whether the server has just stalled, as detected by a late tick.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) enum Stall {
     #[default]
@@ -26,7 +27,7 @@ pub(crate) enum Stall {
 }
 
 impl Stall {
-    /// Returns whether the clients that are still there must let the others go first.
+    /// Returns whether connected clients must wait until the requests of closed connections have run.
     #[inline]
     pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
         match *self {
@@ -45,8 +46,9 @@ impl Stall {
 }
 
 impl State {
-    /// As [`Stall::is_draining`]. The head start lasts up to [`GAP_MAX`] longer while an I/O thread has yet
-    /// to deliver the input of a client that has left.
+    /// Returns whether closed connections still run first, like [`Stall::is_draining`]. Their head start
+    /// lasts up to [`GAP_MAX`] longer while an I/O thread has yet to deliver the input of a client that has
+    /// left.
     #[inline]
     pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
         let is_extended = |end| (end..end + GAP_MAX).contains(&now) && self.awaits_last_input();

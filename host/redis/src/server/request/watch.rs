@@ -24,7 +24,7 @@ pub(crate) struct Watch {
     /// When this gateway resumed after a pause, until [`AFTER_PAUSE_MS`] later.
     resumed_ms: Option<u64>,
     pub(in crate::server) stall: Stall,
-    /// By cause.
+    /// The total time that requests have waited, by cause.
     waited_ms: [u64; Cause::NAMES.len()],
     pub(super) cancelled: u64,
     pub(in crate::server) longest_pause_ms: u64,
@@ -43,7 +43,8 @@ impl Watch {
     }
 }
 
-/// Every unit in flight waits for the cluster or the storage, so those count only from their first tick on.
+/// Returns the cause of the client's wait, if the statistics count it. Every unit in flight waits for the
+/// cluster or the storage, so those count only from their first tick on.
 fn counted_cause(client: &Client, is_gateway: bool) -> Option<Cause> {
     let cause = client.held_up_by(is_gateway)?;
     (client.request.has_waited() || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
@@ -96,8 +97,8 @@ impl State {
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }
     }
 
-    /// The runtime learns only in its next turns which sockets were closed during the pause. Writes wait
-    /// until then.
+    /// Checks all clients for cancellation a few turns after a pause, because the runtime learns only then
+    /// which sockets were closed during it. Writes wait until then.
     fn recheck_after_pause(&self, now_ms: u64) {
         let Some(scheduler) = &self.scheduler else { return };
         let turns = 2 + self.clients.len() / EVENTS_PER_TURN;

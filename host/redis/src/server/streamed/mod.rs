@@ -62,7 +62,8 @@ impl Server {
         self.after_step(&mut client, rest, stepped)
     }
 
-    /// As [`Server::go_on`], on a worker if there are any: a step may read the disk.
+    /// Writes the next step of a streamed reply like [`Server::go_on`], but on a worker if there are any,
+    /// because a step may read the disk.
     pub(super) fn stream_reply(&mut self, client: &ClientRef) {
         let Some(scheduler) = &self.state.scheduler else {
             self.go_on(client);
@@ -73,7 +74,7 @@ impl Server {
         let client = client.clone();
         scheduler.spawn(|task| async move {
             let step = async {
-                // A step cannot be repeated, so it has its memory first.
+                // A step cannot be repeated, so reserve its memory first.
                 client.borrow_mut().want_memory(STEP_BYTES);
                 task.until_reserved(&client, |client| client.rest.is_none()).await;
                 let worker = task.scheduler.worker(false).await?;

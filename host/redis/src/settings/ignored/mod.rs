@@ -11,11 +11,11 @@
 
 use crate::config::Config;
 
-/// `aof` and `server::memory::oom` read these.
+/// The compatibility settings that do take effect: `aof` and `server::memory::oom` read them.
 const APPLIED: [&str; 5] =
     ["aof-load-truncated", "appenddirname", "appendfilename", "oom-score-adj", "oom-score-adj-values"];
 
-/// Settings, and what happens instead.
+/// The ignored settings that get a warning, each group with what the server does instead.
 const WARNED: &[(&[&str], &str)] = &[
     (&["aof-timestamp-enabled"], "to restore to a point in time, set nokv-backup"),
     (&["availability-zone"], "clients are told no zone"),

@@ -66,7 +66,7 @@ impl Operand {
     }
 }
 
-/// Only scalars of one type have an order.
+/// Compares two values. Only scalars of the same type have an order.
 fn order(a: &Value, b: &Value) -> Option<Ordering> {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => match (a.as_i64(), b.as_i64()) {

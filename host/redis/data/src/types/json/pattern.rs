@@ -13,7 +13,7 @@ const PATTERN_BYTES_MAX: usize = 16 << 10;
 /// The library does not report the compiled size, so a pattern is compiled under each of these limits until
 /// it fits.
 const SIZES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
-/// Patterns can come from the document, so their number has no bound. This many stay compiled.
+/// The most patterns that stay compiled. Patterns can come from the document, so their number has no bound.
 const CACHED_MAX: usize = 16;
 
 const TOO_LARGE: Fail = Fail::of("ERR the regular expression of a JSON path is too large");
@@ -27,7 +27,8 @@ enum Rejection {
 }
 
 impl Rejection {
-    /// The error of `regex_lite` has only a message. The test below fails if an upgrade rewords it.
+    /// Classifies an error of `regex_lite` by its message, which is all that it has. The test below fails if
+    /// an upgrade rewords it.
     fn of(error: &regex_lite::Error) -> Self {
         let why = error.to_string();
         if why.contains("size limit") {
@@ -53,7 +54,7 @@ pub(super) struct Patterns {
 }
 
 impl Work<'_> {
-    /// Is `pattern` found in `text`?
+    /// Returns whether `pattern` matches anywhere in `text`.
     pub(super) fn matches(&mut self, pattern: &str, text: &str) -> Answer<bool> {
         self.spend_on_bytes(pattern.len())?;
         if !self.patterns.compiled.contains_key(pattern) {

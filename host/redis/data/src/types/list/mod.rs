@@ -266,7 +266,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     Ok(())
 }
 
-/// As [`cut`], with one point delete for each element.
+/// Removes `n` elements from one end like [`cut`], but with one point delete for each element.
 fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<()> {
     let Some((first, last)) = of.head.ends else { return Ok(()) };
     let is_left = side == Side::Left;

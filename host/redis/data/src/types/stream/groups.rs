@@ -329,7 +329,8 @@ pub fn acknowledge(
     Ok(())
 }
 
-/// As [`acknowledge`], and also updates the caller's loaded consumer `at_hand` if it owned the entry.
+/// Acknowledges an entry like [`acknowledge`], and also updates the caller's loaded consumer `at_hand` if it
+/// owned the entry.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.

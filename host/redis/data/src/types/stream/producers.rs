@@ -71,6 +71,7 @@ fn set(keys: &mut Keyspace, row: &[u8], numbers: &[u64]) {
     keys.txn().set(Table::Elements, row, encode(numbers));
 }
 
+/// Returns whether the key suffix `part` belongs to a row of this module.
 pub(crate) fn is_part(part: &[u8]) -> bool {
     part.first() == SETTINGS.first()
 }

@@ -46,7 +46,7 @@ fn id_of(entry: &Reply) -> Vec<u8> {
     items(entry).first().map_or_else(|| text(entry), text)
 }
 
-/// A command that claimed nothing may still have created the consumer.
+/// Builds an `XGROUP CREATECONSUMER`. A command that claimed nothing may still have created the consumer.
 fn consumer(key: &[u8], group: &[u8], consumer: &[u8]) -> Args {
     words(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer])
 }

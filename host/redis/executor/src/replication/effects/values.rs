@@ -17,13 +17,13 @@ pub(super) fn string(call: &mut Ran<'_>, key: &[u8], value: &[u8]) -> Answer<Arg
     })
 }
 
-/// As [`string`], with the stored value.
+/// Builds the command of [`string`] from the key's stored value.
 pub(super) fn stored_string(call: &mut Ran<'_>, key: &[u8]) -> Answer<Args> {
     let found = call.keys.find(call.db, key)?;
     string(call, key, found.as_ref().map_or(&[][..], |found| &found.value[..]))
 }
 
-/// As [`string`], for each key of a command and the argument after it.
+/// Builds the command of [`string`] for each key of a command, with the next argument as its value.
 pub(super) fn pairs(call: &mut Ran<'_>, keys: &Keys) -> Answer<Vec<Args>> {
     let args = call.args;
     keys.positions(args)

@@ -20,7 +20,7 @@ use super::sha1::{self, Name};
 use super::{SCRIPT_BYTES_MAX, STORED_BYTES_MAX, api};
 use crate::fail::{Answer, Fail};
 
-/// As in Redis 7.4 and Valkey 8.
+/// The most `EVAL` scripts that stay cached, as in Redis 7.4 and Valkey 8.
 const EVAL_SCRIPTS_MAX: usize = 500;
 /// A worker or region leader gets this fraction of the server's limit, because a process has many of them.
 const DETACHED_SHARE: usize = 32;
@@ -57,10 +57,10 @@ struct Pool {
     bytes: usize,
 }
 
-/// What `SCRIPT FLUSH` discards.
+/// The cached scripts and their interpreter: all that `SCRIPT FLUSH` discards.
 #[derive(Debug, Default)]
 struct Contents {
-    /// There is none before the first script, nor while one runs.
+    /// The interpreter. `None` before the first script, and while one runs.
     lua: Option<Box<Lua>>,
     /// The heap size above which a compilation collects garbage first.
     collect_at: usize,
@@ -68,6 +68,7 @@ struct Contents {
     /// The SHA-1 of each text, so that `EVAL` need not hash its script on every call.
     names: BTreeMap<Arc<[u8]>, Name>,
     pools: [Pool; 2],
+    /// A logical clock for the LRU order, which advances with each use of a script.
     clock: u64,
 }
 

@@ -45,7 +45,8 @@ pub(in crate::server) enum Evicted {
 }
 
 impl Server {
-    /// Evicts keys before a command that may add data. Returns what the command has to wait for.
+    /// Evicts keys before a command that may add data. Returns the reason to defer the command, if it must
+    /// wait.
     ///
     /// # Errors
     /// `maxmemory` is exceeded and no key can be evicted.
@@ -139,6 +140,7 @@ impl Server {
         }
     }
 
+    /// Evicts keys in batches until the data fits `maxmemory`, or `time_limit` has passed.
     pub(in crate::server) fn evict_to_limit(&mut self, time_limit: Option<Duration>) -> Evicted {
         // Do not evict during a paused script, during a load, or on a replica.
         if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
@@ -195,7 +197,8 @@ impl Server {
     }
 }
 
-/// Leaves some slack, so that not every command has to evict.
+/// Returns the size down to which keys are evicted. It is a little below the limit `most`, so that not every
+/// command has to evict.
 fn target(most: u64) -> u64 {
     most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX)
 }

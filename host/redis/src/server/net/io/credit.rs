@@ -7,10 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::server::request::Pool;
 use crate::server::state::State;
 
+/// The most memory that all I/O threads together may borrow.
 const BYTES_MAX: usize = 64 << 20;
-/// Charges count in whole steps, rounded down. So a small request writes nothing that threads share.
+/// Charges count in whole steps of this size, rounded down. So a small request does not update the shared
+/// counter.
 const STEP_BYTES: usize = 4 << 10;
 
+/// The memory budget that all I/O threads share.
 pub(in crate::server) struct Credit {
     pub(super) pool: Arc<Pool>,
     used: AtomicUsize,

@@ -17,7 +17,7 @@ pub(super) struct Doorbell {
 }
 
 impl Doorbell {
-    /// Has the task woken after this thread has run its tasks that are ready now.
+    /// Queues `task` to be woken after this thread has run its tasks that are ready now.
     pub(super) fn ring(&self, task: Option<Waker>) {
         let Some(task) = task else { return };
         let mut pending = self.pending.borrow_mut();
@@ -38,7 +38,7 @@ impl Doorbell {
     }
 }
 
-/// Wakes the tasks of this thread that others have rung for.
+/// Wakes this thread's tasks, as their wakers arrive from the doorbells of other threads.
 pub(super) async fn answer(mut from: UnboundedReceiver<Wakers>) {
     while let Some(tasks) = from.recv().await {
         for task in tasks {

@@ -55,7 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 struct Demand {
     /// Set if the input should be prepared.
     view: Option<Arc<View>>,
-    /// The room in its query buffer, which may be read even without credit.
+    /// The free space in the connection's query buffer. This many bytes may be read even without credit.
     bytes: usize,
 }
 
@@ -69,7 +69,7 @@ pub(in crate::server) struct Lane {
     opened: UnboundedSender<Opened>,
 }
 
-/// What an I/O thread starts with.
+/// An I/O thread's end of its lane: the channels and shared state that the thread starts with.
 pub(in crate::server) struct LaneEnd {
     opened: UnboundedReceiver<Opened>,
     to_server: UnboundedSender<Wakers>,
@@ -176,7 +176,8 @@ impl Threads {
         Ok(all)
     }
 
-    /// The thread with the fewest connections, each of which holds its doorbell.
+    /// Returns the thread with the fewest connections. Each connection holds a reference to its thread's
+    /// doorbell.
     pub(super) fn pick(&self) -> Option<Thread> {
         self.threads.iter().min_by_key(|thread| Rc::strong_count(&thread.lane.doorbell)).cloned()
     }

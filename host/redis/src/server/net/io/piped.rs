@@ -14,7 +14,7 @@ use super::{Demand, SharedPipe};
 use crate::server::connection::Output;
 use crate::server::prepare::{Hints, Input};
 
-/// Dropping it closes the socket.
+/// The connection's handle to a socket that an I/O thread owns. Dropping it closes the socket.
 pub(in crate::server) struct Piped {
     pipe: SharedPipe,
     doorbell: Rc<Doorbell>,
@@ -72,7 +72,8 @@ impl AsyncRead for &Piped {
 }
 
 impl Output for &Piped {
-    /// One buffer within the client's allowance counts as sent at once. That saves a wake-up for each reply.
+    /// Queues `out` for the I/O thread. One buffer within the client's allowance counts as sent at once,
+    /// which saves a wake-up for each reply.
     fn hand_over(&mut self, out: &mut Vec<u8>, allowance: usize) -> bool {
         let is_small = out.capacity() <= allowance;
         self.unreported.set(out.len());

@@ -21,7 +21,7 @@ use crate::server::exec::now_ms;
 use crate::server::prepare::{Framer, Input, Job, Preparer, Progress};
 use crate::server::request::ALLOWANCE_BYTES_MAX;
 
-/// The loads of one thread that can run at once.
+/// The most block loads that one I/O thread runs at once.
 const LOADERS: usize = 4;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// After writing this much, a connection lets the others run.
@@ -128,6 +128,7 @@ impl Pump {
         Poll::Ready((buffer.filled().len(), None))
     }
 
+    /// Runs `job` step by step, loading the blocks that it misses, for about `HOLD_MAX` at most.
     async fn prepare(&self, preparer: &RefCell<Preparer>, job: &mut Job) {
         let mut deadline = None;
         loop {
@@ -158,9 +159,9 @@ struct Outbox {
     buffers: VecDeque<Vec<u8>>,
     /// The written part of the first buffer.
     written: usize,
-    /// Written bytes that the connection does not know of.
+    /// The written bytes that have not been reported to the connection yet.
     unreported: usize,
-    /// After a failed write, later bytes would follow a gap.
+    /// A write has failed. Later output is discarded, because it would follow a gap.
     has_failed: bool,
 }
 
@@ -173,7 +174,7 @@ impl Outbox {
         }
         let kept = match self.poll_send(cx, stream) {
             Poll::Ready(Ok(())) => 0,
-            // TLS may still hold bytes, so the connection must not take all for sent.
+            // TLS may still buffer bytes, so leave one byte unreported until the flush completes.
             Poll::Pending => self.unreported.min(1),
             Poll::Ready(Err(error)) => {
                 *self = Self { has_failed: true, ..Self::default() };

@@ -9,7 +9,8 @@ use crate::commands::{Entry, Flags};
 #[cfg(test)]
 mod tests;
 
-/// More than the buffers of a connection hold. A client that sends this much after a wait was still there.
+/// An upper bound on what a connection's buffers hold. A client that sends this much after a wait was still
+/// connected.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 /// What the client of a waiting request wants back.
@@ -33,7 +34,7 @@ impl Expects {
     }
 }
 
-/// The wait of a request. Those that have waited behind it inherit a long one.
+/// How long a request has waited. The requests queued behind it inherit a long wait.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Wait {
     #[default]
@@ -42,7 +43,7 @@ enum Wait {
     Noticed,
     /// A later tick has found it still held up. `arrived` counts the bytes since the last such tick.
     Long { arrived: usize },
-    /// As long, but for a request without a reply. The client may be waiting for one behind it.
+    /// A long wait of a request without a reply. The client may be waiting for a later request's reply.
     Silent,
 }
 

@@ -12,7 +12,7 @@ pub(super) type End = Result<(), ErrorKind>;
 /// `D` describes the input that the connection wants, and `I` is that input.
 pub(super) struct Pipe<D, I> {
     demand: Option<D>,
-    /// From a demand until its input is taken.
+    /// True from a demand until its input is taken.
     is_demanded: bool,
     input: Option<I>,
     end: Option<End>,
@@ -42,7 +42,7 @@ impl<D, I> Default for Pipe<D, I> {
     }
 }
 
-/// Each end is one task, so its waker never changes.
+/// Stores the waker of `task`, unless one is stored. Each end is one task, so its waker never changes.
 fn register(slot: &mut Option<Waker>, task: &Waker) {
     slot.get_or_insert_with(|| task.clone());
 }
@@ -77,8 +77,8 @@ impl<D, I> Pipe<D, I> {
         (was_drained, self.pump.take())
     }
 
-    /// Waits until fewer than `bytes` are unsent, and returns their number. Each call has the pump try again,
-    /// because a socket takes more long before it is reported as writable.
+    /// Waits until fewer than `bytes` are unsent, and returns their number. Each call makes the pump retry
+    /// its write, because a socket accepts more data long before it is reported as writable.
     pub(super) fn poll_unsent(
         &mut self,
         task: &Waker,
@@ -120,7 +120,7 @@ impl<D, I> Pipe<D, I> {
         self.writer.take()
     }
 
-    /// The pump is gone: both directions fail.
+    /// Fails both directions, because the pump is gone.
     pub(super) fn abandon(&mut self) -> Option<Waker> {
         self.end.get_or_insert(Err(ErrorKind::ConnectionAborted));
         self.note_sent(Err(ErrorKind::ConnectionAborted)).or(self.reader.take())
