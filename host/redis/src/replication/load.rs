@@ -199,7 +199,8 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     server.give_up_load(&path, &fail.line());
 }
 
-/// A master's dump whose load was interrupted has its position in the database. The stream goes on from there.
+/// Loads a file, then restores the replication position. A master's dump whose load was interrupted has its
+/// position in the database, and the stream continues from there.
 async fn fill_and_recall(shared: &Rc<Shared>, dir: PathBuf, name: String) -> Answer<()> {
     let row = shared.server.borrow().keys.txn_ref().backend().get(Table::System, SYSTEM_MASTER)?;
     let stored = row.filter(|_| name == SYNC_FILE).map(|row| Followed::decode(&row.value)).transpose()?;

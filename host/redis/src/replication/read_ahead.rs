@@ -90,7 +90,7 @@ impl<'a> Batch<'a> {
         batch
     }
 
-    /// Returns the fetch if it has blocks to load.
+    /// Dry-runs the commands to find their cache misses. Returns the fetch if it has blocks to load.
     fn rehearse(&self, server: &mut Server, master: &Master, fetch: Fetch) -> Option<Fetch> {
         let scope = fetch.enter();
         let selected = master.client.borrow().db;

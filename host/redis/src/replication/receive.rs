@@ -30,7 +30,8 @@ use crate::rdb::save::create_private;
 use crate::rdb::start::open;
 use crate::server::connection::Shared;
 
-/// Nobody waits for the write of a link that has ended, and it ends by itself.
+/// A stop flag that is never set. Nobody waits for the write of a link that has ended, and that write ends by
+/// itself.
 static NEVER_STOPPED: AtomicBool = AtomicBool::new(false);
 
 type Compressed = FrameEncoder<BufWriter<Admitted<'static, BulkFile>>>;
@@ -175,7 +176,7 @@ pub async fn receive<W: Write + Send + 'static>(
     }
 }
 
-/// The connection thread must not wait for the disk.
+/// Writes `bytes` on a blocking thread, because the connection thread must not wait for the disk.
 async fn write_in_background<W: Write + Send + 'static>(mut out: W, bytes: Vec<u8>) -> io::Result<W> {
     tokio::task::spawn_blocking(move || out.write_all(&bytes).map(|()| out)).await?
 }

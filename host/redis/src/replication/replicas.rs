@@ -30,8 +30,8 @@ pub(super) enum Stage {
     /// It waits for the first bytes of its dump.
     Dumping,
     Sending,
-    /// It finds the dump's end only if nothing follows the mark, so the stream waits for its first
-    /// acknowledgement.
+    /// The replica is loading its dump. It finds the dump's end only if nothing follows the mark, so the
+    /// stream waits for its first acknowledgement.
     Loading,
     /// It receives the stream.
     Online,
@@ -57,12 +57,12 @@ pub struct Replica {
     pub(super) cursor: u64,
     /// A read from the disk at the cursor. A panic leaves a channel intact.
     pub(super) reading: AssertUnwindSafe<Option<oneshot::Receiver<Vec<u8>>>>,
-    /// Of its connection, while there is nothing to send.
+    /// The waker of its connection, set while there is nothing to send.
     pub(super) waker: Option<Waker>,
     /// When its output buffer was last seen empty.
     pub(super) drained: Instant,
 
-    /// A client of `SYNC` never acknowledges.
+    /// Whether the replica has acknowledged an offset. A client of `SYNC` never does.
     pub(super) has_acked: bool,
     /// The acknowledged offsets: applied, and durable.
     pub(super) acked: u64,

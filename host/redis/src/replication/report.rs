@@ -13,7 +13,7 @@ use crate::server::state::State;
 /// A replica that is further behind is worth a warning.
 const LAG_SECONDS_MAX: u64 = 10;
 const LAG_SAMPLES_MAX: usize = 3600;
-/// So are this many full syncs of one link within an hour.
+/// This many full syncs of one link within an hour cause a warning.
 const REPEATED_SYNCS: usize = 3;
 const HOUR: Duration = Duration::from_secs(3600);
 const RECENT_SYNCS_MAX: usize = 64;
@@ -21,7 +21,8 @@ const RECENT_SYNCS_MAX: usize = 64;
 /// The syncs since the start, or since `CONFIG RESETSTAT`.
 #[derive(Default)]
 pub(crate) struct Syncs {
-    /// Those that replicas have asked for.
+    /// The full syncs that replicas have asked for. The next two fields count their partial resyncs, accepted
+    /// and refused.
     pub full: u64,
     pub partial: u64,
     pub partial_refused: u64,

@@ -23,7 +23,7 @@ use crate::config::{REPLICA_OUTPUT, Replicated};
 use crate::server::state::State;
 use crate::store::backend::Backend;
 
-/// For a server without a directory.
+/// The backlog's memory limit on a server without a directory.
 const DISKLESS_BYTES: usize = 256 << 20;
 /// An absent replica may be this far behind, however little data there is.
 const ABSENT_BYTES_MIN: u64 = 1 << 30;
@@ -43,7 +43,7 @@ pub(crate) struct Retention {
     /// The store whose disk the backlog may share. `None` keeps it in memory.
     pub backend: Option<Arc<dyn Backend>>,
     pub(super) spill: Option<Spill>,
-    /// By address and port.
+    /// The disconnected replicas that are expected back, by address and port.
     absent: BTreeMap<String, Absent>,
     /// The stream before this offset may have erased data, so it must not reach the disk.
     erased_before: u64,
@@ -204,7 +204,7 @@ impl State {
         }
     }
 
-    /// Tries once.
+    /// Starts the on-disk part of the backlog. It is tried only once.
     fn start_spill(&mut self) {
         let Some(backend) = self.resync.retention.backend.take() else { return };
         if self.config.dir.as_os_str().is_empty() {
@@ -216,7 +216,8 @@ impl State {
         }
     }
 
-    /// Redis's default limits protect its memory, so they do not apply to the backlog.
+    /// Enforces `client-output-buffer-limit` on the stream that replicas have yet to receive. Redis's default
+    /// limits protect its memory, so they do not apply to the backlog.
     fn hold_replicas_to_limits(&self) {
         let is_limited = self.config.output.replica != REPLICA_OUTPUT;
         for (id, replica) in self.replicas().filter(|(_, replica)| replica.reads_stream()) {

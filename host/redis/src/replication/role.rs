@@ -97,7 +97,8 @@ impl State {
         self.replication.is_anchored && self.loading.is_none()
     }
 
-    /// For a commit whose commands were too many to record: every replica needs a full sync.
+    /// Discards the replication stream after a commit whose commands were too many to record. Every replica
+    /// then needs a full sync.
     pub(crate) fn abandon_stream(&mut self) {
         tracing::warn!(
             "a transaction or script has too many writes to pass on: the replicas get a full sync"
@@ -182,9 +183,9 @@ impl Server {
         }
     }
 
-    /// For a server that is no master any more. If it has written nothing since its start, it returns to the
-    /// id that others know. Under Sentinel, a former master starts as a master, and only relays messages
-    /// until it is demoted.
+    /// Returns a former master to the replication id that others know, if it has written nothing since its
+    /// start. Under Sentinel, a former master starts as a master, and only relays messages until it is
+    /// demoted.
     pub(super) fn undo_unused_history(&mut self) {
         if let Some(StartPoint { position, seq }) = self.state.resync.lineage.start.take()
             && seq == self.keys.txn().backend().seq()

@@ -68,7 +68,7 @@ impl Growth {
         Counting { input, read: &self.read }
     }
 
-    /// Call it for each record, and with `None` at the end.
+    /// Notes the start of a record. Call it for each record, and with `None` at the end.
     pub fn note(&self, record: Option<&Record>) {
         let read = self.read.get();
         let is_set = matches!(record, Some(Record::Key(key)) if key.kind == Some(Kind::SortedSet));

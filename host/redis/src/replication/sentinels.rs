@@ -32,8 +32,9 @@ impl Replication {
         Outage { since: self.link.down_since, offset: self.offset }
     }
 
-    /// For a link that has ended at a failed command. If it has applied nothing, `outage` goes on: Sentinel
-    /// takes `master_link_down_since_seconds` for the age of the data, and promotes no stale replica.
+    /// Keeps the start time of `outage` if the link has ended at a failed command without applying anything.
+    /// Sentinel takes `master_link_down_since_seconds` for the age of the data, and promotes no stale
+    /// replica.
     pub(super) fn continue_outage_if_stuck(&mut self, outage: Outage) {
         if self.offset == outage.offset {
             self.link.down_since = outage.since;

@@ -16,7 +16,7 @@ pub(super) const BACKLOG: &str = ".backlog.tmp";
 pub(super) struct Temporary(PathBuf);
 
 impl Temporary {
-    /// Only chooses the name.
+    /// Chooses a unique name in `dir`. Creates nothing.
     pub fn new(dir: &Path, suffix: &str) -> Self {
         Self(dir.join(format!("{PREFIX}{}{suffix}", new_id())))
     }

@@ -114,7 +114,8 @@ impl Spill {
         self.drop_before(u64::MAX);
     }
 
-    /// As [`Spill::clear`]. The result arrives when the files are deleted.
+    /// Drops all chunks like [`Spill::clear`], and deletes the files. The result arrives when they are
+    /// deleted.
     pub fn erase(&mut self) -> oneshot::Receiver<io::Result<()>> {
         self.clear();
         let (reply, deleted) = oneshot::channel();

@@ -41,7 +41,7 @@ pub(super) struct Writer {
     backend: Arc<dyn Backend>,
     first: Arc<AtomicU64>,
     files: Option<Files>,
-    /// Of the consecutive chunks before number `next`.
+    /// The log positions of the consecutive chunks before number `next`.
     positions: VecDeque<Position>,
     next: u64,
     unsynced_bytes: usize,
@@ -89,7 +89,7 @@ impl Writer {
         }
     }
 
-    /// A requester that has left needs no reply.
+    /// Handles one request. A failed reply is ignored, because its requester has left.
     fn handle(&mut self, request: Request) -> io::Result<()> {
         match request {
             Request::Append { number, chunk } => self.append(number, &chunk)?,
@@ -132,7 +132,7 @@ impl Writer {
         self.files.iter().try_for_each(|files| files.log.sync().map(drop)).map_err(io::Error::other)
     }
 
-    /// `None` if the disk has no room for a log.
+    /// Creates the log. Returns `None` if the disk has no room for one.
     fn create(&mut self) -> io::Result<Option<Files>> {
         self.retry_deletion()?;
         let limit = self.bytes_max(0);
@@ -151,7 +151,8 @@ impl Writer {
         Ok(Some(Files { log, dir, segment_bytes }))
     }
 
-    /// `dir` need not be on the database's disk.
+    /// Returns the size limit of the log, which already takes `own_bytes`. It checks both disks, because
+    /// `dir` need not be on that of the database.
     fn bytes_max(&self, own_bytes: u64) -> u64 {
         let free = StdFs::new().free_space(&self.dir.to_string_lossy()).unwrap_or(u64::MAX);
         free.min(self.backend.spare_bytes()).saturating_add(own_bytes) / SPARE_SHARE

@@ -55,7 +55,8 @@ impl Eraser {
     }
 }
 
-/// On a cluster it does nothing: that is for `nokv cluster erase`.
+/// Runs `BGREWRITEAOF`, which schedules an erasure. On a cluster it erases nothing: that is for
+/// `nokv cluster erase`.
 pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
     crate::rdb::save::sync(call);
     let when = if call.in_exec || call.state.eraser.running.is_some() { "scheduled" } else { "started" };

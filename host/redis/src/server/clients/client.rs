@@ -359,7 +359,7 @@ impl Client {
         }
     }
 
-    /// As [`Client::answer`], with a reply that is encoded already.
+    /// Writes an already encoded reply, like [`Client::answer`].
     pub(crate) fn answer_encoded(&mut self, bytes: Vec<u8>) {
         if self.reply_mode == ReplyMode::On {
             self.append(bytes);

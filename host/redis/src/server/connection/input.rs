@@ -79,8 +79,7 @@ impl Connection<'_> {
         }
     }
 
-    /// On a cluster, each batch costs round trips. So after a long read, this takes what else has
-    /// arrived.
+    /// Reads what else has arrived after a long read, because on a cluster each batch costs round trips.
     pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> Flow {
         let may_grow = |connection: &Self| {
             let state = &connection.shared.server.borrow().state;

@@ -334,7 +334,7 @@ impl<'s> Connection<'s> {
         Step::AwaitInput
     }
 
-    /// See [`Step::AwaitInput`].
+    /// Waits for input, a message, memory, or the timeout of a blocked command: see [`Step::AwaitInput`].
     async fn await_input(&mut self, reader: &mut (impl AsyncRead + Unpin), wake: &Notify) -> Flow {
         let shared = self.shared;
         let client = self.client;
@@ -371,8 +371,8 @@ impl<'s> Connection<'s> {
         self.input.len() - self.queue.list.get(self.next).map_or(self.queue.end, |next| next.start)
     }
 
-    /// The socket has failed. Returns whether the connection stays until the requests that have arrived have
-    /// run, as they would in Redis. Their replies are dropped.
+    /// Handles a socket failure. Returns whether the connection stays until the requests that have arrived
+    /// have run, as they would in Redis. Their replies are dropped.
     fn on_socket_error(&self) -> Flow {
         let client = self.client.borrow();
         if client.rest.is_none() && client.feed.is_none() { Flow::Continue } else { Flow::Close }

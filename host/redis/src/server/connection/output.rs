@@ -4,7 +4,8 @@ use std::io;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 
-/// Takes one buffer at a time. Its futures may be dropped and created again.
+/// The destination of a connection's replies. It takes one buffer at a time, and its futures may be dropped
+/// and created again.
 pub(in crate::server) trait Output {
     /// Starts on a buffer, and may take its bytes. Returns true if it counts as sent already.
     fn hand_over(&mut self, _out: &mut Vec<u8>, _allowance: usize) -> bool {

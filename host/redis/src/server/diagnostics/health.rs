@@ -18,7 +18,8 @@ pub(crate) struct Health {
     pub(in crate::server) excess: crate::server::memory::over_limit::Excess,
     pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
     pub(in crate::server) standing: Option<super::role_status::SharedStanding>,
-    /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
+    /// The warning about `save`, computed once at startup: a dump that is saved later is no sign that an
+    /// operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,
 }
 

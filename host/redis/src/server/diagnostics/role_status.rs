@@ -19,7 +19,7 @@ pub struct Standing {
     pub promotions: u64,
     /// The calls of `CONFIG SET nokv-backup`.
     pub requests: u64,
-    /// `None` on a master.
+    /// The link to the master; `None` on a master.
     pub master: Option<MasterLink>,
 }
 

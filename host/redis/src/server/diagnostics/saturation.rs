@@ -11,7 +11,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 #[derive(Clone, Copy)]
 struct Sample {
     thread: u64,
-    /// Of all cores.
+    /// The idle time of all cores.
     idle: u64,
 }
 

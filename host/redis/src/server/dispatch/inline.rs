@@ -67,8 +67,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// For callers that do not resume scripts. A paused script has nothing to send yet, which is
-    /// [`Reply::None`].
+    /// Converts the outcome for callers that do not resume scripts. A paused script has nothing to send yet,
+    /// which is [`Reply::None`].
     ///
     /// # Errors
     /// The unit has to wait.

@@ -21,7 +21,8 @@ use crate::server::request::Meter;
 use crate::store::keyspace::Keyspace;
 
 thread_local! {
-    /// Taken out while it is in use: in the simulator several workers share one thread.
+    /// The thread's script runtime. It is taken out while in use, because in the simulator several workers
+    /// share one thread.
     static RUNTIME: RefCell<Option<Runtime>> = const { RefCell::new(None) };
 }
 

@@ -244,7 +244,8 @@ impl State {
         self.send_invalidations(None, changed);
     }
 
-    /// As [`State::tell_trackers`]. On a cluster, `timestamp` is that of the transaction.
+    /// Sends invalidations and registers reads, like [`State::tell_trackers`]. On a cluster, `timestamp` is
+    /// that of the transaction.
     pub(crate) fn send_invalidations(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
         let snapshot = timestamp.unwrap_or_default();
         let Changed { by, written, overdue, read, are_all } = changed;
@@ -415,7 +416,8 @@ impl State {
         self.shrink_tracking_to(within_budget(usize::MAX));
     }
 
-    /// The memory limit holds at once, because one command can add more than [`EVICTED_AT_ONCE`] keys.
+    /// Evicts keys until the table is within its limits. The memory limit is enforced at once, because one
+    /// command can add more than [`EVICTED_AT_ONCE`] keys.
     fn shrink_tracking_to(&mut self, bytes_max: usize) {
         let mut evicted = 0;
         while (self.tracking.memory_bytes() > bytes_max

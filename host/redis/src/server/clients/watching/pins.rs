@@ -20,8 +20,8 @@ use crate::store::backend::Backend;
 /// The time between renewals. It grows with the number of watches, because each costs a lookup.
 const PERIOD: Duration = Duration::from_millis(500);
 const PERIOD_PER_WATCH: Duration = Duration::from_micros(20);
-/// A running `EXEC` has taken its watches along, so they are not renewed. Old pins stay for it this much
-/// longer.
+/// How much longer old pins stay for a running `EXEC`. It has taken its watches along, so they are not
+/// renewed.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The snapshots, oldest first, each with the time at which its renewal is due.
