@@ -19,13 +19,16 @@ use crate::region::covers;
 
 /// Keys that are used together are split once they exceed this multiple of the split size.
 pub const SPLIT_SIZES_MAX: u64 = 16;
-/// The most affinities in a region's state, and in a leader's memory.
+/// The maximum number of affinities in a region's replicated state.
 pub const STORED_MAX: usize = 16;
+/// The maximum number of affinities that a leader's detector keeps in memory.
 const LEARNED_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = u8::MAX as usize;
+/// The size of the detector's hash table of votes.
 const SLOTS: usize = 256;
 /// A unit adds this to the score of a key that it shares, and otherwise subtracts one.
 const HIT_SCORE: u8 = 3;
+/// The score at which a key counts as hot, and its prefix becomes an affinity.
 const HOT_SCORE: u8 = 15 * HIT_SCORE;
 
 /// Returns the common prefix of two keys, cut to the length that can be stored.
@@ -68,7 +71,7 @@ pub fn encode<'a>(prefixes: impl Iterator<Item = &'a [u8]>) -> Bytes {
     stored.into()
 }
 
-/// The stored prefixes that `keeps` accepts; `None` if it accepts all.
+/// Re-encodes the stored prefixes that `keeps` accepts. Returns `None` if it accepts all of them.
 pub(crate) fn retained(stored: &[u8], keeps: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
     let kept = encode(decode(stored).filter(|prefix| keeps(prefix)));
     // A proposal without bytes changes nothing. Every release decodes a lone length as no prefix.
@@ -79,12 +82,14 @@ pub(crate) fn retained(stored: &[u8], keeps: impl Fn(&[u8]) -> bool) -> Option<B
 /// A weighted majority vote for a hot key.
 #[derive(Debug, Default, Clone, Copy)]
 struct Vote {
+    /// The hash of the candidate key.
     hash: u32,
     score: u8,
 }
 
 impl Vote {
-    /// Returns true if the key has won. The vote then starts over, so that prefixes in one slot take turns.
+    /// Casts a vote for the key with this hash. Returns true if the key has won. The vote then starts over,
+    /// so that prefixes in one slot take turns.
     const fn cast(&mut self, hash: u32) -> bool {
         if self.score > 0 && self.hash != hash {
             self.score -= 1;

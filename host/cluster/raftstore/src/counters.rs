@@ -15,7 +15,7 @@ use crate::read::{ATTACHED_STEPS, VERSION_HEAD_BYTES, value_of};
 use crate::rows;
 use crate::tombstones::Tombstones;
 
-/// What a version of the Redis key with this cluster key and name adds to the totals.
+/// Returns what a version of the Redis key with this cluster key and name adds to the totals.
 pub(crate) fn share_of(key: &[u8], name: &[u8], version: &Value) -> Totals {
     if version.deleted || version.version == 0 {
         return Totals::ZERO;

@@ -1,6 +1,6 @@
 //! The locks of prepared flushes. Each stands for a lock on every row of some Redis spaces in a key range.
 //!
-//! Commands meet such a lock as an ordinary one on the key that they access. So clients of every release push
+//! Commands see such a lock as an ordinary lock on the key that they access. So clients of every release push
 //! it, wait for it and resolve it. `group/redis/flush.rs` has the protocol.
 
 use nokv_db::core::formats::redis::SPACES;
@@ -22,6 +22,7 @@ pub(crate) fn first_key(flush: &FlushLock, start: &[u8], end: &[u8]) -> Option<V
     ranges.into_iter().next().map(|(first, _)| first)
 }
 
+/// Returns the ordinary lock that a command sees on each row that `flush` covers.
 pub(crate) fn row_lock(flush: &FlushLock) -> Lock {
     Lock {
         primary: flush.primary.to_vec(),
@@ -53,7 +54,7 @@ pub(crate) fn note_commit(flushes: &mut Flushes, spaces: u32, commit: u64) {
     }
 }
 
-/// The state of two regions that merge.
+/// Combines the flush states of two regions that merge.
 pub(crate) fn merged(mut left: Flushes, right: Flushes) -> Flushes {
     left.locks.extend(right.locks);
     for (space, commit) in (0..SPACES).zip(right.last_commits) {
@@ -77,8 +78,8 @@ impl<'a> FlushLocks<'a> {
         self.0.iter().find(covers).map(row_lock)
     }
 
-    /// For each flush that overlaps `start..end`: a key of the overlap, and its lock. An empty `end` is no
-    /// bound.
+    /// Returns, for each flush that overlaps `start..end`, a key of the overlap and its lock. An empty `end`
+    /// is no bound.
     pub(crate) fn overlapping(self, start: &[u8], end: &[u8]) -> impl Iterator<Item = (Vec<u8>, Lock)> {
         self.0.iter().filter_map(move |flush| Some((first_key(flush, start, end)?, row_lock(flush))))
     }
@@ -92,7 +93,7 @@ impl<'a> FlushLocks<'a> {
         })
     }
 
-    /// The parts that lock rows of `region`.
+    /// Clips the flush locks to `region`, and drops those that lock none of its rows.
     pub(crate) fn within(self, region: &Region) -> Vec<FlushLock> {
         let part = |flush: &FlushLock| {
             let (range_start, range_end) = clip((&flush.range_start, &flush.range_end), region)?;

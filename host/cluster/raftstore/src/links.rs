@@ -22,6 +22,7 @@ pub const AT_PRIMARY: u8 = 1;
 /// The meta byte of a link at a secondary key.
 pub const AT_SECONDARY: u8 = 2;
 
+/// The encoded size of a committed transaction's status, with which a link starts.
 const STATUS_BYTES: usize = 9;
 const LENGTH_BYTES: usize = 2;
 

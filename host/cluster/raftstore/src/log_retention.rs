@@ -17,6 +17,7 @@ struct AppliedWrite {
     vote: Option<Position>,
 }
 
+/// The log records that one replica still needs.
 #[derive(Debug, Default)]
 struct Need {
     /// For each record of the shared log that holds this replica's Raft entries: the index of its last entry,

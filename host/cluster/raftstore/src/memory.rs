@@ -9,7 +9,7 @@ const MIB: usize = 1 << 20;
 
 /// The memory of one open connection: its socket, TLS and HTTP/2 buffers.
 pub const CONNECTION_BYTES: usize = 128 << 10;
-/// Connections that have not authenticated yet.
+/// The number of unauthenticated connections that the memory total allows for.
 const UNAUTHENTICATED: usize = 256;
 
 /// The memory limits of a store's Raft logs, Raft messages, message bus and leader caches.
@@ -41,27 +41,27 @@ impl RaftMemory {
         self.unit
     }
 
-    /// Incoming Raft batches that wait for the event loop.
+    /// The memory limit for incoming Raft batches that wait for the event loop.
     pub(crate) const fn waiting_bytes(self) -> usize {
         8 * self.unit
     }
 
-    /// Connections from other stores.
+    /// The maximum number of connections from other stores.
     pub fn store_connections(self) -> usize {
         (16 * (self.unit / MIB)).max(128)
     }
 
-    /// All messages that other stores are sending.
+    /// The memory limit for all messages that other stores are sending.
     pub(crate) fn store_bytes(self) -> usize {
         (16 * self.unit).max(2 * MESSAGE_BYTES_MAX)
     }
 
-    /// The events on the message bus. One event has up to 8 MiB.
+    /// The memory limit for the events on the message bus. One event has up to 8 MiB.
     pub(crate) fn bus_bytes(self) -> usize {
         (2 * self.unit).max(12 * MIB)
     }
 
-    /// The caches of all leaders.
+    /// The memory limit for the caches of all leaders.
     pub(crate) const fn cache_bytes(self) -> usize {
         4 * self.unit
     }

@@ -39,7 +39,8 @@ pub fn share_stores(a: &Region, b: &Region) -> bool {
     a.peers.len() == b.peers.len() && a.peers.iter().all(|peer| is_on(b, peer.store))
 }
 
-/// The mark of a region that the peer `leader` has read at a log position. `None` during joint consensus.
+/// Returns the mark of a region that the peer `leader` has read at a log position: that position and the
+/// voters, leader first. `None` during joint consensus.
 pub fn mark(
     region: &Region,
     members: &RaftMembers,

@@ -192,6 +192,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
     Ok(stored)
 }
 
+/// A placeholder id for a non-empty database that lacks the metadata column family. It differs from `FAMILY`.
 const FAMILY_NOT_OURS: CfId = CfId(0);
 
 /// Reads a replica's state in an engine snapshot.

@@ -86,7 +86,7 @@ impl Tombstones<'_> {
         self.0.iter().filter(|tombstone| covers(tombstone, key)).map(|tombstone| tombstone.up_to).max()
     }
 
-    /// The parts that lie in `region`.
+    /// Clips the tombstones to `region`, and drops those outside it.
     pub(crate) fn within(self, region: &Region) -> Vec<SpaceTombstone> {
         let part = |tombstone: &SpaceTombstone| {
             let (start, end) = clip((&tombstone.start, &tombstone.end), region)?;

@@ -1,4 +1,4 @@
-//! The one measure of load. It drives splits, leader transfers and replica moves.
+//! The single measure of load. It drives splits, leader transfers and replica moves.
 //!
 //! It comes from counts, so a simulation measures the same. Counts do not show how long a script computes, so
 //! the utilization of a store's event loop says whether its work is too much.
@@ -9,16 +9,16 @@ use nokv_proto::v1::{Mutation, RegionReport};
 pub(crate) const COMMAND: u64 = 100;
 /// The work of applying one small row.
 const ROW: u64 = COMMAND;
-/// Sending this many bytes, or storing that many, counts as much as a command.
+/// Sending `SENT_BYTES`, or storing `STORED_BYTES`, counts as much work as one command.
 const SENT_BYTES: u64 = 8 << 10;
 const STORED_BYTES: u64 = 2 << 10;
 
 /// The work that a region causes.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Work {
-    /// Only its leader does this part.
+    /// The work of serving commands, which only the leader does.
     pub serving: u64,
-    /// Each replica does this part, the leader too.
+    /// The work of applying writes, which every replica does, including the leader.
     pub applying: u64,
 }
 

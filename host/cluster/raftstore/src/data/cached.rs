@@ -111,6 +111,7 @@ impl CachedRows {
         self.0.budget.is_spent()
     }
 
+    /// Passes `result` through, and records a cache miss if it is `WouldBlock`.
     fn watch<T>(&self, result: Result<T>) -> Result<T> {
         if matches!(result, Err(Error::WouldBlock)) {
             self.0.has_missed.store(true, Ordering::Relaxed);

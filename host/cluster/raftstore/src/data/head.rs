@@ -10,8 +10,8 @@ use nokv_proto::v1::Value;
 
 use crate::read::{VERSION_HEAD_BYTES, value_of, value_of_entry};
 
-/// The newest version of `key`, and how many bytes of its value were left unread. With a `budget`, it does
-/// not wait for the disk.
+/// Returns the newest version of `key`, and how many bytes of its value were left unread. With a `budget`,
+/// the read does not wait for the disk.
 pub(crate) fn value_head<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     budget: Option<&Arc<ReadBudget>>,

@@ -38,7 +38,7 @@ const VALUE_BYTES: usize = 256;
 /// Then it seeks.
 const STEPS_BEFORE_SEEK: usize = 8;
 const BYTES_BEFORE_SEEK: usize = 1024;
-/// What an entry takes in an SSTable beside its key and value, about.
+/// The approximate overhead of an SSTable entry in bytes, in addition to its key and value.
 const ENTRY_BYTES: usize = 16;
 
 /// A scan of one column family.
@@ -51,21 +51,21 @@ pub(crate) struct GarbageScan<'a> {
     pub upto: u64,
     /// The page ends when it has cost this many deletes.
     pub budget: usize,
-    /// How many times the cost of deletes is halved. The cost of reading is not, so the read rate stays
-    /// bounded.
+    /// The number of times that the cost of deletes is halved, to speed up a GC that is behind. The cost of
+    /// reading is not halved, so the read rate stays bounded.
     pub speedup_shift: u32,
 }
 
-/// What a scan has learned beside its page.
+/// The results of a scan other than its page of garbage keys.
 #[derive(Debug)]
 pub(crate) struct Findings {
     /// The size of the garbage, including its values in the value log.
     pub bytes: u64,
-    /// The same for each key that was found, in order.
+    /// The size of the garbage of each key that was found, in order.
     pub bytes_by_key: Vec<u64>,
     /// The earliest expiry time among the values that stay.
     pub expires_at: u64,
-    /// Includes every key that counts for `expires_at`.
+    /// A key range that includes every key that counts for `expires_at`.
     pub expiring: ExpiringKeys,
     /// The keys whose newest version is garbage because it has expired, in order. The region's counters
     /// include them.
@@ -94,10 +94,11 @@ impl Findings {
 /// Engine sequence numbers up to which the range has only old versions in the column family `default`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SeenSeqs {
-    /// Up to here, all versions are below this scan's `since`.
+    /// All versions up to this sequence number are below this scan's `since`.
     pub known: Seq,
-    /// Up to here, all are below `next_since`. The scan lowers it.
+    /// All versions up to this sequence number are below `next_since`. The scan lowers it.
     pub next: Seq,
+    /// The `since` timestamp of the next scan.
     pub next_since: u64,
 }
 
@@ -167,7 +168,7 @@ impl GarbageScan<'_> {
         db: &Db<V, I>,
         findings: &mut Findings,
     ) -> Result<Page<(Vec<u8>, u64)>> {
-        // The snapshot comes first, so that the view has all that it sees.
+        // Take the snapshot first, so that the view contains every entry that the snapshot sees.
         let snapshot = db.snapshot()?;
         let view = db.engine().view();
         let start = KeyRef::new(self.family, self.start);
@@ -241,6 +242,7 @@ impl GarbageScan<'_> {
         Ok(Page { found, work: self.cost(deletes, all.steps), next })
     }
 
+    /// Returns the cost of `deletes` deletes and `steps` entries read, in units of one delete.
     const fn cost(&self, deletes: usize, steps: usize) -> usize {
         (deletes >> self.speedup_shift) + steps / ENTRIES_PER_DELETE
     }

@@ -10,7 +10,7 @@ use nokv_proto::v1::Region;
 use crate::limits::SPLIT_BYTES;
 use crate::region::covers;
 
-/// The garbage that one sample stands for. It is part of the protocol.
+/// The bytes of garbage that one sample stands for. This size is part of the protocol.
 const SAMPLE_BYTES: u64 = 4 << 20;
 const SAMPLES_MAX: usize = 512;
 const PREFIX_BYTES_MAX: usize = 128;
@@ -38,7 +38,7 @@ impl Sampler {
 #[derive(Default)]
 pub(crate) struct Samples {
     keys: Vec<Bytes>,
-    /// The `parts` for which these keys have no dense subrange.
+    /// The `parts` argument of the last search, if it found no dense subrange among these keys.
     searched: Option<u64>,
 }
 

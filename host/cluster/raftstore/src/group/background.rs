@@ -11,7 +11,7 @@ use super::reads::dead_ranges::{DeadKeys, Probe};
 use super::redis::purge::{PurgePage, PurgeScan};
 use crate::counters::{Recounted, recount};
 
-/// Where a scan leaves its result. The leader and the scan have one handle each.
+/// A one-shot channel for the result of a scan. The leader and the scan have one handle each.
 #[derive(Debug)]
 pub(crate) struct Slot<T>(Arc<OnceLock<Result<T>>>);
 

@@ -17,7 +17,7 @@ use super::reads::confirm::Rounds;
 /// An early election is tried for this many ticks. After that, only Raft's election timeout applies.
 const EARLY_TICKS: usize = 8;
 
-/// The state of a replica's exchanges with its peers, apart from that in raft-rs.
+/// The state of a replica's exchanges with its peers that raft-rs does not keep.
 #[derive(Debug, Default)]
 pub(super) struct Contact {
     pub rounds: Rounds,
@@ -37,13 +37,13 @@ struct Candidacy {
 struct EarlyElection {
     /// The term of the lost leader.
     term: u64,
-    /// The remaining voters, in the order in which they stand.
+    /// The remaining voters, in the order in which they campaign.
     order: Vec<u64>,
     ticks: usize,
 }
 
 impl Group {
-    /// Ticks Raft, and repeats the questions and pre-vote requests that are still open.
+    /// Ticks Raft, and repeats the ReadIndex and pre-vote requests that are still unanswered.
     pub(super) fn tick_contact(&mut self) {
         self.raft.tick_filtered(&mut self.role.contact.heartbeats);
         self.tick_rounds();
@@ -90,13 +90,15 @@ impl Group {
         self.stand_early();
     }
 
-    /// The early election, unless it has timed out, a leader is known, or a candidate has won the pre-vote.
+    /// Returns the early election in progress. It ends when it times out, a leader is known, or a candidate
+    /// has won the pre-vote.
     fn early_election(&self) -> Option<&EarlyElection> {
         self.role.contact.election.as_ref().filter(|election| {
             election.ticks < EARLY_TICKS && election.term == self.raft.term() && self.raft.leader().is_none()
         })
     }
 
+    /// Campaigns if this replica's turn in the early election has come. Clears an election that has ended.
     fn stand_early(&mut self) {
         let Some(election) = self.early_election() else { return self.role.contact.election = None };
         if election.order.iter().take(election.ticks + 1).any(|id| *id == self.peer()) {

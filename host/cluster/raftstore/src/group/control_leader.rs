@@ -53,13 +53,13 @@ impl Group {
         self.duties.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
-    /// The size to which the default split size is raised, if this replica runs the scheduler and that has
-    /// decided.
+    /// Returns the raised default split size, if this replica runs the scheduler and the scheduler has chosen
+    /// one.
     pub(crate) fn raised_split_bytes(&self) -> Option<u64> {
         self.duties.control.as_ref().and_then(Control::raised_split_bytes)
     }
 
-    /// Shortens the history for a few seconds, if this replica runs the scheduler.
+    /// Shortens the GC lifetime for a few seconds, if this replica runs the scheduler.
     pub(crate) fn shorten_history_for_erasure(&mut self, now: Now) {
         if let Some(control) = &mut self.duties.control {
             control.note_erasure(now.mono_ms);

@@ -26,7 +26,7 @@ impl Group {
         (self.serves() && !self.is_frozen() && index == self.last_proposed()).then_some(index)
     }
 
-    /// Gives a poll the effects of a read at `at` on later writes.
+    /// Treats a poll as a read at timestamp `at`, so that later writes commit above it.
     pub(crate) fn on_poll(&mut self, at: u64, request: &Request, ctx: &StoreContext<'_>) {
         self.timestamps.on_request(at);
         self.timestamps.on_read(at);

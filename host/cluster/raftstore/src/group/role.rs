@@ -1,4 +1,4 @@
-//! A replica's place in its Raft group, apart from the state in raft-rs.
+//! A replica's role in its Raft group, apart from the state in raft-rs.
 //!
 //! Pending proposals and requests belong to the leadership that was last observed. They must be failed when
 //! [`RoleState::observe`] reports a change.
@@ -21,7 +21,7 @@ pub(super) struct RoleState {
     /// Whether this replica was the leader, and in which term, at the last observation.
     leadership: Leadership,
     ticks_without_leader: u64,
-    /// A leader has sent a message since the replica started.
+    /// Whether a leader has sent a message since the replica started.
     pub has_followed: bool,
     pub contact: Contact,
     pub transfer: Option<Transfer>,

@@ -22,9 +22,9 @@ const RESERVE_VALUE_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DiskSpace {
     Enough,
-    /// Less than the reserve.
+    /// Less than the reserve is free.
     Full,
-    /// Less than half of the reserve. Flushes and compactions need the rest to free space.
+    /// Less than half of the reserve is free. Flushes and compactions need the rest to free space.
     Exhausted,
 }
 
@@ -194,7 +194,7 @@ fn adds_data(list: &[v1::Mutation], small_bytes: usize) -> bool {
     list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > small_bytes))
 }
 
-/// As [`timestamp_of`], for a whole request.
+/// Returns the highest timestamp that a whole request carries or implies: see [`timestamp_of`].
 pub(super) fn highest_timestamp(request: &Request) -> u64 {
     let run_at = if request.run_at == 0 { 0 } else { request.run_at.saturating_add(1) };
     request.command.as_ref().map_or(0, timestamp_of).max(run_at)

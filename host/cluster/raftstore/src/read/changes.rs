@@ -63,6 +63,7 @@ struct Page {
 }
 
 impl Page {
+    /// Leaves the entry with sequence number `seq` to a later page, by lowering the page's hint below it.
     fn leave(&mut self, seq: Seq) {
         self.seq = self.seq.min(seq.0.saturating_sub(1));
     }

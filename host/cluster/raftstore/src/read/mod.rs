@@ -30,7 +30,7 @@ mod sample;
 /// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is
 /// cheaper than stepping.
 pub(crate) const ATTACHED_STEPS: usize = 4;
-/// Copying a smaller value is cheaper than sharing its buffer.
+/// The minimum size of a value whose buffer is shared. Copying a smaller value is cheaper.
 const SHARED_BYTES_MIN: usize = 512;
 /// The tag and the expiry time at the start of a stored version: all that a keys-only scan needs.
 pub(crate) const VERSION_HEAD_BYTES: usize = 9;

@@ -22,7 +22,7 @@ use crate::refusal::{lock_of, refused};
 use crate::tombstones::Tombstones;
 use crate::{limits, rows};
 
-/// The most keys of a read that runs on a thread which must not wait.
+/// The maximum number of keys in a read that runs on a thread which must not wait.
 pub(crate) const QUICK_KEYS_MAX: usize = 16;
 /// The most bytes that [`try_run`] reads.
 const QUICK_BYTES_MAX: u64 = 256 << 10;

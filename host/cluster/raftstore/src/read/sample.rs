@@ -13,7 +13,8 @@ use super::{SnapshotReader, value_of_entry};
 const DRAWS_MAX: u64 = 16;
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    /// If all draws meet elements of collections, returns the key of one of those.
+    /// Draws a random live key of the range. If all draws hit elements of collections, returns the key of one
+    /// of those collections.
     pub(super) fn sample(&self, lower: &[u8], upper: Option<&[u8]>, seed: u64) -> Result<Answer> {
         let from = KeyRef::new(CfId::DEFAULT, lower);
         let mut found = None;

@@ -28,7 +28,8 @@ const CHAIN_REGIONS_MAX: usize = 64;
 /// A report names only a unit's lowest and highest key. In a chain up to this length, it is taken to touch
 /// all regions.
 const SHORT_CHAIN_REGIONS: usize = 4;
-/// A store may lead more than its share of the load if one in so many of those commands crosses a boundary.
+/// A store may lead more than its share of the load if at least one in this many of those commands crosses a
+/// boundary.
 const CROSSING_DIVISOR: u64 = 16;
 
 /// The reported crossings of a region's start key.
@@ -54,6 +55,7 @@ impl Crossings {
         self.prefix = prefix;
     }
 
+    /// Whether the crossings are numerous, long-lasting and recent enough for the boundary to be healed.
     const fn persist(&self, now_ms: u64) -> bool {
         self.units >= UNITS_MIN
             && self.first_ms + LASTING_MS <= self.last_ms
@@ -128,6 +130,7 @@ impl Scheduler {
         healing
     }
 
+    /// Whether moving the leaders of `regions` to one store saves more than it unbalances the load.
     fn gathering_pays(
         &self,
         regions: &[&RegionStatus],

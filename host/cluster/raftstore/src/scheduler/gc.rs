@@ -18,7 +18,7 @@ use crate::group::control::{PIN_GRACE_MS, REGION};
 /// The GC lifetime under disk pressure. Single requests have no pin, and a client retries them for this long.
 const SHORT_HISTORY_MS: u64 = 10_000;
 
-/// How long a request of an erasure keeps the history short.
+/// How long one erasure request keeps the GC lifetime short, in milliseconds.
 const ERASURE_MS: u64 = 10_000;
 
 /// A period in which stores are short of disk space, or an erasure runs.

@@ -10,7 +10,7 @@ use crate::work::Work;
 
 /// The time constant of the moving average.
 const SMOOTHING_MS: u64 = 8_000;
-/// A region is warm, and hot, from these percentages of the mean load per byte.
+/// A region counts as warm, and as hot, from these percentages of the cluster's mean load per byte.
 const WARM_PERCENT: u128 = 125;
 const HOT_PERCENT: u128 = 150;
 /// A region must be hot for `HOT_MS`, and for one more millisecond for each `HOT_BYTES_PER_MS` of its size.
@@ -20,12 +20,12 @@ const HOT_BYTES_PER_MS: u64 = 2_000;
 /// How a region's load per byte compares with the cluster's.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Heat {
-    /// It may move for its bytes alone.
+    /// The region may move to balance bytes alone.
     #[default]
     Cool,
-    /// It moves for its bytes only to a store with less load, so that it never has to move back.
+    /// The region moves to balance bytes only to a store with less load, so that it never has to move back.
     Warm,
-    /// It also moves for its load.
+    /// The region also moves to balance load.
     Hot,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct RegionLoad {
 }
 
 impl RegionStatus {
-    /// What a replica adds to the bytes of its store.
+    /// The bytes that a replica of this region adds to its store: its size plus a fixed overhead.
     pub(super) const fn weight(&self) -> u64 {
         self.report.bytes + REGION_BYTES
     }

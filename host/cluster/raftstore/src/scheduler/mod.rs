@@ -62,9 +62,9 @@ struct StoreStatus {
     health: DiskHealth,
     reserve_bytes: u64,
     frozen: Vec<Epoch>,
-    /// The store is busy, or does not measure its utilization.
+    /// Whether the store is busy, or does not measure its utilization.
     is_busy: bool,
-    /// See `store/network/connectivity.rs`.
+    /// Whether one of the store's links has recently failed. See `store/network/connectivity.rs`.
     lacks_links: bool,
 }
 
@@ -296,8 +296,8 @@ impl Scheduler {
         end.is_some_and(<[u8]>::is_empty)
     }
 
-    /// For a replica that reports having no leader: the operator that destroys it, if it is no longer a
-    /// member of its region.
+    /// Returns the operator that destroys a replica which reports having no leader, if that replica is no
+    /// longer a member of its region.
     fn was_removed(&self, lost: &LostPeer) -> Option<Order> {
         let region = lost.region.as_ref()?;
         let is_out = match self.regions.get(&region.id).map(|status| &status.region) {

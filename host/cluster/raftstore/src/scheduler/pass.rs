@@ -22,7 +22,8 @@ use crate::region::is_on;
 const MOVE_MS: u64 = 300_000;
 /// For this many milliseconds after a split, a region is the first choice for balancing bytes.
 const SPLIT_MS: u64 = 600_000;
-/// A pass compares all stores for about this many regions of each rank. Each pass picks others.
+/// A pass searches all stores for a balancing move for about this many regions of each rank. Each pass picks
+/// different regions.
 const SEARCHES: u64 = 256;
 
 /// Why a region may need a move, most urgent first.
@@ -64,7 +65,8 @@ impl RegionStatus {
         });
     }
 
-    /// Counts a snapshot against the limits. One for a silent store takes nothing from its sender.
+    /// Counts a snapshot against the move limits. A snapshot for an unhealthy store does not count against
+    /// its sender.
     fn count_copy(&self, to: u64, views: &mut Stores) {
         let Some(target) = views.get_mut(&to) else { return };
         target.incoming += 1;
@@ -88,7 +90,7 @@ impl RegionStatus {
         }
     }
 
-    /// Counts what earlier passes have begun.
+    /// Adds the transfers and moves that earlier passes have begun to the store views.
     fn count_pending(&mut self, views: &mut Stores, now_ms: u64) {
         let has_cooled_down = self.cooldown_until <= now_ms;
         let has_timed_out = now_ms >= self.version_ms + MOVE_MS;
@@ -161,8 +163,9 @@ impl RegionStatus {
 }
 
 impl Scheduler {
-    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part.
-    /// It is the same in each pass, so that a slow operator is repeated instead of joined by others.
+    /// Returns the regions that may get an operator, most urgent first. Within a rank the order is scrambled,
+    /// so that neighbours end up on different stores. It is the same in each pass, so that a slow operator is
+    /// repeated instead of joined by others.
     fn ranked(&self, views: &Stores, now_ms: u64) -> Vec<(Rank, u64)> {
         let due = self.regions.iter().filter(|(_, status)| status.cooldown_until <= now_ms);
         let mut ranked: Vec<_> =

@@ -72,7 +72,8 @@ impl Scheduler {
         self.split_size.bytes
     }
 
-    /// `states` lists the stores that an administrator drains or has removed.
+    /// Updates the raised split size from the data stores that stay in the cluster. `states` lists the stores
+    /// that an administrator drains or has removed.
     pub(super) fn update_split_size(
         &mut self,
         views: &BTreeMap<u64, StoreView>,

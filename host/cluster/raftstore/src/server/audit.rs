@@ -72,8 +72,8 @@ fn is_bulk_read(scan: &Scan) -> bool {
         && (scan.locks_of, scan.sample_seed) == (0, 0)
 }
 
-/// Reads that a copy repeats all the time. One stream records each kind at most once in
-/// [`Recorded::INTERVAL`].
+/// Rate-limits the audit records of reads that a copy of the data repeats all the time: paged scans and the
+/// change feed. One stream records each kind at most once in [`Recorded::INTERVAL`].
 #[derive(Default)]
 pub(super) struct Recorded {
     paged_scan: Option<Instant>,
@@ -154,7 +154,7 @@ pub(super) struct Audited {
 }
 
 impl Audited {
-    /// Returns `None` for a command that needs no record.
+    /// Starts the audit record of `command`. Returns `None` for a command that needs no record.
     pub fn of(actor: &Actor, caller: &Caller, command: &Command) -> Option<Box<Self>> {
         let arguments = arguments(caller, command)?;
         let action = format!("{} {arguments}", name(command)).trim_end().to_owned();

@@ -20,9 +20,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// The number of keys in a report.
 const BUSY_KEYS_MAX: usize = 10;
 
-/// Four buckets for each power of two.
+/// A histogram with four buckets for each power of two.
 type Buckets = nokv_db::core::histogram::Histogram<2>;
-/// Longer durations are counted in the bucket of this one, 69 seconds.
+/// The longest duration with its own bucket, 69 seconds. Longer ones are counted in that bucket.
 const NS_MAX: u64 = 1 << 36;
 const BUCKETS: usize = Buckets::bucket_of(NS_MAX) + 1;
 

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(1);
 /// Writes have paused if a window has fewer bytes than this. The control region writes a little all the time.
 const PAUSE_BYTES_MAX: u64 = 8 << 10;
-/// Fewer bytes are not worth a table.
+/// The minimum bytes of writes for which a pause causes a flush. Fewer are not worth a table.
 const FLUSH_BYTES_MIN: u64 = 64 << 10;
-/// Bounds the number of small tables that bursts of writes cause.
+/// The minimum time between two such flushes. It bounds the number of small tables that bursts of writes
+/// cause.
 const FLUSH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 pub(super) struct IdleFlush {

@@ -43,7 +43,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Timeout for delivering an address probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A place in a send queue. Without a batch, it only opens the connection.
+/// An item of a send queue, with its quota. Without a batch, it only opens the connection.
 type Queued = (Option<RaftBatch>, Quota);
 
 #[derive(Clone)]
@@ -55,7 +55,7 @@ struct Link {
 }
 
 impl Link {
-    /// `None` if the queue is full.
+    /// Reserves queue space for a batch of `messages`. Returns `None` if the queue is full.
     fn reserve(&self, messages: &[GroupMessage]) -> Option<Quota> {
         let bytes =
             BATCH_BYTES + messages.iter().map(|message| MESSAGE_BYTES + entry_bytes(message)).sum::<u64>();

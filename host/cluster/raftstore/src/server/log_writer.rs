@@ -13,7 +13,8 @@ use crate::store::raft_log::log::LogBatch;
 /// Interval between attempts to write the log on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Dropping it waits for the write in progress, so that the database can be closed afterwards.
+/// A handle to the log writer thread. Dropping it waits for the write in progress, so that the database can
+/// be closed afterwards.
 pub(super) struct LogWriter {
     batches: Option<mpsc::Sender<LogBatch>>,
     thread: Option<JoinHandle<()>>,
@@ -52,6 +53,7 @@ impl Drop for LogWriter {
     }
 }
 
+/// Reports an error to the event loop when the writer thread ends, even by a panic.
 struct EndGuard(Inputs);
 
 impl Drop for EndGuard {

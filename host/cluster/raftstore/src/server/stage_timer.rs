@@ -29,7 +29,8 @@ impl StageTimer {
         Self { diagnostics, commits: BTreeMap::new(), since: Instant::now(), next_keys: Instant::now() }
     }
 
-    /// Call after [`Store::work_on`].
+    /// Starts timing the commits of new proposals, and records those that have committed. Call it after
+    /// [`Store::work_on`].
     pub fn proposed<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>) {
         self.since = Instant::now();
         self.end_commits(store);
@@ -38,7 +39,8 @@ impl StageTimer {
         }
     }
 
-    /// Call after [`Store::apply_on`].
+    /// Records the apply time, the elections and, once a second, the most requested keys. Call it after
+    /// [`Store::apply_on`].
     pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, activity: &Activity) {
         if activity.applied_bytes > 0 {
             self.diagnostics.record(Timed::Apply, self.since.elapsed());

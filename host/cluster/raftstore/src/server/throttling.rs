@@ -6,7 +6,8 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
-/// The kernel counts only periods in which the cgroup runs. Fewer than this are a burst, and no lasting load.
+/// The minimum number of periods for a measurement. The kernel counts only periods in which the cgroup runs,
+/// so fewer are a burst, not a lasting load.
 const PERIODS_MIN: u64 = 5;
 
 /// The counters of `cpu.stat`.
@@ -22,7 +23,8 @@ impl Periods {
         Some(Self { all: field("nr_periods ")?, throttled: field("nr_throttled ")? })
     }
 
-    /// Looks the cgroup up each time, because a process can be moved.
+    /// Reads the counters of this process's cgroup. Looks the cgroup up each time, because a process can be
+    /// moved.
     fn of_process() -> Option<Self> {
         let groups = read_to_string("/proc/self/cgroup").ok()?;
         groups.lines().find_map(|line| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Must stay on the event loop's thread.
+/// Measures the event loop's utilization in windows of one second. It must stay on the event loop's thread.
 pub(super) struct UtilizationMeter {
     /// The start of the window, and the thread's CPU time then, if that is the measure.
     since: Instant,

@@ -8,7 +8,7 @@ use crate::store::stages::workers::{Job, Workers};
 /// much.
 const LOAD_PER_JOB: usize = 12;
 
-/// With one worker there is no pool, and the event loop runs the groups itself.
+/// The Raft worker threads. With one worker there is no pool, and the event loop runs the groups itself.
 pub(super) struct WorkerPool(Option<ThreadPool>);
 
 impl WorkerPool {

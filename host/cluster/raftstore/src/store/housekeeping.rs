@@ -20,7 +20,8 @@ const LOG_TICKS: u64 = 64;
 /// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after
 /// a flush.
 const FLUSH_TICKS: u64 = 300;
-/// Flushes of smaller memtables are too short to be worth staggering.
+/// The minimum memtable size at which stores stagger their flushes. Smaller flushes are too short to be worth
+/// it.
 const STAGGERED_BYTES_MIN: usize = 32 << 20;
 /// A received snapshot file is kept for at least this many ticks while its Raft message has not arrived.
 const FILE_TICKS: u64 = 400;
@@ -106,8 +107,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Replicas apply the same bytes, so they would all flush at once, and no quorum could avoid the busy
-    /// disks. So each store flushes at its own fraction of a large memtable: 12, 11, 10 or 9 twelfths.
+    /// Whether to flush the memtable before it is full. Replicas apply the same bytes, so they would all
+    /// flush at once, and no quorum could avoid the busy disks. So each store flushes at its own fraction of
+    /// a large memtable: 12, 11, 10 or 9 twelfths.
     fn flushes_early(&self) -> bool {
         let limit = self.db.options().mem_table_bytes;
         let view = self.db.engine().view();

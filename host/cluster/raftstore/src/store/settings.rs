@@ -67,7 +67,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.get(&control::REGION).filter(|group| group.raft().serves()).map(|_| self.settings.set)
     }
 
-    /// Call after applying entries of the control region.
+    /// Reloads the settings if this store leads the control region. Call it after applying entries of that
+    /// region.
     pub(super) fn reload_settings(&mut self) -> Result<()> {
         if self.leads_control() {
             self.adopt_settings(control::settings::load(&self.db)?);

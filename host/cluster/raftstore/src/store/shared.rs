@@ -8,7 +8,7 @@ use super::StoreOptions;
 use super::disk::health::Health;
 use crate::group::{Now, StoreContext};
 
-/// Unlike a [`StoreContext`], it can be shared between threads.
+/// The store-wide state that groups read. Unlike a [`StoreContext`], it can be shared between threads.
 pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
     pub db: &'a Db<V, I>,
     pub options: &'a StoreOptions,

@@ -17,11 +17,11 @@ use crate::data::Data;
 const FOLLOWERS: &[u8] = &[CONTROL_BYTE, b'b'];
 /// A follower that has been stopped for this long is taken to be retired.
 const FORGET_MS: u64 = 7 * 24 * 3_600_000;
-/// Bounds the row. The follower that is furthest behind makes room for a new one.
+/// The maximum number of followers in the row. Beyond it, the follower that is furthest behind is evicted.
 const FOLLOWERS_MAX: usize = 16;
 
-/// For each follower's id: the time up to which it has stored all changes, and the lag at which it counts as
-/// stopped.
+/// Maps each follower's id to the time up to which it has stored all changes, and the lag at which it counts
+/// as stopped.
 #[derive(Debug, Default)]
 pub(super) struct Followers(BTreeMap<u64, (u64, u64)>);
 

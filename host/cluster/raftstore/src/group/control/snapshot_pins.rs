@@ -41,9 +41,10 @@ const REPORT_MS_MAX: u64 = 2_000;
 /// again.
 pub const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
 
-/// Knows whether every client with an open snapshot reports it at least every [`REPORT_MS_MAX`].
+/// Tracks whether every client with an open snapshot reports it at least every [`REPORT_MS_MAX`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReportPace {
+    /// The cluster time, in milliseconds, until which clients may still report less often.
     slow_until_ms: u64,
 }
 
@@ -52,7 +53,8 @@ impl ReportPace {
         Ok(Self { slow_until_ms: number(data, SLOW_UNTIL)? })
     }
 
-    /// Call with the `ops` that raise the cluster version, so that both are stored or neither.
+    /// Records how long clients may still report slowly after an upgrade. Call it with the `ops` that raise
+    /// the cluster version, so that both are stored or neither.
     pub fn on_upgrade(&mut self, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) {
         if SLOW_CLUSTER_VERSIONS.contains(&ctx.level) {
             self.slow_until_ms = unix_ms(now).saturating_add(ctx.history_ms / 4 + GRACE_MS);

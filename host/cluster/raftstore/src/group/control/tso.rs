@@ -42,8 +42,8 @@ pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 const WINDOW_MS: u64 = 250;
 /// A timestamp window that is in use is renewed this many milliseconds before it ends.
 const RENEW_MS: u64 = 150;
-/// If the last two windows took longer than [`WINDOW_MS`] to commit, both times above grow, by at most this
-/// much. Otherwise every request would wait for several slow syncs.
+/// The maximum extension of `WINDOW_MS` and `RENEW_MS`. Both grow if the last two windows took longer than
+/// [`WINDOW_MS`] to commit. Otherwise every request would wait for several slow syncs.
 const STRETCH_MS_MAX: u64 = 2500;
 const _: () = assert!(WINDOW_MS + STRETCH_MS_MAX < BOUND_MS);
 /// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole
@@ -97,8 +97,10 @@ pub(crate) struct Oracle {
     last: u64,
     window: TimeWindow,
     proposed: Option<TimeWindow>,
-    /// When the last window was proposed, until its duration is among those of the last two.
+    /// The cluster time at which the last window was proposed. Cleared once its commit latency is in
+    /// `commit_ms`.
     proposed_ms: Option<u64>,
+    /// The commit latencies of the last two windows, in milliseconds.
     commit_ms: [u64; 2],
     /// Whether a request has arrived since the last window was proposed.
     is_used: bool,

@@ -27,9 +27,10 @@ use crate::region::upper;
 
 /// An index is dropped when it has not been used for this long.
 const IDLE_MS: u64 = 300_000;
-/// The same limit while three quarters of the store's cache memory are in use.
+/// Replaces `IDLE_MS` while more than three quarters of the store's cache memory are in use.
 const IDLE_MS_WHEN_FULL: u64 = 10_000;
-/// The memory of one region's locked keys, and that of each key beside its bytes.
+/// The memory limit for one region's locked keys, and the overhead that each key is charged in addition to
+/// its length.
 const LOCKS_BYTES_MAX: usize = 256 << 10;
 const LOCK_BYTES: usize = 64;
 /// How long a region that failed to load its locks waits before it reads them again, and how often that time
@@ -123,8 +124,9 @@ pub(crate) struct LeaderCache {
     now_ms: u64,
     /// `None` if the locks are not known.
     locks: Option<Locks>,
+    /// The monotonic time before which the locks are not read again.
     locks_retry_ms: u64,
-    /// The attempts in a row that have not loaded the locks.
+    /// The number of consecutive attempts that have failed to load the locks.
     locks_attempts: u32,
     pub(crate) recent: RecentWrites,
     /// Indexes of disjoint ranges, by start key.
@@ -151,7 +153,7 @@ impl LeaderCache {
         self.dead = DeadRanges::default();
     }
 
-    /// Drops what has not been used lately.
+    /// Evicts idle range indexes, and frees the slots of `recent` if they are idle.
     pub(crate) fn evict(&mut self, now_ms: u64) {
         let idle_ms = if self.memory.used() > self.memory.max / 4 * 3 { IDLE_MS_WHEN_FULL } else { IDLE_MS };
         self.indexes.retain(|_, index| now_ms < index.used_ms + idle_ms);

@@ -19,7 +19,7 @@ use super::rows::{BUILD_BYTES, ROW_BYTES};
 use super::sorted_rows::{Row, SortedRows};
 use crate::group::writes::overlay::Overlay;
 
-/// The memory of an index beside its rows and bounds.
+/// The fixed memory overhead of an index, in addition to its rows and bounds.
 const OVERHEAD_BYTES: usize = 512;
 
 /// How far an index is built.
@@ -33,7 +33,7 @@ pub(super) enum Progress {
     Abandoned,
 }
 
-/// What building an index charges for a row.
+/// Returns the bytes that one row takes from the budget for building indexes.
 fn cost(key: &[u8], version: &Value) -> usize {
     ROW_BYTES + key.len() + version.value.len()
 }

@@ -16,17 +16,17 @@ use super::cache::Reservation;
 use crate::group::control::COUNTER_BITS;
 use crate::planted::{self, Bug};
 
-/// How far the floor lies above a fresh timestamp. A store accepts timestamps up to the TSO's published
-/// bound, which is about three seconds ahead. Each commit adds at most 1 to the highest timestamp, so the
-/// remaining second has room for 260 million commits in a row during which the TSO does not advance. Restores
-/// and imports are ordinary writes.
+/// The floor's lead over a fresh timestamp, in milliseconds. A store accepts timestamps up to the TSO's
+/// published bound, which is about three seconds ahead. Each commit adds at most 1 to the highest timestamp,
+/// so the remaining second has room for 260 million commits in a row during which the TSO does not advance.
+/// Restores and imports are ordinary writes.
 const FLOOR_LEAD_MS: u64 = 4000;
-/// Each write raises two slots, and the lower one is its bound. Other writes cause a needless lookup only if
-/// they have raised both to the request's start timestamp, so the number of slots has to exceed the writes in
-/// flight, not the keys.
+/// The number of hashed slots. Each write raises two slots, and the lower one is its bound. Other writes
+/// cause a needless lookup only if they have raised both to the request's start timestamp, so the number of
+/// slots has to exceed the writes in flight, not the keys.
 const SLOTS: usize = 1024;
 
-/// The bounds of one region.
+/// Upper bounds of the timestamps of one region's versions and status records.
 #[derive(Debug, Default)]
 pub(crate) struct RecentWrites {
     /// The leadership period in which `floor` was set.
@@ -35,6 +35,7 @@ pub(crate) struct RecentWrites {
     /// The highest commit timestamp by hash of the key, and the highest start timestamp by hash of the
     /// transaction.
     slots: Option<(Box<[u64; SLOTS]>, Reservation)>,
+    /// Whether anything was written since the last call of `evict`.
     is_in_use: bool,
 }
 

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 /// The longest value that is held with its key.
 const VALUE_BYTES_MAX: usize = 32;
+/// The length byte of an entry whose value is not held.
 const NO_VALUE: u8 = 0xff;
 /// A block with more bytes than this is split, which bounds the bytes that one write moves.
 const BLOCK_BYTES_MAX: usize = 8 << 10;

@@ -46,7 +46,7 @@ use crate::planted::{self, Bug};
 
 mod pass;
 
-/// The deletes of one page, and of all regions of a store in one tick, while GC keeps up.
+/// The budget of deletes for one page, and for all regions of a store in one tick, while GC keeps up.
 pub(crate) const GC_PAGE_DELETES: usize = 2000;
 /// A region whose GC falls behind doubles the deletes of its pages up to this many times.
 const SPEEDUP_SHIFT_MAX: u32 = 5;
@@ -67,7 +67,7 @@ pub(super) struct GcState {
     pub written: Option<u64>,
     /// Whether the safe point has advanced since the last GC pass began.
     is_due: bool,
-    /// The current pass is either here, or with the scan that fills the slot.
+    /// The current pass, between two pages. It is `None` while the background scan behind `scan` owns it.
     pass: Option<GcPass>,
     scan: Option<Slot<GcPage>>,
     /// How many times the deletes of a page are doubled.
@@ -77,7 +77,8 @@ pub(super) struct GcState {
     /// The bytes that this leader has deleted and not yet reported.
     pub deleted_bytes: u64,
     pub sampler: Sampler,
-    /// On every replica: the reported bytes that the store has not yet taken, and their samples.
+    /// The reported bytes of garbage that the store has not yet taken, and their samples. Every replica keeps
+    /// them.
     collected_bytes: u64,
     collected_samples: Vec<Bytes>,
     /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
@@ -125,7 +126,7 @@ impl GcState {
         self.expires_at.is_some_and(|at| at <= unix_ms(timestamp))
     }
 
-    /// The column families that a pass must scan, the first one last.
+    /// Returns the column families that a pass must scan, in reverse scan order.
     fn families(&self, to: Bounds, finds_expired: bool) -> Vec<CfId> {
         let is_due = |collected: u64, to: u64| collected < to && self.was_written_above(collected);
         let has_versions = finds_expired || is_due(self.collected.versions, to.versions);
@@ -239,9 +240,9 @@ impl Group {
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
 
-    /// Reports this leader's region if it holds nothing that was deleted or overwritten up to the timestamp
-    /// `up_to`, and no older snapshot of it is on its way. Status records count too, because they hold
-    /// replies.
+    /// Returns this leader's region and applied index if the region holds nothing that was deleted or
+    /// overwritten up to the timestamp `up_to`, and no older snapshot of it is in transit. Status records
+    /// count too, because they hold replies.
     pub(crate) fn collected_up_to(&self, up_to: u64) -> Option<CollectedRegion> {
         let Bounds { versions, outcomes } = self.gc.collected;
         let index = self.applied.index();

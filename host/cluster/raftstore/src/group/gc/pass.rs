@@ -20,6 +20,7 @@ pub(super) struct Bounds {
     pub outcomes: u64,
 }
 
+/// The state of a GC pass over one region, carried from page to page.
 #[derive(Debug)]
 pub(crate) struct GcPass {
     pub(super) to: Bounds,

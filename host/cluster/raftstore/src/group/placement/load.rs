@@ -20,13 +20,14 @@ const UNSPANNED_WINDOWS: u32 = 600;
 /// A region may be merged only if its request rate is below the threshold for load-based splitting divided by
 /// this number.
 const LOW_LOAD_DIVISOR: u64 = 8;
-/// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so
-/// many does.
+/// A split helps only if at most one in this many commands spans the new boundary, because such a command
+/// costs about five times as much.
 const SPANNING_DIVISOR: u64 = 16;
-/// A region that saturates its leader splits from this work per second on, however few requests carry it.
-/// Less does not explain the saturation.
+/// The minimum work per second at which a region that saturates its leader splits, however low its request
+/// rate. Less work cannot be the cause of the saturation.
 const SATURATING_WORK_MIN: u64 = 100 * COMMAND;
-/// So many commands in few requests come in pipelines, which a boundary would turn into transactions.
+/// The command rate from which a region with few requests is taken to serve pipelines. It does not split for
+/// saturation, because a boundary would turn them into transactions.
 const PIPELINED_COMMANDS_PER_SECOND: u64 = 40_000;
 
 /// Load statistics of one region.
@@ -40,15 +41,18 @@ pub struct Load {
     all: u64,
     left: u64,
     right: u64,
-    /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
+    /// Whether the candidate split key is rejected: it separates keys that a coprocessor unit uses together,
+    /// or gains nothing.
     is_ruled_out: bool,
-    /// The store is saturated, and most of its work is this region's. `None` if only requests count.
+    /// Whether the store is saturated, and most of its work is this region's. `None` if only requests count.
     saturates_store: Option<bool>,
     split_key: Option<Bytes>,
-    /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load
-    /// alike.
+    /// The length of the longest prefix that the candidate shares with a key to its left. Cut to one more
+    /// byte than this, the candidate divides the load in the same way.
     shared_bytes: usize,
+    /// The number of consecutive windows in which the candidate has divided the load.
     good_windows: u32,
+    /// The number of consecutive such windows in which no command spanned the candidate.
     unspanned_windows: u32,
     is_busy: bool,
     /// Commands and coprocessor units per second in the last complete window.
@@ -58,6 +62,7 @@ pub struct Load {
     pub(super) work_per_second: Work,
 }
 
+/// Returns the length of the common prefix of the two keys if `key` is below `split_key`, otherwise 0.
 fn shared_if_left(key: &[u8], split_key: &[u8]) -> usize {
     if key < split_key { key.iter().zip(split_key).take_while(|(a, b)| a == b).count() } else { 0 }
 }
@@ -116,7 +121,7 @@ impl Load {
         self.requests = requests;
     }
 
-    /// Replaces the candidate split key. The new one must prove itself again.
+    /// Replaces the candidate split key, and restarts the count of its windows.
     pub(crate) fn try_instead(&mut self, key: &[u8]) {
         self.split_key = Some(Bytes::copy_from_slice(key));
         self.good_windows = 0;

@@ -10,7 +10,7 @@ use crate::affinity::Detector;
 use crate::data::Data;
 use crate::group::validate::keys_of;
 
-/// When a client may repeat a write that `write_hot_key_limit` has refused.
+/// The delay before a client may retry a write that `write_hot_key_limit` has refused.
 pub(in crate::group) const THROTTLE_MS: u32 = 50;
 /// The first bytes of keys that clients name: the column families, and the other databases of Redis.
 const CLIENT_SPACES: std::ops::RangeInclusive<u8> = 1..=201;

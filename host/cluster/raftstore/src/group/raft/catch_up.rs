@@ -93,7 +93,8 @@ impl Raft {
         entries.first().and_then(|first| self.node.store().term_of(first.index - 1)).unwrap_or(0)
     }
 
-    /// The other members that respond or are being sent a snapshot. Empty unless this member leads.
+    /// Returns the other members that respond or are being sent a snapshot. Empty unless this member is the
+    /// leader.
     fn active_followers(&self) -> impl Iterator<Item = (&u64, &Progress)> {
         self.node.raft.prs().iter().take_while(|_| self.leads()).filter(|(id, progress)| {
             **id != self.id()

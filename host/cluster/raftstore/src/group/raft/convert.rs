@@ -24,6 +24,8 @@ const KINDS: [(u32, MessageType); 10] = [
     (18, MessageType::MsgRequestPreVoteResponse),
 ];
 
+/// Converts a wire number to a raft-rs message type. In this file, `_in` converts to raft-rs and `_out` from
+/// it.
 pub(super) fn kind_in(number: u32) -> Option<MessageType> {
     KINDS.iter().find(|(known, _)| *known == number).map(|(_, kind)| *kind)
 }
@@ -72,7 +74,8 @@ pub(super) fn members_in(members: &RaftMembers) -> ConfState {
     to
 }
 
-/// Sorts the ids, because raft-rs returns them in hash map order.
+/// Converts a raft-rs membership to its wire form. Sorts the ids, because raft-rs returns them in hash map
+/// order.
 pub(super) fn members_out(members: &ConfState) -> RaftMembers {
     let sorted = |ids: &[u64]| {
         let mut ids = ids.to_vec();
@@ -88,7 +91,7 @@ pub(super) fn members_out(members: &ConfState) -> RaftMembers {
     }
 }
 
-/// The snapshot's file number is passed to raft-rs as the snapshot data.
+/// Converts a wire snapshot to a raft-rs snapshot, whose data is the snapshot's file number.
 pub(super) fn snapshot_in(snapshot: &RaftSnapshot) -> Snapshot {
     let mut to = Snapshot::default();
     to.data = Bytes::copy_from_slice(&snapshot.file.to_be_bytes());

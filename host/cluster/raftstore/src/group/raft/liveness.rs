@@ -14,15 +14,15 @@ struct FollowerProgress {
     matched: u64,
 }
 
-/// For each follower, as of the last heartbeat: its id, the next index to send to it, and the last that it
-/// acknowledged.
+/// The state that suppresses redundant heartbeats. For each follower, as of the last heartbeat, it holds the
+/// id, the next index to send, and the last acknowledged index.
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatFilter(Vec<FollowerProgress>);
 
 impl Raft {
     /// Ticks, but sends no heartbeat to a follower that was sent entries and has acknowledged entries since
-    /// the last one was due. Those did the heartbeat's work. When they stop, the next but one heartbeat is
-    /// sent at the latest, with the final commit index.
+    /// the last one was due. The appends replace the heartbeat. When they stop, the second heartbeat after
+    /// that is sent at the latest, with the final commit index.
     pub(crate) fn tick_filtered(&mut self, filter: &mut HeartbeatFilter) {
         let mut at = self.node.raft.msgs.len();
         self.tick();

@@ -24,7 +24,7 @@ pub(super) struct Log {
     terms: Terms,
     /// Whether evicted entries can be read from the disk. Otherwise they are discarded.
     pub is_retained: bool,
-    /// What to send in place of evicted entries. It is set only during one call into raft-rs.
+    /// The entries to send in place of evicted ones. It is set only during one call into raft-rs.
     pub fetched: Option<Vec<Entry>>,
     /// The index before the first cached entry.
     evicted: u64,

@@ -17,6 +17,7 @@ use super::Raft;
 pub(super) struct Reads {
     started: u64,
     confirmed: u64,
+    /// The id of the last ReadIndex context that was created.
     contexts: u64,
     /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it
     /// confirms.

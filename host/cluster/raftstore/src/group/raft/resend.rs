@@ -22,12 +22,12 @@ impl Raft {
         convert::kind_in(message.kind) == Some(MessageType::MsgAppend)
     }
 
-    /// Whether `message` has entries, or its acknowledgement would bring some.
+    /// Whether `message` carries entries, or is a probe whose entries follow once it is acknowledged.
     pub(crate) fn offers_entries(message: &RaftMessage) -> bool {
         !message.entries.is_empty() || message.context == WITHHELD && Self::is_append(message)
     }
 
-    /// Applies rule 1 to an outgoing message.
+    /// Removes the entries from an outgoing probe if they are large (rule 1).
     pub(super) fn shorten_probe(&self, message: &mut RaftMessage) {
         let is_probe = || {
             if !self.leads() {
@@ -55,7 +55,7 @@ impl Raft {
             .filter(|progress| kind == MessageType::MsgHeartbeatResponse && progress.ins.full())
             .map(|progress| (progress.ins.clone(), progress.next_idx));
 
-        // raft-rs ends probing only if an acknowledgement is news.
+        // raft-rs ends probing only if an acknowledgement raises the matched index.
         let ends_probing = kind == MessageType::MsgAppendResponse
             && !message.reject
             && follower.is_some_and(|progress| {

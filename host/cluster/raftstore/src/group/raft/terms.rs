@@ -2,7 +2,8 @@
 
 use super::LogPosition;
 
-/// Never empty. Its first position is the one *before* the entries that the log holds.
+/// The terms of a contiguous range of log positions. The range is never empty: its first position is the one
+/// *before* the entries that the log holds.
 #[derive(Debug, Clone)]
 pub(crate) struct Terms {
     /// The first position of each term, in ascending order.
@@ -35,7 +36,8 @@ impl Terms {
         self.get(at.index) == Some(at.term)
     }
 
-    /// Makes `at` the last position. After a gap, it is also the first.
+    /// Makes `at` the last position, replacing any from its index on. If it leaves a gap, it also becomes the
+    /// first.
     pub fn push(&mut self, at: LogPosition) {
         if at.index.checked_sub(1) != Some(self.last) {
             self.starts.retain(|start| start.index < at.index && at.index <= self.last);

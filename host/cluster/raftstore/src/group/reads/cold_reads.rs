@@ -32,10 +32,10 @@ use crate::group::validate::is_for_control;
 use crate::group::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::read::point;
 
-/// How often a request is parked before it may wait for the disk. The caches need not admit what a job has
-/// read.
+/// The number of times that a request is parked before it may wait for the disk. The limit is needed because
+/// the caches need not admit what a job has read.
 const MISSES_MAX: u32 = 2;
-/// The most unfinished jobs of one replica. Further requests that miss are asked to retry.
+/// The maximum number of unfinished jobs of one replica. Further requests that miss are asked to retry.
 const JOBS_MAX: usize = 1024;
 /// The most bytes of values in a read that the replica answers itself. Such a response is produced even if
 /// the client does not consume it, so it must fit the quota that every request holds.
@@ -144,7 +144,7 @@ impl ColdReads {
         self.last
     }
 
-    /// Makes the request that waited for the job due.
+    /// Queues the request that waited for this job for a retry.
     fn on_job_ended(&mut self, number: u64) {
         if number == LOCKS_JOB {
             self.awaits_locks = false;
@@ -295,13 +295,14 @@ impl Group {
         Ok(())
     }
 
-    /// Returns the reply to a read that has passed ReadIndex: the response if it is at hand, otherwise the
-    /// permit.
+    /// Returns the reply to a read that has passed ReadIndex: the response if it can be served from memory,
+    /// otherwise the permit.
     pub(in crate::group) fn serve_read(&self, permit: Permit) -> Reply {
         self.read_from_memory(&permit).map_or(Reply::Read(permit), Reply::Answer)
     }
 
-    /// Returns `None` for a read that must be refused or that fails: the driver repeats it, and reports why.
+    /// Serves a small point read from memory. Returns `None` for a read that must be refused or that fails:
+    /// the driver repeats it, and reports why.
     fn read_from_memory(&self, permit: &Permit) -> Option<Answer> {
         let (Some(Access { points, .. }), Read::Get(get)) = (&self.reads.cold.access, &permit.read) else {
             return None;

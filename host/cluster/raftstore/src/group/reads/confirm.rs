@@ -17,9 +17,10 @@ use nokv_proto::v1::Peer;
 use crate::group::{Group, StoreContext};
 use crate::planted::{self, Bug};
 
+/// A hibernating leader wakes if it completes none of its open rounds for more than this many ticks.
 const STALLED_TICKS_MAX: u32 = 3;
 
-/// Who carries a leader's ReadIndex rounds.
+/// The mechanism that carries a leader's ReadIndex rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadIndexBy {
     /// The region's own Raft heartbeats, which every driver delivers.
@@ -29,7 +30,7 @@ pub(crate) enum ReadIndexBy {
     Store,
 }
 
-/// One region's question to one peer, or that peer's confirmation.
+/// A leader's request that one peer confirm its term in a ReadIndex round, or that peer's confirmation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Question {
     pub region: u64,
@@ -99,7 +100,7 @@ impl Group {
         *ticks <= STALLED_TICKS_MAX
     }
 
-    /// Puts the open question to all voters, unless that has been done.
+    /// Sends the open question to all voters instead of a quorum, unless that has been done.
     pub(crate) fn widen_round(&mut self) {
         if self.role.contact.rounds.asked_all < self.role.contact.rounds.latest {
             self.tick_rounds();

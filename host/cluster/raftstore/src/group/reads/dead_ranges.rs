@@ -26,14 +26,14 @@ const RANGES_MAX: usize = 8;
 const ORIGINS_MAX: usize = 16;
 /// Scans with longer bounds are not remembered.
 const KEY_BYTES_MAX: usize = 1024;
-/// The tombstones that one probe reads at most.
+/// The maximum number of tombstones that one probe reads.
 const PROBE_KEYS_MAX: usize = 100_000;
 /// After a probe that found fewer tombstones than this, the next one waits for `PAUSE_TICKS`.
 const PROBE_KEYS_MIN: usize = 16;
 const PAUSE_TICKS: u32 = 20;
 /// A range is forgotten after this many ticks without a scan.
 const IDLE_TICKS: u32 = 1200;
-/// Stands for the end of the key space. Keys from here on are never skipped.
+/// A sentinel for the end of the key space. Keys from here on are never skipped.
 const LAST_KEY: &[u8] = &[0xff];
 
 /// A scan for the tombstones at one end of a key range.
@@ -47,17 +47,21 @@ pub(crate) struct Probe {
 /// The result of a probe.
 #[derive(Debug)]
 pub(crate) struct DeadKeys {
+    /// The far bound of the run of tombstones, in scan direction.
     edge: Bytes,
+    /// The highest version among the tombstones.
     newest: u64,
     count: usize,
 }
 
+/// Returns the smallest key that is greater than `key`.
 fn behind(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
 impl Probe {
-    /// Returns `None` if the first key is alive, or if there is a lock among the tombstones.
+    /// Scans for the run of tombstones. Returns `None` if the first key is alive, or if there is a lock among
+    /// the tombstones.
     pub(in crate::group) fn run(
         self,
         rows: &dyn Applied,
@@ -82,8 +86,8 @@ impl Probe {
     }
 }
 
-/// In scan direction the keys come in the order `origin`, `edge`, `watched`. The lower one of two is
-/// inclusive.
+/// A run of deleted keys at the start of a repeated scan. In scan direction its bounds come in the order
+/// `origin`, `edge`, `watched`. Of two bounds, the lower key is inclusive.
 #[derive(Debug)]
 struct DeadRange {
     reverse: bool,
@@ -107,6 +111,7 @@ impl DeadRange {
         if self.reverse { a.max(b) } else { a.min(b) }.clone()
     }
 
+    /// Shrinks the range so that it excludes `key`, which is being locked or written.
     fn cut(&mut self, key: &[u8]) {
         let (low, high) =
             if self.reverse { (&self.watched, &self.origin) } else { (&self.origin, &self.watched) };
@@ -161,7 +166,7 @@ impl DeadRanges {
         }
     }
 
-    /// The range of an origin. It is created at the second call.
+    /// Returns the range that starts at `origin`. It is created only when the origin repeats.
     fn of(&mut self, origin: &[u8], reverse: bool) -> Option<&mut DeadRange> {
         if let Some(at) =
             self.ranges.iter().position(|range| range.reverse == reverse && range.origin == origin)
@@ -231,7 +236,7 @@ impl Group {
         scan
     }
 
-    /// Call at each tick. Returns at most `count_max` probes to run.
+    /// Returns at most `count_max` probes to run. Call it at each tick.
     pub(crate) fn probe_dead_ranges(&mut self, count_max: usize) -> Result<Vec<BackgroundScan>> {
         let mut ranges = std::mem::take(&mut self.leader.overlay.cache.dead.ranges);
         ranges.retain(|range| range.idle_ticks < IDLE_TICKS);

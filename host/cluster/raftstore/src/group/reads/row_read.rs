@@ -20,7 +20,7 @@ use crate::region::upper;
 
 /// The most parts of a coprocessor request that are read ahead.
 const PARTS_MAX: usize = 1024;
-/// The bytes of values after which no further part is read ahead. One request does not get through more.
+/// The maximum bytes of values that are read ahead. A single request cannot process more.
 const AHEAD_BYTES_MAX: u64 = 16 << 20;
 
 pub(in crate::group) struct RowRead {
@@ -29,18 +29,19 @@ pub(in crate::group) struct RowRead {
     pub state: PeerState,
     /// The leader's `max_read_ts`, and the request's clock offset in milliseconds.
     pub time: (u64, i64),
-    /// `None` reads the region's locks.
+    /// The parked command. With `None`, the job reads the region's locks.
     pub command: Option<Command>,
-    /// Where the command could not continue to build range indexes.
+    /// The ranges whose index builds the command could not continue from memory.
     pub ranges: ColdRanges,
     /// Whether the region has counters, which need the values that a command replaces.
     pub has_counters: bool,
-    /// The command has missed before. Its reads may depend on each other, so it is rehearsed whole.
+    /// Whether the command has missed before. Its reads may then depend on each other, so it is rehearsed
+    /// whole.
     pub is_retry: bool,
 }
 
 impl RowRead {
-    /// A failure is only logged: the request meets it again, and reports it.
+    /// Runs the job. A failure is only logged: the request hits it again on its retry, and reports it.
     pub(in crate::group) fn run(self, region: u64) {
         if let Err(error) = self.read() {
             tracing::warn!(region, %error, "reading rows for a waiting command failed");

@@ -16,8 +16,8 @@ use nokv_proto::v1::request::Command;
 
 use crate::group::{Group, StoreContext};
 
-/// Untimed reads are admitted after this many reading requests, and this long, without a one-phase write. The
-/// time also lets a challenged writer come back before it can be challenged again.
+/// Untimed reads are admitted after `READS_MIN` reading requests and `QUIET_MS` without a one-phase write.
+/// The time also lets a writer that was asked for a fresh timestamp retry before it can be asked again.
 const READS_MIN: u32 = 64;
 const QUIET_MS: u64 = 500;
 
@@ -27,7 +27,7 @@ pub(in crate::group) struct UntimedReads {
     /// The monotonic time of the last one-phase write, and the reading requests since then.
     written_ms: u64,
     reads: u32,
-    /// An untimed read was admitted since the last one-phase write.
+    /// Whether an untimed read was admitted since the last one-phase write.
     is_used: bool,
     /// How many periods of untimed reads a write has ended.
     pub periods: u64,

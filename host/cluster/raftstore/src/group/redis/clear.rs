@@ -22,8 +22,8 @@ use super::counting::unsupported;
 use crate::group::{Group, StoreContext};
 use crate::refusal::refused;
 
-/// Every read passes over the region's tombstones. Gateways delete row by row long before there are this
-/// many.
+/// The maximum number of range tombstones in a region, because every read checks them all. Gateways delete
+/// row by row long before there are this many.
 const TOMBSTONES_MAX: usize = 1024;
 
 impl Group {

@@ -127,7 +127,8 @@ impl Group {
         }
     }
 
-    /// Tells the counters which versions the next command may replace: the `known` ones, and those of `keys`.
+    /// Records in the counters the versions that the next command may replace: the `known` ones, and those of
+    /// `keys`.
     pub(in crate::group) fn prepare_counters<'k>(
         &mut self,
         mut known: Vec<Replaced>,
@@ -190,8 +191,8 @@ impl Group {
             && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| tally.row.partial_since != 0))
     }
 
-    /// Call at each tick. Takes the results of the scans that count keys and find flushed rows, and returns
-    /// the next one.
+    /// Takes the results of the scans that count keys and find flushed rows, and returns the next scan. Call
+    /// it at each tick.
     pub(crate) fn next_space_scan(
         &mut self,
         may_start: bool,

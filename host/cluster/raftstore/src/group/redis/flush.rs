@@ -39,7 +39,7 @@ use crate::tombstones::tombstones_of_flush;
 
 /// A leader tracks the rows that are written after a flush once its region has this many tombstones.
 const TOMBSTONES_MIN: usize = 8;
-/// The memory for that, for each tombstone and in all.
+/// The memory limit for tracking those rows: per tombstone, and in total.
 const BYTES_PER_TOMBSTONE: usize = 32 << 10;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -94,6 +94,7 @@ impl Group {
         self.state().flushes.clone().unwrap_or_default()
     }
 
+    /// Whether `lock` covers the region's whole key range.
     fn is_whole(&self, lock: &FlushLock) -> bool {
         (&lock.range_start, &lock.range_end) == (&self.region().start, &self.region().end)
     }

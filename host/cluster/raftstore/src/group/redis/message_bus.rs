@@ -29,7 +29,7 @@ const SILENT_MS: u64 = 3 * WAIT_MS;
 /// Maximum number of gateways on the message bus, and of pending polls.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_INFO_BYTES_MAX: usize = 1024;
-/// The most stores that are kept of those that a member lists.
+/// The maximum number of stores that the bus keeps from a member's `leaders` list.
 const LEADERS_MAX: usize = 128;
 
 /// A pending long poll.

@@ -25,12 +25,13 @@ use crate::group::{GC_PAGE_DELETES, Group};
 use crate::limits::{ENTRY_BYTES, SCAN_STEPS_MAX};
 use crate::tombstones::Tombstones;
 
-/// A shorter run is deleted key by key, because range deletes slow down reads.
+/// The minimum length of a run that gets a range delete. A shorter run is deleted key by key, because range
+/// deletes slow down reads.
 const RUN_ROWS_MIN: usize = 32;
 
 type KeyRange = (Vec<u8>, Vec<u8>);
 
-/// A leader's progress.
+/// A leader's progress in purging the rows that range tombstones hide.
 pub(in crate::group) struct Purge {
     tombstones: Vec<SpaceTombstone>,
     /// The ranges that remain, the current one last.
@@ -55,7 +56,7 @@ pub(crate) struct PurgePage {
     next: Option<Vec<u8>>,
 }
 
-/// The lowest possible key above `key`, which is the key of a Redis row.
+/// Returns the lowest possible key above `key`. `key` must be the key of a Redis row.
 fn successor(key: &[u8]) -> Vec<u8> {
     match key.iter().rposition(|byte| *byte != u8::MAX) {
         Some(at) if key.len() >= KEY_BYTES_MAX => [&key[..at], &[key[at] + 1]].concat(),
@@ -182,7 +183,7 @@ impl Group {
         Ok(scan)
     }
 
-    /// Returns false if a proposal was dropped.
+    /// Proposes the deletes of one page. Returns false if a proposal was dropped.
     fn delete_page(
         &mut self,
         page: PurgePage,

@@ -17,7 +17,8 @@ const RECENT_MS: u64 = 2000;
 /// The version that a command may replace: its Redis key, its timestamp, and its share of the totals.
 pub(in crate::group) type Replaced = (Bytes, u64, Totals);
 
-/// Returns `None` if `key` is not a Redis key.
+/// Describes the version `old` of `key`, which a command may replace. Returns `None` if `key` is not a Redis
+/// key.
 pub(in crate::group) fn replaced(key: &Bytes, old: Option<&Value>) -> Option<Replaced> {
     let (_, name) = spaces::key_of(key)?;
     Some((
@@ -35,6 +36,7 @@ struct KeyCountDelta {
     keys: i32,
 }
 
+/// A leader's in-memory counters of its region's Redis keys.
 #[derive(Debug, Clone, Default)]
 pub(in crate::group) struct Tally {
     pub row: CounterRow,
@@ -42,9 +44,9 @@ pub(in crate::group) struct Tally {
     pub is_dirty: bool,
     /// Whether a version was written whose predecessor is unknown. The counters must then be discarded.
     pub is_broken: bool,
-    /// For the running command, sorted by key.
+    /// The versions that the running command may replace, sorted by key.
     pub replaced: Vec<Replaced>,
-    /// Has all commits above `recent_above`.
+    /// The recent changes of the key counts. It includes all commits above `recent_above`.
     recent: VecDeque<KeyCountDelta>,
     recent_above: u64,
 }
@@ -79,7 +81,7 @@ impl Tally {
         self.forget_old(commit);
     }
 
-    /// Bounds the remembered commits, given a current timestamp.
+    /// Drops the remembered commits that are too old at the timestamp `now`, or too many.
     pub fn forget_old(&mut self, now: u64) {
         while let Some(&KeyCountDelta { commit, .. }) = self.recent.front()
             && (self.recent.len() >= RECENT_MAX || unix_ms(now.saturating_sub(commit)) > RECENT_MS)

@@ -62,7 +62,7 @@ impl Deferral {
 pub(in crate::group) struct Leases {
     leases: Vec<Lease>,
     deferrals: Vec<Deferral>,
-    /// Oldest first.
+    /// The lease requests that wait, oldest first.
     waiters: Vec<Waiter>,
 }
 
@@ -78,7 +78,8 @@ fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
 }
 
 impl Leases {
-    /// Takes, renews or releases a lease. Returns `None` if [`Leases::grant`] gives the answer.
+    /// Takes, renews or releases a lease. Returns `None` if the request is queued, for [`Leases::grant`] to
+    /// answer.
     pub(in crate::group) fn request(
         &mut self,
         ticket: Ticket,

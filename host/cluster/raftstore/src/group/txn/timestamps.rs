@@ -102,8 +102,8 @@ impl Timestamps {
         self.fresh_token == token
     }
 
-    /// Makes the bound fresh for the period `token`, unless it is. `start` must have been requested in that
-    /// period.
+    /// Makes `max_read_ts` fresh for the period `token` by raising it to `start`, unless it is already fresh.
+    /// `start` must have been requested in that period.
     pub fn refresh(&mut self, token: u64, start: u64) {
         if !self.is_fresh(token) {
             self.on_read(start);

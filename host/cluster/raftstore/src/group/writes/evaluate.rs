@@ -17,7 +17,7 @@ use crate::tombstones::Tombstones;
 
 /// The size of the tag that starts a stored version or status record.
 const TAG_BYTES: usize = 1;
-/// About the size of an operation without its key and value.
+/// The approximate size of an operation without its key and value.
 const OP_BYTES: usize = 32;
 
 /// A command's view of the region's rows, and the Raft entry that collects its writes.
@@ -163,7 +163,8 @@ pub(in crate::group) struct Writing<'a, 'b> {
 }
 
 impl<'a, 'b> Writing<'a, 'b> {
-    /// Only versions above the timestamp `above` may affect the command's result.
+    /// Wraps `rows` for one command. Only versions above the timestamp `above` may affect the command's
+    /// result.
     pub(in crate::group) fn new(
         rows: &'a mut Evaluation<'b>,
         start: u64,

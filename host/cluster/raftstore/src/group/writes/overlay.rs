@@ -61,7 +61,7 @@ pub struct Overlay {
     pub(in crate::group) since_flush: RowsSinceFlush,
     /// The region's counters, unless they are absent.
     pub(in crate::group) tally: Option<Box<Tally>>,
-    /// While a purge scans: the keys with versions that it may miss.
+    /// The keys with versions that a running purge scan may miss. `None` if no such scan runs.
     pub(in crate::group) written: Option<BTreeSet<Vec<u8>>>,
 }
 

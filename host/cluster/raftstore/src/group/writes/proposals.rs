@@ -30,6 +30,7 @@ pub(in crate::group) struct Proposals {
     barrier: Option<Barrier>,
 }
 
+/// A log index that must be applied before the leader evaluates further commands.
 #[derive(Clone, Copy)]
 pub(in crate::group) struct Barrier {
     pub index: u64,

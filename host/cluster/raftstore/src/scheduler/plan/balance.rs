@@ -1,10 +1,10 @@
-//! Chooses the moves that nothing forces: for zones, then for load, then for bytes.
+//! Chooses the optional balancing moves: for zones, then for load, then for bytes.
 //!
 //! 1. A store is compared only with those that could take its replica without the loss of a zone.
 //! 2. A replica moves from above their mean to below it, and leaves the source with no less than the target.
 //!    So moves converge, and few replicas move twice.
 //! 3. The control region moves only for zones, or to a store that holds no data.
-//! 4. A copy is expensive. Load causes one only if the source feels it, and a leader transfer would not do.
+//! 4. A copy is expensive. Load causes one only if the source is loaded, and a leader transfer would not do.
 
 use nokv_proto::v1::{Peer, StoreState};
 
@@ -14,27 +14,28 @@ use crate::region::is_on;
 use crate::scheduler::load::Heat;
 use crate::work::COMMAND;
 
-/// A store feels a load from this one on, or if it is busy.
+/// The load from which a store is worth relieving by a move. A busy store always is.
 const FELT_LOAD: u64 = 2000 * COMMAND;
 /// A follower is worth moving if it does at least this fraction of the work of serving.
 const WRITES_DIVISOR: u64 = 4;
-/// Smaller differences of load move nothing.
+/// The minimum difference of load that causes a move.
 const LOAD_MIN: u64 = 20 * COMMAND;
-/// Nor do differences below these fractions of the source's load and bytes.
+/// A difference causes no move if it is below the source's load, or bytes, divided by these numbers.
 const LOAD_TOLERANCE_DIVISOR: u64 = 4;
 const BYTES_TOLERANCE_DIVISOR: u64 = 20;
 /// A store sheds leaders above the first percentage of its share, and takes more for other reasons up to the
 /// second.
 const SHED_PERCENT: u64 = 160;
 const TAKE_PERCENT: u64 = 120;
-/// A busy store sheds earlier.
+/// Replaces `SHED_PERCENT` for a busy store, which sheds leaders earlier.
 const BUSY_SHED_PERCENT: u64 = 130;
 
+/// The benefit of a move. A later variant outranks an earlier one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Gain {
     Bytes(u64),
     Load(u64),
-    /// With the source's bytes.
+    /// The move spreads the voters over more zones. Holds the source's bytes, to break ties.
     Zone(u64),
 }
 

@@ -46,7 +46,7 @@ pub struct StoreView {
     pub no_data: bool,
     /// The store sends heartbeats and is not degraded, so it may lead regions.
     pub is_healthy: bool,
-    /// One of its links has recently failed, so it gets leaders only if they must move.
+    /// One of the store's links has recently failed, so it gets leaders only if they must move.
     pub lacks_links: bool,
     /// The disk health that the store reports.
     pub health: DiskHealth,
@@ -58,11 +58,11 @@ pub struct StoreView {
     pub led: u64,
     /// The work of serving the regions that it leads, and of applying the writes of all its replicas.
     pub load: Work,
-    /// Its event loop has been saturated, or it does not measure that.
+    /// The store's event loop has been saturated, or the store does not measure that.
     pub is_busy: bool,
-    /// The snapshots of moves that it is receiving.
+    /// The number of snapshots that the store is receiving for moves.
     pub incoming: usize,
-    /// Those that it is sending.
+    /// The number of snapshots that the store is sending for moves.
     pub outgoing: usize,
     /// The store has been silent for longer than a restart takes.
     pub is_absent: bool,
@@ -115,13 +115,14 @@ pub struct RegionView<'a> {
     pub bytes: u64,
     /// The region's smoothed load.
     pub load: Work,
-    /// How that compares with its size.
+    /// How the region's load per byte compares with the cluster's.
     pub heat: Heat,
     /// The region has recently been split.
     pub was_split: bool,
     /// The store that the move in progress takes a replica from.
     pub source: Option<u64>,
-    /// See [`leader_share`]. `None` if load has no say in who leads this region.
+    /// The mean load that a data store leads: see [`leader_share`]. `None` if load does not affect who leads
+    /// this region.
     pub leader_share: Option<u64>,
     /// The key at which to split the region. Empty if it needs no split.
     pub split_key: &'a Bytes,
@@ -155,7 +156,7 @@ pub enum Action {
 
 /// The fixed cost of a region for balancing, in bytes, added to its data size.
 pub const REGION_BYTES: u64 = 1 << 20;
-/// The moves that one store sends, and that it receives, at once.
+/// The maximum number of moves that one store sends at once, and that it receives at once.
 pub const MOVES_MAX: usize = 4;
 /// Rebalancing moves a replica only to a store with at least this multiple of the disk space that the replica
 /// needs free.

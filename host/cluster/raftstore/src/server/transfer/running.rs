@@ -19,12 +19,12 @@ impl Drop for Task {
     }
 }
 
-/// By region and receiving peer.
+/// The outgoing snapshot transfers, by region id and receiving peer id.
 #[derive(Default)]
 pub struct Running(BTreeMap<(u64, u64), Task>);
 
 impl Running {
-    /// Cancels an earlier transfer to the same replica.
+    /// Registers a transfer, and cancels an earlier one to the same replica.
     pub fn add(&mut self, region: u64, peer: u64, term: Option<u64>, handle: AbortHandle) {
         self.0.insert((region, peer), Task { term, handle });
     }

@@ -18,13 +18,13 @@ use crate::region::overlap;
 use crate::snapshot;
 use crate::store::{Outbox, Reclaim, Store};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::erase";
 
 /// The ticks between two attempts of a step that has to wait.
 const WAIT_TICKS: u64 = 4;
 
-/// What a step has found.
+/// The state of an erasure between its steps.
 #[derive(Default)]
 struct State {
     erasure: Option<Erasure>,
@@ -33,7 +33,7 @@ struct State {
     progress: EraseProgress,
 }
 
-/// Step c. A task holds a clone while it runs.
+/// The shared state of the engine's rewrite (step c). A task holds a clone while it runs.
 #[derive(Clone, Default)]
 pub(in crate::store) struct EraseJob(Arc<Mutex<State>>);
 
@@ -138,8 +138,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         EraseProgress { waits_for, ..EraseProgress::default() }
     }
 
-    /// An affinity can be the whole name of a key. Drops those without rows, and returns whether the stored
-    /// ones are clean.
+    /// Drops the region's affinities that have no rows, because an affinity can be the whole name of a key.
+    /// Returns whether the stored ones are clean.
     fn erase_affinities(&mut self, region: u64) -> bool {
         let Some(group) = self.groups.get_mut(&region) else { return false };
         // An affinity is only a hint, so one whose rows cannot be read goes too.
@@ -157,7 +157,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         false
     }
 
-    /// Call at each tick.
+    /// Starts the next step of the erasure, if one is due. Call it at each tick.
     pub(in crate::store) fn continue_erasure(&mut self, out: &mut Outbox<V, I>) {
         let Some(erasing) = self.erasing.as_mut().filter(|erasing| Arc::strong_count(&erasing.job.0) == 1)
         else {

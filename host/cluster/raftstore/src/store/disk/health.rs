@@ -92,9 +92,10 @@ pub(in crate::store) struct Health {
     pub free_bytes: Option<u64>,
     recovering: Option<RecentFault>,
     pub reads: ReadWatch,
-    /// Reads have hung or failed since the store was last healthy.
+    /// Whether reads have hung or failed since the store was last healthy.
     pub is_unreadable: bool,
-    /// How often that has happened. A store without leaders hardly reads, so each time doubles its recovery.
+    /// The number of recent read faults. A store without leaders hardly reads, so each fault doubles its
+    /// recovery time.
     read_faults: u32,
     remembers_until_ms: u64,
     /// The start time of the sync in progress.
@@ -197,7 +198,8 @@ impl Health {
         self.others.get(&store).is_some_and(|other| other.is_stopping)
     }
 
-    /// False if the store runs a release without [idle reads](crate::store::reads::idle_reads).
+    /// Whether another store supports [idle reads](crate::store::reads::idle_reads). False only if it reports
+    /// a release without them.
     pub fn watches_readers(&self, store: u64) -> bool {
         self.others.get(&store).is_none_or(|other| other.watches_readers)
     }

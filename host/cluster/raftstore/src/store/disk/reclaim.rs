@@ -25,7 +25,7 @@ use crate::group::{GC_PAGE_DELETES, Now};
 use crate::region::upper;
 use crate::store::{Outbox, Store};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::reclaim";
 
 /// A removed replica smaller than this many bytes is left to the engine's regular compactions.
@@ -37,9 +37,10 @@ const SCANS_MAX: usize = 8;
 const PROBES_MAX: usize = 8;
 /// Ticks between two looks for a region to compact.
 const COMPACT_TICKS: u64 = 16;
-/// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the
-/// region.
+/// The threshold for compacting a region, as (bytes, parts): its garbage has at least that many bytes, and is
+/// at least one part in that many of the region.
 const WORTH: (u64, u64) = (8 << 20, 4);
+/// Replaces `WORTH` while the disk is short of space.
 const WORTH_WHEN_SHORT: (u64, u64) = (256 << 10, 16);
 /// On a disk that is short of space, value-log segments with this share of dead bytes are collected at once.
 const DISCARD_RATIO: f64 = 0.2;
@@ -65,7 +66,7 @@ enum Task {
         others: Vec<Garbage>,
         is_short: bool,
     },
-    /// A probe holds a handle of [`Space::probes`] until it ends.
+    /// A background scan. A probe holds a handle of [`Space::probes`] until it ends.
     Scan(BackgroundScan, Option<Arc<()>>),
     /// Deletes the log's segments before this position.
     Log(Position),
@@ -114,7 +115,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         matches!(self.task, Task::Scan(..) | Task::Log(_))
     }
 
-    /// For a task that must not queue behind paced ones: lifts the pace until the guard is dropped.
+    /// Lifts the engine's compaction rate limit until the guard is dropped, if this task must not queue
+    /// behind paced ones.
     #[cfg(feature = "server")]
     pub(crate) fn hurry_earlier_tasks(&self) -> Option<nokv_db::core::engine::FullSpeed<'_>> {
         let is_urgent = matches!(self.task, Task::Erase(_) | Task::Collected { is_short: true, .. });
@@ -188,8 +190,8 @@ struct Plan {
     start_tick: u64,
 }
 
-/// How long `store` leaves to the replicas before it. All regions use the order of the stores' ids, because
-/// they share tables.
+/// Returns the ticks that `store` waits so that the replicas before it compact first. All regions use the
+/// order of the stores' ids, because they share tables.
 fn ticks_until_turn(region: &Region, store: u64, range_bytes: u64) -> u64 {
     let earlier = region.peers.iter().filter(|peer| peer.store < store).count() as u64;
     earlier * (range_bytes / TURN_BYTES_PER_TICK).min(TURN_TICKS_MAX)
@@ -209,7 +211,7 @@ pub(in crate::store) struct Space {
     planned: Option<Plan>,
     /// The WAL's active segment at the last look.
     segment: u64,
-    /// Has one more handle for each unfinished probe.
+    /// Counts the unfinished probes: each holds one more handle.
     probes: Arc<()>,
     /// The region that last started a probe.
     last_probed: u64,
@@ -232,7 +234,8 @@ impl Space {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Call at each tick.
+    /// Drives the leaders' GC scans and probes, and starts the compactions that are due. Call it at each
+    /// tick.
     pub(in crate::store) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.start_probes(out)?;
 
@@ -350,7 +353,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Returns `None` if the region has left the store meanwhile.
+    /// Builds the task for a planned compaction. Returns `None` if the region has left the store meanwhile.
     fn start_compaction(&mut self, plan: Plan, is_short: bool) -> Option<Task> {
         let mut others = Vec::from_iter(self.space.bytes.iter().filter_map(|(region, count)| {
             let range = self.groups.get(region)?.region().clone();

@@ -17,13 +17,13 @@ use super::health::LeaderFitness;
 use crate::group::{Group, Now};
 use crate::store::Store;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::watchdog";
 
 /// After this many election timeouts, a store falls silent even if regions need it.
 const TIMEOUTS_MAX: u64 = 25;
 
-/// What the watchdog makes of the log batch in flight.
+/// The watchdog's assessment of the log batch in flight.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::store) enum Verdict {
     #[default]
@@ -43,7 +43,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.log.verdict() == Verdict::Silenced
     }
 
-    /// Called at every tick, before the store's other periodic work.
+    /// Updates the watchdog's verdict, and acts on it. Called at every tick, before the store's other
+    /// periodic work.
     pub(in crate::store) fn watch_log(&mut self, now: Now) {
         let timeouts = self.log.tick() / self.options.raft.election_ticks as u64;
 

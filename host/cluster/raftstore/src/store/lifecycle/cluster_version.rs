@@ -17,7 +17,7 @@ use crate::group::control;
 use crate::rows;
 use crate::store::Store;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::cluster_version";
 
 /// The highest cluster version that this build supports.

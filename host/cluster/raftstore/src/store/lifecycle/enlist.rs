@@ -19,7 +19,7 @@ use nokv_proto::v1::{Enlist, FounderVote};
 use crate::rows;
 use crate::store::Store;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::enlist";
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

@@ -88,7 +88,8 @@ impl ReplayedLog {
     }
 }
 
-/// `flushed` has the generation and the applied index of each known peer.
+/// Replays the shared log, and returns each peer's Raft state and the sync counters. `flushed` has the
+/// generation and the applied index of each known peer.
 fn replay<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     flushed: &BTreeMap<u64, (u64, u64)>,

@@ -38,7 +38,7 @@ struct Shutdown {
     quiet_ticks: u64,
 }
 
-/// How far a store is on its way to stopping. A shutdown may be announced before it begins.
+/// The store's progress towards stopping. A shutdown may be announced before it begins.
 #[derive(Default)]
 pub(in crate::store) struct Lifecycle {
     is_announced: bool,

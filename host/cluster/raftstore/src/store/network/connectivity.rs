@@ -15,22 +15,22 @@ use nokv_proto::v1::Beat as StoreHeartbeat;
 use crate::planted::{self, Bug};
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
 
-/// A difference counts after this many ticks. When a store starts or stops, the others notice at different
-/// times.
+/// The ticks for which a difference in links must last before it counts. When a store starts or stops, the
+/// others notice at different times.
 const SETTLE_TICKS: u64 = 2 * HEARTBEAT_TICKS;
-/// About five minutes.
+/// The ticks for which the scheduler gives a store no leaders after it has lacked links: about five minutes.
 const AVOIDED_TICKS: u64 = 6000;
 
 #[derive(Default)]
 struct Neighbour {
     hears_us: bool,
-    /// 0 for an earlier release.
+    /// The number of links that the other store reports; 0 for an earlier release.
     links: u32,
     /// The tick since which it has had more links than this store.
     ahead_since: Option<u64>,
 }
 
-/// The stores whose heartbeats arrive.
+/// Tracks the stores whose heartbeats arrive, and their links.
 #[derive(Default)]
 pub(in crate::store) struct Connectivity {
     heard: BTreeMap<u64, Neighbour>,

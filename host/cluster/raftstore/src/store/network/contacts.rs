@@ -24,7 +24,8 @@ pub(in crate::store) struct Contacts {
 }
 
 impl Contacts {
-    /// Request ids start at the random `seed`, so that a restart does not repeat them.
+    /// Creates the state. ReadIndex request ids start at the random `seed`, so that a restart does not repeat
+    /// them.
     pub fn new(seed: u64) -> Self {
         Self { read_index_id: seed, ..Self::default() }
     }

@@ -1,5 +1,5 @@
-//! Tells a member from a process that runs on a copy of its directory. Both have the same cluster, store and
-//! disk ids.
+//! Distinguishes a member from a process that runs on a copy of its directory. Both have the same cluster,
+//! store and disk ids.
 //!
 //! A batch *accuses* its receiver if the sender knows another disk of that store, or syncs that the disk
 //! lacks. `docs/decisions/0012-whom-to-believe.md` gives the reasons for these rules, and their limits.
@@ -27,7 +27,7 @@ use crate::store::Store;
 use crate::store::raft_log::sync_counters;
 use crate::store::reporting::heartbeat::{HEARTBEAT_TICKS, SILENT_TICKS};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::copies";
 
 /// If a member is still heard this many ticks after a newcomer with its id appeared, both run at the same
@@ -45,7 +45,7 @@ struct Newcomer {
 /// The evidence about copies that a store has gathered since it started.
 #[derive(Default)]
 pub(in crate::store) struct Copies {
-    /// By store id and incarnation id.
+    /// The newcomers, by store id and incarnation id.
     newcomers: BTreeMap<(u64, u64), Newcomer>,
     /// The stores whose accusation counts, and that have sent no acceptable batch since.
     accusers: BTreeSet<u64>,

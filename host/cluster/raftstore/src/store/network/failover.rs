@@ -14,7 +14,7 @@ use nokv_db::{MemIndex, Vfs};
 use crate::store::Store;
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::failover";
 
 /// For this many ticks after a first failure, the store is sent a batch at each tick, to provoke the second.
@@ -41,7 +41,7 @@ pub(in crate::store) struct Suspects {
     stores: BTreeMap<u64, (Verdict, u64)>,
     /// The regions that wait for their early election, each with the term of its lost leader.
     orphans: Vec<(u64, u64)>,
-    /// The elections after a timeout since the last heartbeat. They share one log line.
+    /// The number of elections after a timeout since the last heartbeat. They share one log line.
     pub unlogged_failovers: u64,
 }
 

@@ -20,9 +20,10 @@ use crate::group::control;
 use crate::group::raft::Raft;
 use crate::planted::{self, Bug};
 
-/// 5 ms at 50 Mbit/s.
+/// The backlog of the log lane above which the express lane is used: 5 ms at 50 Mbit/s.
 const BACKLOG_BYTES_MAX: u64 = 32 << 10;
-/// Twice the time of the largest batch at 50 Mbit/s.
+/// The time without delivered entries after which the log lane counts as stuck: twice the time of the largest
+/// batch at 50 Mbit/s.
 const STUCK_MS: u64 = 10_000;
 
 /// Running totals of the bytes of entries between this store and another.
@@ -39,7 +40,8 @@ struct Offsets {
 }
 
 impl Offsets {
-    /// Every timestamp depends on the control region's small entries, so they count as urgent.
+    /// Whether `message` is bulk data, which stays on the log lane. Every timestamp depends on the control
+    /// region's small entries, so they count as urgent.
     fn is_bulk(&self, message: &GroupMessage) -> bool {
         message.message.as_ref().is_some_and(Raft::is_append)
             && (message.region != control::REGION || self.delivered < self.control)
@@ -74,7 +76,8 @@ impl Offsets {
     }
 }
 
-/// The mutex is never contended: it lets `Store::take_raft_batches` count through `&self`.
+/// The lane offsets for each other store. The mutex is never contended: it lets `Store::take_raft_batches`
+/// count through `&self`.
 #[derive(Default)]
 pub(in crate::store) struct Lanes(Mutex<BTreeMap<u64, Offsets>>);
 

@@ -24,7 +24,7 @@ use crate::region::overlap;
 use crate::store::{Outbox, Store};
 use crate::{rows, snapshot};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::peers";
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

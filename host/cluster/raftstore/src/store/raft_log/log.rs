@@ -97,7 +97,7 @@ impl LogBatch {
         Ok(self.append(db)? && self.sync(db).map(|()| true)?)
     }
 
-    /// The first half of [`LogBatch::write`].
+    /// Appends the records without a sync: the first half of [`LogBatch::write`].
     ///
     /// # Errors
     /// See [`LogBatch::write`].
@@ -118,7 +118,8 @@ impl LogBatch {
         Ok(true)
     }
 
-    /// The second half of [`LogBatch::write`], once [`LogBatch::append`] has returned true.
+    /// Syncs the log: the second half of [`LogBatch::write`]. Call it once [`LogBatch::append`] has returned
+    /// true.
     ///
     /// # Errors
     /// See [`LogBatch::write`].
@@ -161,7 +162,7 @@ pub(in crate::store) struct LogQueue {
     pub reads: LogReads,
     /// Whether lagging followers are served from the disk.
     pub is_retained: bool,
-    /// The position before which segments are kept only for them, if any are.
+    /// The position before which segments are kept only for lagging followers, if any are.
     pub retained_before: Option<Position>,
     pub sync_counters: SyncCounters,
 }

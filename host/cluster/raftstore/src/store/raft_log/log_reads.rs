@@ -17,12 +17,12 @@ use crate::group::raft::Fetch;
 use crate::group::{ColdRead, ColdReadId};
 use crate::store::Store;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::log_reads";
 
-/// The most appends of a store that are being read or are unacknowledged.
+/// The maximum number of a store's appends that are being read from the disk or are unacknowledged.
 pub(crate) const FETCHES_MAX: usize = 12;
-/// The most bytes in each, unless it is a single entry.
+/// The maximum size of such an append in bytes, unless it is a single entry.
 const FETCH_BYTES_MAX: u64 = 1 << 20;
 
 enum Outcome {

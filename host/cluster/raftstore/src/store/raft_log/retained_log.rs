@@ -24,9 +24,10 @@ use crate::group::Group;
 use crate::region::upper;
 use crate::store::{Outbox, Reclaim, Store};
 
-/// Segments that no active follower needs take at most one part in so many of the spare disk space.
+/// Segments that no active follower needs take at most the spare disk space divided by this number.
 const DISK_PARTS: u64 = 4;
-/// Bounds the index to about 12 MiB, which covers 64 GiB of one region's log.
+/// The maximum number of spans in the log index. It bounds the index to about 12 MiB, which covers 64 GiB of
+/// one region's log.
 const SPANS_MAX: u64 = 1 << 18;
 /// While a rollback is possible, retained segments take at most this multiple of `log_bytes_kept`.
 const ROLLBACK_CACHES_MAX: u64 = 16;
@@ -62,8 +63,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Applies the limits. Recovery needs the log from `needed` on. Returns the position from which to keep
-    /// it.
+    /// Applies the retention limits, and returns the position from which to keep the log. Recovery needs the
+    /// log from `needed` on.
     pub(in crate::store) fn retain_log(&mut self, needed: Position) -> Position {
         let mut first = needed.segment;
         if self.log.is_retained

@@ -118,7 +118,8 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
     known.syncs.saturating_sub(reported.opened)
 }
 
-/// Stands in every error about a disk that has lost synced writes.
+/// The phrase that every error about a disk that has lost synced writes contains. `is_stale_disk` looks for
+/// it.
 pub(crate) const OLDER_COPY: &str = "older copy";
 
 /// Whether a store has stopped because its disk has lost synced writes.
@@ -176,8 +177,8 @@ impl Replayed {
         self.lost_before = std::mem::replace(&mut self.newest, record).lost;
     }
 
-    /// A loss also counts in the last record but one. When the store recorded it, the log writer may still
-    /// have had a batch to append, whose counters know nothing of it.
+    /// Returns the newest counters. A loss also counts in the second-to-last record: when the store recorded
+    /// it, the log writer may still have had a batch to append, whose counters do not include it.
     pub fn finish(self) -> StoredMarks {
         StoredMarks { lost: self.newest.lost.max(self.lost_before), ..self.newest }
     }

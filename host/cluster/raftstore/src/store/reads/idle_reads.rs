@@ -17,7 +17,8 @@ use crate::store::Store;
 use crate::store::network::failover::ELECTIONS_MAX;
 use crate::store::replicas::idle::IDLE_TICKS;
 
-/// Earlier releases take this for an ordinary wake-up.
+/// The note with which a follower asks the others to join an early election. Earlier releases take it for an
+/// ordinary wake-up.
 pub(in crate::store) const LEADER_IS_SILENT: Note = Note::Wake(false);
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -43,7 +44,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         is_served
     }
 
-    /// Call at each tick.
+    /// Watches the hibernating regions with recent reads: leaders keep contact with their followers, and
+    /// followers replace a silent leader. Call it at each tick.
     pub(in crate::store) fn watch_idle_reads(&mut self) {
         let interval = self.options.raft.heartbeat_ticks as u64;
         // The other followers must find the leader silent too.

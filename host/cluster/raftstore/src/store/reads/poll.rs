@@ -1,4 +1,4 @@
-//! Tells counts and change feeds which replicas have changed since they last asked. It reads only memory,
+//! Tells key counts and change feeds which replicas have changed since they last asked. It reads only memory,
 //! sends nothing to other stores, and wakes no region. Decision 47 has the safety argument.
 
 use nokv_db::{MemIndex, Vfs};
@@ -13,7 +13,7 @@ use crate::store::Store;
 /// The state of the replicas at the last poll of any client.
 #[derive(Default)]
 pub(in crate::store) struct Marks {
-    /// In the order of the region ids, each with the serial of its last change.
+    /// The replicas' marks in the order of the region ids, each with the serial of its last change.
     replicas: Vec<(ReplicaMark, u64)>,
     serial: u64,
     /// The serial of the last removal. A client that has not seen it gets the whole list.

@@ -22,7 +22,7 @@ struct State {
 #[derive(Clone, Default)]
 pub struct ReadWatch(Arc<Mutex<State>>);
 
-/// A read runs until this is dropped.
+/// A guard for a running read. The read counts as running until this is dropped.
 pub struct WatchedRead {
     watch: ReadWatch,
     overdue_tick: u64,
@@ -33,7 +33,8 @@ impl ReadWatch {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call it when a read has got its thread: time in a queue says nothing about the disk.
+    /// Registers a read with the watchdog. Call it when the read has got its thread: time in a queue says
+    /// nothing about the disk.
     pub fn begin(&self, is_long: bool) -> WatchedRead {
         let mut state = self.state();
         let overdue_tick = state.tick + if is_long { LONG_TICKS } else { SHORT_TICKS };

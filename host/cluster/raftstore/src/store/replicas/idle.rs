@@ -103,8 +103,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// A store that is silent for this long has missed two heartbeats, the first of them by an election
-    /// timeout.
+    /// The ticks of silence after which a store counts as lost. It has then missed two heartbeats, the first
+    /// of them by an election timeout.
     fn lost_ticks(&self) -> u64 {
         HEARTBEAT_TICKS + (self.options.raft.election_ticks as u64).max(HEARTBEAT_TICKS + 2)
     }

@@ -21,7 +21,7 @@ use crate::store::reporting::heartbeat::LOST_TICKS;
 use crate::store::{Outbox, Reclaim, Store};
 use crate::{rows, snapshot};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::removal";
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

@@ -35,7 +35,8 @@ pub(in crate::store) struct SnapshotTable<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> SnapshotTable<V, I> {
-    /// File ids start at the random `seed`, so that files of different senders or restarts do not collide.
+    /// Creates an empty table. File ids start at the random `seed`, so that files of different senders or
+    /// restarts do not collide.
     pub const fn new(seed: u64) -> Self {
         Self {
             installing: BTreeMap::new(),

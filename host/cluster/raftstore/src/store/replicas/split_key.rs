@@ -18,7 +18,7 @@ use crate::store::reporting::reports::Size;
 /// The keys beside an affinity get a region of their own once they take the split size divided by this
 /// number.
 const REMAINDER_DIVISOR: u64 = 8;
-/// For a shorter split key, this fraction of the region may change sides.
+/// To shorten a split key, at most the region's size divided by this number may move to the other side.
 const SLACK_DIVISOR: u64 = 8;
 
 /// Measures a region, and chooses its split key if it exceeds the split size.
@@ -64,8 +64,8 @@ pub(in crate::store) fn by_size<V: Vfs, I: MemIndex>(
     })
 }
 
-/// The shortest prefix of `key` that divides a region of `bytes` about as well. A bound outlives the keys
-/// beside it, so it should tell little of their names.
+/// Returns the shortest prefix of `key` that divides a region of `bytes` about as well. A region boundary
+/// outlives the keys beside it, so it should reveal little of their names.
 fn shortened<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, mut key: Vec<u8>, bytes: u64) -> Vec<u8> {
     let left_of = |end: &[u8]| db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(end));
     let left = left_of(&key);

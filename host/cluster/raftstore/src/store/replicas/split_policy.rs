@@ -13,7 +13,7 @@ use crate::group::control;
 use crate::limits::LARGE_SPLIT_BYTES;
 use crate::store::Store;
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::split_policy";
 
 /// Which split thresholds in a store's options are defaults that the cluster may adapt.

@@ -10,7 +10,7 @@ use crate::store::Store;
 #[cfg(feature = "server")]
 use crate::{group::raft::LogPosition, region::covers};
 
-/// Counts since the driver last took them.
+/// The store's activity counters since the driver last took them.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// Raft elections in which a replica on this store was a candidate.

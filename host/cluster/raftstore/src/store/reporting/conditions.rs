@@ -1,4 +1,4 @@
-//! What a store knows to be wrong without asking the others.
+//! The health conditions that a store detects without asking the other stores.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub fn disk_condition(node: &str, state: DiskHealth, is_unreadable: bool) -> Opt
     Some(Condition::new("disk", Severity::Degraded, format!("{node} {what}"), action))
 }
 
-/// Says that `node` gets no heartbeats from `others`.
+/// Returns the condition that `node` gets no heartbeats from `others`.
 pub fn heartbeat_condition(node: &str, others: &str) -> Condition {
     let action = "start the node that is down, or repair the network between the nodes";
     Condition::new(

@@ -14,7 +14,7 @@ const SIZES: usize = 16;
 #[derive(Clone, Default)]
 pub(in crate::store) struct Size {
     pub bytes: u64,
-    /// Empty unless the region is to be split.
+    /// The key at which to split the region; empty if it needs no split.
     pub split_key: Bytes,
     /// The region exceeds the split size, but its keys are used together.
     pub is_kept_whole: bool,

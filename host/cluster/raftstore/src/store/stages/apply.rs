@@ -17,10 +17,10 @@ use crate::store::raft_log::log::Record;
 use crate::store::shared::Shared;
 use crate::store::{Outbox, Store};
 
-/// Log filters rely on this name.
+/// The log target of this module. Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::apply";
 
-/// Room in an engine batch for a replica's applied state.
+/// The bytes reserved in an engine batch for a replica's applied state.
 const APPLIED_ROW_BYTES: usize = 128;
 
 struct ApplyStage<'a, V: Vfs, I: MemIndex> {

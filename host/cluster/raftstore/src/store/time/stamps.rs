@@ -29,7 +29,7 @@ const FIRST_TICKET: Ticket = 3 << 62;
 
 #[derive(Default)]
 pub(in crate::store) struct Stamps {
-    /// By the ticket of the command.
+    /// The requests in progress, by the ticket of their command.
     pending: BTreeMap<Ticket, Pending>,
     started: u64,
 }
@@ -57,7 +57,7 @@ fn fits(request: &Request, time: &TimeRange) -> bool {
         && request.under_version.is_none_or(|under| under >= time.shared_version)
 }
 
-/// The request as its client would have sent it after receiving `time`.
+/// Returns the request as its client would have sent it after receiving `time`.
 fn stamp(mut request: Request, time: &TimeRange) -> Request {
     match &mut request.command {
         Some(Command::Get(get)) => get.at = time.first + u64::from(time.count) - 1,

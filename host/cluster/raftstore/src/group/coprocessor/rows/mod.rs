@@ -33,7 +33,8 @@ mod ranges;
 const BUDGET_BYTES: usize = 2 << 20;
 /// Bytes charged for each row, on top of its size. This limits a unit to 4,096 rows.
 pub(super) const ROW_BYTES: usize = 512;
-/// The same charge for a point read of a row that the request has read or written before.
+/// Bytes charged instead of `ROW_BYTES` for a point read of a row that the request has read or written
+/// before.
 const KNOWN_ROW_BYTES: usize = 128;
 /// What one request may spend on building range indexes, in addition to its budget.
 pub(super) const BUILD_BYTES: usize = 2 << 20;
@@ -73,7 +74,7 @@ pub(super) struct Effects {
     pub(super) writes: Vec<Mutation>,
     /// The written keys whose newest version may be above `newest`, because the request did not read them.
     pub(super) unread: Vec<Bytes>,
-    /// If the region has counters: the Redis keys that the request read and wrote.
+    /// The Redis keys that the request both read and wrote. Empty unless the region has counters.
     pub(super) replaced: Vec<Replaced>,
     /// The newest version that the request read.
     pub(super) newest: u64,
@@ -84,7 +85,7 @@ pub(super) struct Effects {
 
 /// One of a request's writes.
 struct Write {
-    /// Its key has moved to the map of writes.
+    /// The mutation, without its key, which has moved to the map of writes.
     mutation: Mutation,
     /// The key's rank in its range index, and whether it has a row there. `None` until a lookup by rank needs
     /// it.
@@ -94,9 +95,9 @@ struct Write {
 /// The state of the running unit.
 #[derive(Default)]
 struct Unit {
-    /// The last range index that it asked for is still being built.
+    /// Whether the last range index that the unit asked for is still being built.
     awaits_index: bool,
-    /// It failed for lack of that index.
+    /// Whether the unit failed because that index is incomplete.
     is_postponed: bool,
 }
 
@@ -170,14 +171,14 @@ impl CoprocessorRows {
         }
     }
 
-    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, so that the
-    /// others go on.
+    /// Makes the request count its writes in `hot_keys`. A unit that writes a key at its limit falls back to
+    /// a transaction, so that the other units can continue.
     pub(super) fn counted_by(mut self, hot_keys: Option<ClientKeys>) -> Self {
         self.hot_keys = hot_keys;
         self
     }
 
-    /// Leaves every range index incomplete.
+    /// Disables the building of range indexes, so that every index stays incomplete.
     pub(super) const fn without_index_builds(mut self) -> Self {
         self.build_bytes_left = 0;
         self
@@ -313,6 +314,7 @@ impl CoprocessorRows {
         lock.map_or(Ok(()), |lock| self.meet_lock(key, &lock))
     }
 
+    /// Records `lock` as the obstacle of this access. Always returns an error.
     fn meet_lock(&mut self, key: &[u8], lock: &Lock) -> Result<(), NeedsTransaction> {
         self.obstacle = Some(Obstacle::Locked(lock_of(key, lock)));
         // The reply may include the lock, so charge for its size.
