@@ -2,7 +2,7 @@
 //!
 //! 1. [`Sources`] reads each file and argument once, into assignments with a name, a value and an origin. A
 //!    mistake within one source is reported there.
-//! 2. [`resolve`] decides which assignments apply. It reads no file, and `docs/configuration.md` has its
+//! 2. [`resolve`] decides which assignments apply. It reads no file, and `docs/redis.md` has its
 //!    precedence as a table.
 
 use std::collections::BTreeSet;
