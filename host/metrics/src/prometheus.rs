@@ -131,7 +131,7 @@ pub(super) fn sample(text: &mut String, name: &str, suffix: &str, labels: &[(&st
     text.push_str(name);
     text.push_str(suffix);
     for (at, (label, value)) in labels.iter().enumerate() {
-        // As above.
+        // Writing to a string does not fail.
         let _ = write!(text, "{}{label}=\"", if at == 0 { "{" } else { "," });
         for c in value.chars() {
             match c {

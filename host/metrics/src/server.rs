@@ -142,7 +142,7 @@ struct State {
     source: Box<dyn Source>,
     /// The conditions besides those of the source.
     reported: fn() -> Vec<Condition>,
-    /// The source's conditions at the last request.
+    /// The source's conditions at the last request, kept so that only changes are logged.
     logged: std::sync::Mutex<Vec<Condition>>,
     allow_remote: bool,
 }

@@ -42,7 +42,7 @@ pub trait Source: Send + Sync {
 
     /// The statistics; `None` once the database is closed.
     fn stats(&self) -> Option<Json>;
-    /// What is wrong, besides what the process's reporters know.
+    /// Returns the source's own conditions, without those of the process's reporters.
     fn conditions(&self) -> Vec<Condition>;
     /// The fields of `/health` that do not derive from the conditions.
     fn health(&self) -> Json;
@@ -72,6 +72,7 @@ pub fn process(dir: &str, since: Instant) -> Json {
 pub struct Handle<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     since: Instant,
+    /// Whether another part of the process logs the database's conditions.
     is_logged: bool,
 }
 
@@ -81,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Handle<V, I> {
         Self { db, since: Instant::now(), is_logged: false }
     }
 
-    /// As [`Handle::new`], in a process whose [`StorageLog`](super::storage::StorageLog) logs the conditions.
+    /// Reports on `db` as [`Handle::new`] does, but leaves the logging of its conditions to the process's
+    /// [`StorageLog`](super::storage::StorageLog).
     pub fn beside_log(db: Db<V, I>) -> Self {
         Self { is_logged: true, ..Self::new(db) }
     }

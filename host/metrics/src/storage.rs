@@ -5,7 +5,8 @@ use nokv_core::{MemIndex, Vfs};
 use nokv_db::Db;
 use nokv_net::conditions::{Condition, Severity, log_changes};
 
-/// Only a failure makes a process unready. With a full disk or a damaged block, it still reads.
+/// Converts a problem of the engine to a condition. Only a failure makes a process unready: with a full disk
+/// or a damaged block, it still reads.
 fn condition(problem: Problem) -> Condition {
     use Severity::{Degraded, Failed, Unhealthy, Warning};
     let (name, severity, cause, action) = match problem {
@@ -48,7 +49,7 @@ pub(crate) fn conditions<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Vec<Condition> {
 pub struct StorageLog(Vec<Condition>);
 
 impl StorageLog {
-    /// Call it periodically. Returns the conditions that hold.
+    /// Logs the conditions that have begun or ended, and returns those that hold. Call it periodically.
     pub fn poll<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> &[Condition] {
         let before = std::mem::replace(&mut self.0, conditions(db));
         log_changes(&before, &self.0);

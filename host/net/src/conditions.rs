@@ -13,17 +13,18 @@ const LOG_TARGET: &str = "nokv::health";
 /// Which checks a condition fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// None.
+    /// Fails no check.
     Warning,
-    /// `nokv cluster status`, like all that follow: the cluster tolerates fewer failures than it should.
+    /// Fails `nokv cluster status`, as all higher severities do: the cluster tolerates fewer failures than it
+    /// should.
     Degraded,
-    /// `/health`: some requests fail, but would fail elsewhere too.
+    /// Fails `/health`: some requests fail, but would fail elsewhere too.
     Unhealthy,
-    /// `/ready`: clients are better off elsewhere.
+    /// Fails `/ready`: clients are better off elsewhere.
     Unready,
-    /// `/health` and `/ready`.
+    /// Fails `/health` and `/ready`.
     Unavailable,
-    /// `/live` too: the process needs a restart.
+    /// Fails `/health`, `/ready` and `/live`: the process needs a restart.
     Failed,
 }
 
@@ -68,9 +69,9 @@ pub struct Condition {
     pub cause: String,
     /// What the operator should do next.
     pub action: String,
-    /// Tells conditions of one name apart.
+    /// What the condition is about. It distinguishes conditions with the same name.
     subject: String,
-    /// The cause holds a changing figure, so a new text is not logged.
+    /// Whether the cause holds a changing figure. If so, a new text is not logged.
     is_measured: bool,
     is_logged: bool,
 }

@@ -18,7 +18,7 @@ use crate::conditions::{Condition, Reporter, Severity};
 /// The interval at which a server checks its files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Process-wide, like the signal that it relays.
+/// Signals that the files should be checked at once. It is process-wide, like the signal that it relays.
 static REQUESTED: Notify = Notify::const_new();
 
 /// Waits until a server should check its files again.
@@ -101,7 +101,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         tokio::task::spawn_blocking(move || self.reload()).await.unwrap_or(true)
     }
 
-    /// Returns whether the files are valid.
+    /// Reloads the value if the files have changed. Returns whether the files are valid.
     fn reload(&self) -> bool {
         let mut seen = self.seen.lock();
         let digests = digests(&self.paths);

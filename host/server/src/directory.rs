@@ -102,7 +102,7 @@ pub fn server_database_dir(dir: &Path, has_others: bool) -> PathBuf {
     let below = dir.join(SERVER_SUBDIR);
     let stays = match nokv_core::manifest::probe(&StdFs::new(), name) {
         Ok(exists) => exists || !has_others,
-        // If it stays, the open reports what is wrong.
+        // If `dir` is chosen, opening the database reports what is wrong.
         Err(_) => match contents(dir) {
             Contents::Nothing | Contents::Database | Contents::DamagedDatabase | Contents::LocalCluster => {
                 true

@@ -34,7 +34,7 @@ const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between two starts.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
-/// Scripts and JSON paths need as much stack as on a main thread.
+/// The stack size of the gateway's thread. Scripts and JSON paths need as much stack as on a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
 /// The server's storage backend, once the cluster is available.

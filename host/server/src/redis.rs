@@ -54,7 +54,7 @@ pub struct Plan {
     pub config: Config,
     /// The directory of the database, or the addresses of a gateway's cluster.
     pub storage: PathBuf,
-    /// The server would start empty in its `dir`, whatever other files that holds.
+    /// Whether the server would start empty in its `dir`, whatever other files that holds.
     pub has_no_data_source: bool,
     /// A `dir` with data of Redis, which a new database elsewhere does not load.
     unread_dir: Option<PathBuf>,
@@ -63,7 +63,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// `storage` is what the user has named: a directory, or the addresses of a cluster.
+    /// Chooses the server's directories. `storage` is what the user has named: a directory, or the addresses
+    /// of a cluster.
     pub fn new(mut settings: Settings, storage: &Path, is_gateway: bool) -> Result<Self> {
         let mut config = settings.redis.take().unwrap_or_else(memory::redis_defaults);
         let is_in_dir = database_in_dir(&config).is_some_and(|dir| dir == storage);
@@ -90,7 +91,8 @@ impl Plan {
         Ok(Self { config, storage, has_no_data_source, unread_dir, is_gateway, settings })
     }
 
-    /// Listens, so that a server that cannot start creates no database. `note` gets lines for the operator.
+    /// Divides the memory budget, listens, and checks the backup. This comes before the database is opened,
+    /// so that a server that cannot start creates no database. `note` gets lines for the operator.
     pub fn bind(self, budget: Budget, note: &mut dyn FnMut(&str)) -> Result<Listening> {
         let Self { config, storage, unread_dir, is_gateway, settings, .. } = self;
         for overridden in &settings.overridden {

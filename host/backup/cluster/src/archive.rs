@@ -15,10 +15,10 @@ use nokv_db::Error;
 use super::segment::{Name, Segment};
 use super::{Backup, Backups, Result, read_clear_file};
 
-/// Above the size of any segment: its limit, plus the largest change.
+/// The read limit for a segment file. It is above a segment's size limit plus the largest change.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// A period to any moment of which [`Backups::restore_at`] can go. Both ends are included.
+/// A period of time within which [`Backups::restore_at`] can restore any moment. Both ends are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Period {
@@ -58,6 +58,7 @@ impl Point {
     }
 }
 
+/// Splits a sorted list of segments into runs of consecutive numbers.
 pub(super) fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
     names.chunk_by(|left, right| left.number + 1 == right.number)
 }
@@ -141,7 +142,8 @@ impl<V: Vfs> Backups<V> {
         Ok(colocated)
     }
 
-    /// Visits the changes after `end`, where the segments before it end. Returns the new end.
+    /// Visits the changes of `segment` that lie after `end`, the position at which the earlier segments end.
+    /// Returns the new end.
     pub(super) fn visit_segment(
         &self,
         segment: Segment,

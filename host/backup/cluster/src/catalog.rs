@@ -17,7 +17,7 @@ use super::{Backup, BackupError, Backups, Progress, Result, is_damage};
 pub struct Catalog {
     /// What can be restored.
     pub plan: Plan,
-    /// The bases of the plan; `None` for a corrupt manifest.
+    /// The backup for each base of the plan, at the same index; `None` for a corrupt manifest.
     pub backups: Vec<Option<Backup>>,
     /// The files that are known to be corrupt or missing.
     pub damage: Vec<BackupError>,
@@ -43,6 +43,7 @@ impl Catalog {
         self.plan.periods().into_iter().filter_map(|period| of(period.into_inner())).collect()
     }
 
+    /// Returns the clock offset of the last segment that starts at or before `at`, or zero if there is none.
     fn offset_at(&self, at: u64) -> ClockOffset {
         self.segments.iter().rfind(|name| name.start <= at).map(Name::offset).unwrap_or_default()
     }
@@ -68,7 +69,7 @@ impl Catalog {
         }
     }
 
-    /// Records a damaged file, unless the error has another cause.
+    /// Marks the file that `error` names as damaged. Returns the error if it is not about a damaged file.
     pub(super) fn note(&mut self, error: BackupError) -> Result<()> {
         let Some(part) = self.part_of(&error) else { return Err(error) };
         self.plan.mark_damaged(part);
@@ -76,7 +77,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Returns the first point at `at` that `check` accepts, with its result.
+    /// Tries the ways to restore timestamp `at`. Returns the first point that `check` accepts, and the result
+    /// of `check`.
     pub(super) fn find<T>(&self, at: u64, mut check: impl FnMut(&Point) -> Result<T>) -> Result<(Point, T)> {
         let found = self.plan.clone().try_routes(at, |Route { base, changes }| {
             let backup = self.backups[base].clone().ok_or(BackupError::NotCovered(at))?;
@@ -94,7 +96,8 @@ impl Catalog {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Finds missing files, but reads only the manifests and the last segment of each run.
+    /// Builds the catalog of the directory. It detects missing files, but reads only the manifests and the
+    /// last segment of each run.
     #[doc(hidden)]
     pub fn catalog(&self) -> Result<Catalog> {
         let mut catalog = Catalog {
@@ -114,7 +117,7 @@ impl<V: Vfs> Backups<V> {
                 None => self.segment(name).map(|segment| segment.to.timestamp()),
             };
 
-            // The end of a damaged segment is unknown. That of the newest may be after every backup.
+            // The end of a damaged segment is unknown. If it is the newest, it may end after every backup.
             let newest = if index + 1 == catalog.segments.len() { catalog.plan.bases.last() } else { None };
             let unknown_end = newest.map_or(0, |base| base.at).max(name.start).saturating_add(1);
 
@@ -179,8 +182,8 @@ impl<V: Vfs> Backups<V> {
         Ok(())
     }
 
-    /// As [`Backups::catalog`], and reads every backup and every segment. It is damage too if a backup lacks
-    /// an earlier one.
+    /// Builds the catalog as [`Backups::catalog`] does, and also reads every backup and every segment. A
+    /// backup whose earlier backup is missing counts as damage too.
     #[doc(hidden)]
     pub fn verify_all(&self, progress: Progress<'_>) -> Result<Catalog> {
         let mut catalog = self.catalog()?;

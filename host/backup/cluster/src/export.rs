@@ -104,6 +104,7 @@ fn within(span: &Span, space: Space) -> Span {
     Span { start: all.start.max(span.start.clone()), end, ..Span::default() }
 }
 
+/// The state of a running export.
 struct Export<'a, 'p> {
     client: &'a Client,
     at: u64,
@@ -113,11 +114,13 @@ struct Export<'a, 'p> {
     families: Vec<(Space, CfId)>,
     batch: WriteBatch,
     keys: u64,
+    /// Whether an exported row needs the optimized Redis format.
     has_packed: bool,
     progress: Progress<'p>,
 }
 
 impl Export<'_, '_> {
+    /// Copies the keys in `span`, and the other rows that belong to its Redis keys.
     fn range(&mut self, span: &Span) -> Result<()> {
         self.create_families(span)?;
         let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
@@ -211,6 +214,8 @@ impl Export<'_, '_> {
         scan(self.client, self.at, span, |pair| self.put(pair))
     }
 
+    /// Converts a row to the embedded layout and to wall time, and adds it to the batch. Skips rows that are
+    /// not exported.
     fn put(&mut self, pair: Pair) -> Result<()> {
         let Some(Pair { key, value: Some(value) }) = separated(pair) else { return Ok(()) };
         let (key, value) = shift_expiry(key, value, self.offset);

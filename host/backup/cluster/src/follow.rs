@@ -34,14 +34,16 @@ const EXTENDED_BYTES_MAX: usize = 128 << 10;
 
 /// Stores the change feed of a cluster. See [`Backups::follow`].
 pub struct Follower<'a, V: Vfs, N: BlockingNet> {
-    /// Boxed, so that `Unpin` does not depend on `V`.
+    /// The backup directory. It is boxed, so that `Unpin` does not depend on `V`.
     backups: Box<Backups<V>>,
     client: &'a Client<N>,
     backup: Backup,
+    /// See `gap_since_unix_ms`.
     gap: Option<u64>,
     feed: Feed<N>,
     /// Changes that the feed has returned, and that are in no segment yet.
     pending: VecDeque<Change>,
+    /// The newest segment, to which changes are appended.
     segment: Segment,
     /// The size of the changes in the stored version of `segment`.
     stored_bytes: usize,
@@ -56,10 +58,10 @@ pub struct Follower<'a, V: Vfs, N: BlockingNet> {
 
 /// The end of the stored changes.
 struct Tail {
-    /// The timestamp since which they have no gap.
+    /// The timestamp at which the last run of segments starts. The changes have no gap since then.
     run_start: u64,
     name: Name,
-    /// `None` if the newest segment is corrupt.
+    /// The newest segment, or `None` if it is corrupt.
     segment: Option<Segment>,
 }
 
@@ -170,8 +172,8 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         &self.backup
     }
 
-    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection or
-    /// corruption: the wall time at which the earlier run's changes end, in Unix milliseconds.
+    /// Returns the wall time at which an earlier run's changes end, in Unix milliseconds, if the changes
+    /// between that run and [`Follower::backup`] were lost to garbage collection or corruption.
     pub const fn gap_since_unix_ms(&self) -> Option<u64> {
         self.gap
     }
@@ -186,8 +188,8 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         self.advance(false)
     }
 
-    /// As [`Follower::catch_up`], but on an object store, it records ever more rarely that nothing has
-    /// changed.
+    /// Stores changes as [`Follower::catch_up`] does. On an object store, the longer the cluster is idle, the
+    /// less often it writes an empty segment to record that.
     #[doc(hidden)]
     pub fn catch_up_lazily(&mut self) -> Result<u64> {
         self.advance(self.is_object_store())
@@ -227,6 +229,8 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         }
     }
 
+    /// Writes the current segment durably, and moves the snapshot pin to its end. Begins a new segment if
+    /// this one must not be extended.
     fn store(&mut self) -> Result<()> {
         debug_assert!(
             self.stored_bytes <= self.segment.bytes(),

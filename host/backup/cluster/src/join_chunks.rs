@@ -16,7 +16,8 @@ use nokv_db::{CfId, Db, Entry, Result};
 /// Converts the rows of a database. It must see the default column family first.
 pub(super) struct Joiner<'d, V: Vfs> {
     source: &'d Db<V>,
-    /// Otherwise the user has asked for the chunks, and they stay.
+    /// Whether the database chunked its strings by default. If not, the user has asked for the chunks, and
+    /// they stay.
     chunks_by_default: bool,
     /// The row prefixes of the strings that were joined.
     joined: BTreeSet<[u8; COLLECTION_PREFIX_BYTES]>,

@@ -133,8 +133,8 @@ impl<V: Vfs> Backups<V> {
         Self { fs, dir: dir.to_owned() }
     }
 
-    /// Returns a handle that stays in the present directory, whatever happens to its path, while the anchor
-    /// lives.
+    /// Returns a handle that keeps referring to the same directory while the anchor lives, even if its path
+    /// is renamed or replaced.
     fn anchored(&self) -> nokv_db::Result<(Self, Anchor)> {
         let (fs, anchor) = self.fs.anchor(&self.dir).map_err(|e| Error::io("open", &self.dir, e))?;
         Ok((Self::on(fs, &self.dir), anchor))
@@ -182,8 +182,8 @@ fn scan(
     Ok(())
 }
 
-/// Like [`read_file`], for a manifest or a segment. An encrypted one must not pass for corrupt, or it would
-/// be superseded by files in clear.
+/// Reads a manifest or a segment as [`read_file`] does, but fails if it is encrypted. An encrypted file must
+/// not be reported as corrupt, or unencrypted files would supersede it.
 fn read_clear_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
     let bytes = read_file(fs, path, most)?;
     if files::is_encrypted(&bytes) { Err(BackupError::Encrypted(path.to_owned())) } else { Ok(bytes) }

@@ -31,6 +31,7 @@ const BYTES_MAX: u64 = 64 << 20;
 
 /// The maximum number of layers of a backup, all of which a restore reads at once.
 pub(super) const LAYERS_MAX: usize = 32;
+/// The file extension of the progress record of an unfinished backup.
 const PARTIAL: &str = "partial";
 
 /// The description of a completed backup.
@@ -164,6 +165,7 @@ impl<V: Vfs> Backups<V> {
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
+    /// Lists the numbers of the completed backups, in ascending order.
     pub(super) fn numbers(&self) -> Result<Vec<u64>> {
         let number = |name: &String| name.strip_prefix("backup-")?.strip_suffix(".manifest")?.parse().ok();
         let mut numbers: Vec<u64> = self.names()?.iter().filter_map(number).map(|n: u32| n.into()).collect();

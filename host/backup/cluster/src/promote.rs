@@ -34,8 +34,11 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_f
 pub const PROMOTED_STORE: u64 = 1;
 /// The subdirectory in which promotion keeps the original embedded database.
 pub const EMBEDDED_DIR: &str = "nokv-embedded";
+/// The staging subdirectory in which the store is built.
 const NEW_DIR: &str = "nokv-promotion";
+/// The marker in `CURRENT` while the old database's files are moved out.
 const MOVING_OUT: &[u8] = b"Run nokv cluster promote again: the old files are moving out.\n";
+/// The marker in `CURRENT` while the store's files are moved in.
 const MOVING_IN: &[u8] = b"Run nokv cluster promote again: the new files are moving in.\n";
 /// The commit timestamp of all promoted keys. It is below every timestamp that a cluster issues, regardless
 /// of its clocks.

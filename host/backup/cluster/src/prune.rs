@@ -15,7 +15,8 @@ use super::segment::Name;
 use super::{Backups, Progress, Result, lock, sync_dir};
 
 impl<V: Vfs> Backups<V> {
-    /// Keeps every moment from the wall time `cutoff_ms` on. A follower can run meanwhile, but no backup.
+    /// Removes what is not needed to restore any moment from the wall time `cutoff_ms` on. A follower can run
+    /// meanwhile, but a backup cannot.
     #[doc(hidden)]
     pub fn prune(&self, cutoff_ms: u64, is_dry_run: bool, progress: Progress<'_>) -> Result<Pruned> {
         let _lock = (!is_dry_run).then(|| lock(&self.fs, &self.dir)).transpose()?;

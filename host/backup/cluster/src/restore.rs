@@ -47,7 +47,7 @@ const SHIFT: &str = ", expiry shift in ms ";
 /// # Errors
 /// Returns the client's error if the restore marker cannot be read.
 pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Result<bool> {
-    // Release 0.4.0 writes and deletes only the first.
+    // Check both markers, because release 0.4.0 writes and deletes only the first.
     let has = |key| client.wait(client.cluster().get(key)).map(|row| row.is_some());
     Ok(has(RESTORE_MARK)? || has(SYSTEM.key(SharedRow::RESTORING)?)?)
 }
@@ -72,18 +72,19 @@ pub fn abandon_restore(client: &Client<impl BlockingNet>) -> Result<bool> {
 /// The state to restore.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted {
-    /// That of the backup with this number, or of the newest.
+    /// The state of the backup with this number, or of the newest backup.
     Backup(Option<u64>),
-    /// That at a timestamp.
+    /// The state at this timestamp.
     At(u64),
 }
 
-/// What the files of a point hold.
+/// What the verification of a restore point has found in its files.
 struct Verified {
     users: Users,
     /// The cluster version that the rows need.
     version: u32,
     is_colocated: bool,
+    /// The number of stored changes to apply on top of the backup.
     changes: u64,
 }
 
@@ -262,7 +263,8 @@ impl<V: Vfs> Backups<V> {
         Ok(self.restore_wanted(client, Wanted::At(at), &mut |_| {}, progress)?.0.backup)
     }
 
-    /// Step a. An older backup and the changes since then can stand in for a damaged one.
+    /// Finds and verifies the point to restore (step a). An older backup and the changes since then can stand
+    /// in for a damaged one.
     fn find_point(&self, wanted: Wanted, mark: &[u8], progress: Progress<'_>) -> Result<(Point, Verified)> {
         let (at, damage) = match wanted {
             Wanted::At(at) => (at, None),
@@ -316,8 +318,9 @@ impl<V: Vfs> Backups<V> {
         })
     }
 
-    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Also
-    /// returns the number of changes that were applied to the backup.
+    /// Restores the `wanted` state. Reports the rows that were verified to `verified`, and then those that
+    /// were written to `written`. Returns the restored point, and the number of changes that were applied to
+    /// the backup.
     #[doc(hidden)]
     pub fn restore_wanted(
         &self,

@@ -20,10 +20,11 @@ const FORMAT: u64 = 1;
 /// restore it.
 const FORMAT_PACKED: u64 = 2;
 
-/// What the name of a segment says, so that a directory listing is enough to find a point in time.
+/// The fields of a segment's file name. With them, a directory listing is enough to find a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Name {
-    /// A segment continues the one with the previous number. A number is skipped where changes are missing.
+    /// The sequence number. A segment continues the one with the previous number. A number is skipped where
+    /// changes are missing.
     pub(super) number: u64,
     /// Every commit above this timestamp lies entirely in this segment and later ones.
     pub(super) start: u64,
@@ -71,7 +72,7 @@ pub(super) struct Segment {
     pub(super) cluster: u64,
     pub(super) from: Position,
     pub(super) to: Position,
-    /// The changes may include co-located Redis rows, or values that refer to them.
+    /// Whether the changes may include co-located Redis rows, or values that refer to them.
     pub(super) colocated: bool,
     format: u64,
     changes: Vec<u8>,

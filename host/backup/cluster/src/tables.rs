@@ -36,6 +36,7 @@ pub(super) struct Writer<'a, V: Vfs> {
     backups: &'a Backups<V>,
     backup: Backup,
     table: Option<TableWriter<V>>,
+    /// The size of the keys and values in the open table.
     bytes: usize,
     is_resumable: bool,
 }
@@ -45,7 +46,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
         Self { backups, backup, table: None, bytes: 0, is_resumable: false }
     }
 
-    /// Records each full table, so that a later run can keep it.
+    /// Makes the writer record each full table, so that a later run can keep it.
     pub(super) fn resumable(self) -> Self {
         Self { is_resumable: true, ..self }
     }
@@ -165,10 +166,11 @@ pub(super) struct Content<'a, V: Vfs> {
     /// One reader per layer of each backup in the chain, newest first.
     readers: Vec<Reader<'a, V>>,
     keys: u64,
-    /// False for an unfinished backup, whose number of keys is unknown.
+    /// Whether `keys` is checked against the manifest at the end. False for an unfinished backup, whose
+    /// number of keys is unknown.
     is_counted: bool,
-    /// A row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy such
-    /// rows too.
+    /// Whether a row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy
+    /// such rows too.
     pub(super) has_packed: bool,
 }
 
@@ -248,7 +250,7 @@ impl<V: Vfs> Backups<V> {
         Ok(version)
     }
 
-    /// The tables of an unfinished backup, on top of the backups that it depends on.
+    /// Opens an iterator over the tables of an unfinished backup, on top of the backups that it depends on.
     pub(super) fn partial_content(&self, partial: &Backup) -> Result<Content<'_, V>> {
         Ok(Content { is_counted: false, ..self.content(partial)? })
     }

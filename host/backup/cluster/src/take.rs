@@ -75,15 +75,15 @@ impl<V: Vfs> Backups<V> {
         given: Option<u64>,
         is_full: bool,
     ) -> Result<(u64, SnapshotPin<N>, Option<Backup>)> {
-        // ORDER: before the timestamp, so that a backup which finishes meanwhile does not seem to be from the
-        // future.
+        // ORDER: read the newest backup before taking the timestamp, so that a backup which finishes
+        // meanwhile does not seem to be from the future.
         let last = self.get(None);
 
         let (at, pin) = pin(client, given)?;
         check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
         if last.is_err() {
-            // Even a full backup must not add files in clear to encrypted ones.
+            // Even a full backup must not add unencrypted files to encrypted ones.
             self.check_not_encrypted()?;
         }
 
@@ -171,6 +171,8 @@ impl<V: Vfs> Backups<V> {
         self.write_difference(client, backup, before, progress).map(Some)
     }
 
+    /// Scans the snapshot of `backup`, and writes its differences from `before` to tables. Does not write the
+    /// manifest.
     fn write_difference(
         &self,
         client: &Client<impl BlockingNet>,

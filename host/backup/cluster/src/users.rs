@@ -1,8 +1,9 @@
 //! The Redis users of a restore. They are written and announced before any data, so that a running gateway
 //! never serves that data without the restored passwords.
 //!
-//! A user that the target cluster has already keeps its definition there. The backup's may have a revoked
-//! password. Only a default user without a password gives way to one with a password.
+//! A user that the target cluster already has keeps its definition there, because the one in the backup may
+//! have a revoked password. The only exception: a default user without a password is replaced by one with a
+//! password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use nokv_client::space::front::SYSTEM;
 use nokv_client::{BlockingNet, Bytes, Client, Mutation, Txn, Value, put};
 use nokv_redis_cluster::internal::SharedRow;
 
-/// What a row is to the state that gateways share.
+/// Returns which row of the gateways' shared state `key` is, or `None` if it is not one.
 pub(super) fn shared_row(key: &[u8]) -> Option<SharedRow<'_>> {
     SharedRow::of(SYSTEM.strip(key)?)
 }
@@ -35,7 +36,7 @@ pub(super) struct Users {
     rows: BTreeMap<Bytes, Bytes>,
     /// The names of the users that the target has.
     kept: BTreeSet<Vec<u8>>,
-    /// The backup has shared state. Otherwise a restore must add no row of its own.
+    /// Whether the backup has shared state. If not, a restore must add no row of its own.
     pub(super) is_shared: bool,
     has_functions: bool,
 }
@@ -55,7 +56,8 @@ impl Users {
         }
     }
 
-    /// The backup's libraries replace those of the target, whose functions could have the same names.
+    /// Returns whether `key` is a function library of the target that the restore must delete. The backup's
+    /// libraries replace those of the target, whose functions could have the same names.
     pub(super) fn replaces(&self, key: &[u8]) -> bool {
         self.has_functions && is_function(key)
     }

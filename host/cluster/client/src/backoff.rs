@@ -20,6 +20,7 @@ pub(crate) struct Backoff {
     redirects: u32,
     /// Multiplier for the timeout of a single attempt.
     timeout_factor: u64,
+    /// The number of attempts for which access was denied.
     denials: u32,
     /// The cause of the last retry, if that began less than [`SHORT_ATTEMPT_MS`] before the deadline.
     late_cause: Option<Box<ClusterError>>,
@@ -38,7 +39,7 @@ impl Backoff {
         }
     }
 
-    /// Moves the deadline forward to the time `deadline_ms` of [`Net::now_ms`], if that is earlier.
+    /// Shortens the deadline to the time `deadline_ms` of [`Net::now_ms`], if that is earlier.
     pub(crate) fn until(self, deadline_ms: u64) -> Self {
         Self { deadline_ms: self.deadline_ms.min(deadline_ms), ..self }
     }
@@ -94,7 +95,8 @@ impl Backoff {
         if ms >= self.left_ms(net) || self.denials >= DENIALS_MAX {
             return Err(self.final_error(net, cause));
         }
-        // Callers take a conflict as proof that nothing was written, which it is not for the next attempt.
+        // Never keep a conflict as the late cause. Callers take it as proof that nothing was written, but it
+        // proves nothing about the next attempt.
         let is_lasting = cause.next_step() != NextStep::BeginAgain;
         self.retries = self.retries.saturating_add(1);
         net.sleep(ms).await;

@@ -14,8 +14,10 @@ use crate::space::{after_prefix, default_key, front};
 /// The location of a chunked string.
 #[derive(Debug)]
 pub struct Chunks {
+    /// The length of the whole string, or `None` if the head is corrupt.
     len: Option<u64>,
-    /// The rows of the chunks. Their keys are the start of this range, then the part.
+    /// The key range of the chunks. Each chunk's key is the start of this range, followed by the chunk's own
+    /// suffix.
     pub span: Span,
 }
 
@@ -45,7 +47,7 @@ impl Chunks {
         Some(Self { len, span: Span { start, end, with_attached: true, ..Span::default() } })
     }
 
-    /// A string of zeros, for [`Chunks::copy`].
+    /// Returns a zero-filled buffer of the string's length, for [`Chunks::copy`] to fill.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the head is corrupt.

@@ -55,7 +55,7 @@ pub(crate) const REQUEST_BYTES: usize = 1 << 20;
 /// Maximum number of requests that one operation has in flight.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-/// The same for the requests of a transaction of at most [`REQUEST_BYTES`].
+/// Maximum number of requests that a transaction of at most [`REQUEST_BYTES`] has in flight.
 pub(crate) const SMALL_REQUESTS_MAX: usize = 256;
 
 /// Size limit for one-phase commit, in bytes. A larger write to one region uses two-phase commit with several

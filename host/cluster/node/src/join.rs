@@ -54,15 +54,15 @@ enum Attempt {
 /// What a new node needs for joining.
 pub(super) struct Seeds {
     addresses: Vec<String>,
-    /// The node was started with a store id, which another node may have too.
+    /// Whether the node was started with a store id, which another node may have too.
     has_chosen_id: bool,
-    /// The start of the node fails unless a seed answers.
+    /// Whether the start of the node fails if no seed answers.
     must_answer: bool,
 }
 
 impl Seeds {
-    /// Returns `None` if the node needs no help: stores contact each other once they know their ids and
-    /// addresses.
+    /// Collects the seed addresses from `options`. Returns `None` if the node needs none: stores contact each
+    /// other once they know their ids and addresses.
     pub fn of(options: &NodeOptions) -> Option<Self> {
         let has_chosen_id = options.id != 0;
         let peers = options.others.iter().filter(|peer| peer.id == 0 || !has_chosen_id);

@@ -73,6 +73,7 @@ impl NodeSpec {
 struct Process {
     spec: NodeSpec,
     child: Option<Child>,
+    /// The time of the last start, or of the exit while the node waits for its backoff.
     since: Instant,
     /// The current restart backoff. Zero until the process has exited once.
     backoff: Duration,
@@ -99,7 +100,7 @@ fn free_port(before: Option<&str>) -> io::Result<String> {
         _ => TcpListener::bind("127.0.0.1:0")?,
     });
     if cfg!(target_os = "linux") {
-        // The port is usable without a reservation.
+        // Ignore a failure: the port is usable without a reservation.
         let _ = reserve_port(&listener.0);
     }
     Ok(listener.0.local_addr()?.to_string())

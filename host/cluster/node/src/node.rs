@@ -381,7 +381,8 @@ pub fn self_address(address: SocketAddr) -> String {
     own.to_string()
 }
 
-/// A memtable must hold the largest command together with the rest of its apply batch.
+/// The minimum memtable size of a node. A memtable must hold the largest command together with the rest of
+/// its apply batch.
 pub const MEM_TABLE_BYTES_MIN: usize = nokv_db::internal::NODE_MEM_TABLE_BYTES_MIN;
 
 /// Overrides the engine options that a Raft store depends on, and logs each change.

@@ -7,9 +7,11 @@
 
 use super::{Actor, DENIED, Record};
 
+/// The number of records of one group that are written in an interval.
 const LINES_MAX: u64 = 10;
 /// The limit on groups of denials, and on other groups.
 const GROUPS_MAX: usize = 64;
+/// The limit on groups of denials from one host.
 const HOST_GROUPS_MAX: usize = 16;
 /// Stands for the fields in which the denials of a group differ.
 const VARIOUS: &str = "(various)";

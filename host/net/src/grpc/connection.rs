@@ -34,6 +34,7 @@ use crate::audit::word;
 /// Maximum number of concurrent calls per connection. gRPC clients queue further calls.
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The flow-control window with which a connection starts.
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
 /// HTTP/2's default limit for the size of a frame.
 const SMALL_FRAME_BYTES: u32 = 16 << 10;
@@ -55,8 +56,11 @@ const ANONYMOUS_MAX: usize = 64;
 pub(super) struct Server {
     pub authenticator: Authenticator,
     services: Vec<Box<dyn Service>>,
+    /// Permits for client connections to have a large flow-control window.
     wide_windows: Semaphore,
+    /// Permits for connections to send large frames.
     large_frames: Semaphore,
+    /// Permits for connections to stay open without credentials.
     anonymous: Semaphore,
 }
 

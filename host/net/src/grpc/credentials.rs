@@ -173,7 +173,8 @@ impl Credentials {
         self.connect_boxed(address, keep_alive).await
     }
 
-    /// An `async fn` is compiled again in each crate that awaits it, and this one contains an HTTP/2 client.
+    /// Returns the future of `open_channel` in a box, so that it is compiled only once. An `async fn` is
+    /// compiled again in each crate that awaits it, and this one contains an HTTP/2 client.
     #[inline(never)]
     fn connect_boxed<'a>(
         &'a self,

@@ -18,6 +18,7 @@ use tonic::codegen::http::Request;
 
 use super::{Account, MemoryCharge, headers};
 
+/// The size of a message's header: the compressed flag and the length.
 pub(super) const HEAD_BYTES: usize = 5;
 /// Bytes of memory charged for each message in addition to its payload.
 pub(super) const OVERHEAD_BYTES: usize = 128;
@@ -29,7 +30,7 @@ const QUEUE_KEPT: usize = 128;
 pub(super) struct Inbound {
     stream: RecvStream,
     bytes_max: usize,
-    /// The request headers name a compression algorithm.
+    /// Whether the request headers name a compression algorithm.
     names_compression: bool,
     /// The header of the message being received.
     head: Vec<u8>,

@@ -95,7 +95,7 @@ impl Connections {
         authenticator: Authenticator,
         services: Vec<Box<dyn Service>>,
     ) -> impl Future<Output = ()> {
-        // Outside the future, which may never be polled.
+        // Create the guard outside the future, which may never be polled.
         let listener = ShutdownOnDrop(listener);
         async move {
             self.accept(&listener.0, authenticator, services).await;

@@ -72,8 +72,9 @@ const BYTES_MASK: u64 = (1 << CLASS_SHIFT) - 1;
 /// What one connection uses.
 #[derive(Default)]
 struct Usage {
-    /// The index in [`CLASSES`] (one beyond the last once the connection is closed) above the charged bytes.
-    /// They share a word, so that a charge counts towards exactly one class even while the class changes.
+    /// The connection's class and charged bytes. The top two bits are the index in [`CLASSES`], or one beyond
+    /// the last once the connection is closed. Both share a word, so that a charge counts towards exactly one
+    /// class even while the class changes.
     state: AtomicU64,
     /// The time of the last activity, in microseconds since [`ConnectionQuota::since`].
     active_us: AtomicU64,
@@ -99,9 +100,11 @@ struct Entry {
 #[derive(Default)]
 struct Table {
     entries: BTreeMap<u64, Entry>,
+    /// The last connection id that was assigned.
     last: u64,
     /// Connection counts, indexed by [`Class`].
     counts: [usize; 3],
+    /// The number of evictions so far.
     closed: u64,
 }
 
@@ -114,6 +117,7 @@ pub(super) struct ConnectionQuota {
     /// negative.
     bytes: [AtomicI64; 3],
     table: Mutex<Table>,
+    /// The number of evicted connections that have not freed their resources yet.
     closing: AtomicUsize,
     since: Instant,
 }

@@ -21,7 +21,7 @@ const BEGIN: &str = "-----BEGIN X509 CRL-----";
 const END: &str = "-----END X509 CRL-----";
 const INTEGER_TAG: u8 = 0x02;
 const SEQUENCE_TAG: u8 = 0x30;
-/// Occurs in every list in DER, and in no text.
+/// The DER tag of a `UTCTime`. It occurs in every list in DER, and in no text.
 const UTC_TIME_TAG: char = '\x17';
 
 /// A parsed revocation list. Parsing verifies nothing.

@@ -22,7 +22,7 @@ use super::x509::Certificate;
 #[derive(Default)]
 struct Issued {
     serials: BTreeSet<Vec<u8>>,
-    /// The CA's own certificate is revoked.
+    /// Whether the CA's own certificate is revoked, and with it all that the CA has signed.
     is_all: bool,
 }
 
@@ -104,8 +104,8 @@ pub(crate) fn version() -> u64 {
     VERSION.load(Ordering::Acquire)
 }
 
-/// Returns whether a certificate of a peer's chain is revoked. While any is, one that cannot be parsed counts
-/// as such.
+/// Returns whether a certificate of a peer's chain is revoked. Once any revocation is loaded, a certificate
+/// that cannot be parsed counts as revoked.
 pub fn is_revoked(chain: &[CertificateDer<'_>]) -> bool {
     let revoked = REVOKED.lock();
     !revoked.is_empty()

@@ -67,7 +67,8 @@ fn check_revocation(own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_
 }
 
 impl Verifier {
-    /// With `are_clients_optional`, a client may present no certificate. Fails if `roots` is empty.
+    /// Creates a verifier that trusts `roots`. With `are_clients_optional`, a client may present no
+    /// certificate. Fails if `roots` is empty.
     pub fn new(roots: Arc<RootCertStore>, are_clients_optional: bool) -> std::io::Result<Arc<Self>> {
         let provider = super::provider();
         let algorithms = provider.signature_verification_algorithms;

@@ -14,7 +14,7 @@ use nokv_net::pem::PemFile;
 use nokv_redis::Config;
 
 const LOG_TARGET: &str = "nokv::cli::redis::host";
-/// Identifies a node to its cluster, and is no host name.
+/// The DNS name that identifies a node to its cluster. It is not a host name.
 const STORE_NAME: &str = "nokv-store";
 
 /// Returns the name to announce instead of `host`, or of `bound` if there is no `host`. Returns `None` if no
@@ -78,7 +78,8 @@ fn is_dns_name(host: &str) -> bool {
     host.parse::<IpAddr>().is_err()
 }
 
-/// A wildcard stands for exactly one label (RFC 6125).
+/// Returns whether the certificate's `names` cover `host`. A wildcard stands for exactly one label (RFC
+/// 6125).
 fn covers(names: &[String], host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let parent = if is_dns_name(&host) { host.split_once('.') } else { None };

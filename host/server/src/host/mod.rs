@@ -18,8 +18,9 @@ fn source_of_route(to: SocketAddr) -> Option<IpAddr> {
     socket.connect(to).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
 }
 
-/// `None` stands for `bound`, the address that the gateway listens on. `node` is the advertised address of
-/// the node that it runs in, and `seeds` are addresses of the cluster, separated by commas.
+/// Chooses the gateway's host. A result of `None` stands for `bound`, the address that the gateway listens
+/// on. `node` is the advertised address of the node that it runs in, and `seeds` are addresses of the
+/// cluster, separated by commas.
 pub(crate) fn choose(config: &Config, bound: IpAddr, node: Option<&str>, seeds: &str) -> Option<String> {
     let node_host = node.and_then(|at| at.rsplit_once(':')).map(|(host, _)| host.trim_matches(['[', ']']));
     let node_host = node_host

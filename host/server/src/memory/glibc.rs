@@ -1,7 +1,8 @@
 //! The calls that control glibc's allocator.
 #![allow(unsafe_code)]
 
-/// Each arena keeps the memory that was freed into it, and the default is eight for each core.
+/// Limits the number of arenas. Each arena keeps the memory that was freed into it, and the default is eight
+/// for each core.
 pub(super) fn limit_arenas(count: u16) {
     // SAFETY: the call takes two numbers, and sets a parameter under the allocator's lock.
     unsafe { libc::mallopt(libc::M_ARENA_MAX, count.into()) };

@@ -10,7 +10,7 @@ use nokv_db::internal::{PROCESS_MEMORY, ProcessMemory};
 
 static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
 
-/// Called by `main`.
+/// Allows this module to control the allocator of the process. Called by `main`.
 pub fn own_process() {
     OWNS_PROCESS.store(true, Ordering::Relaxed);
 }
@@ -46,7 +46,7 @@ mod allocator {
     const CHECK_EVERY: Duration = Duration::from_millis(100);
     /// The heap is measured after this many page faults.
     const FAULTS_MIN: u64 = 256;
-    /// After this many checks without them, the process is quiet.
+    /// The process counts as quiet after this many checks without reaching that number of page faults.
     const QUIET_CHECKS: u32 = 50;
 
     pub(super) fn release() {
@@ -64,8 +64,9 @@ mod allocator {
         }
     }
 
-    /// Trimmed pages must be faulted in again, so a busy process trims only above half of its budget, and
-    /// after it has grown by a sixteenth of that. It trims once more when it becomes quiet.
+    /// Trims the heap whenever that is due. Trimmed pages must be faulted in again, so a busy process trims
+    /// only above half of its budget, and after it has grown by a sixteenth of the budget. It trims once more
+    /// when it becomes quiet.
     fn watch(budget_bytes: u64) {
         let mut faults = 0;
         let mut lowest = 0;

@@ -28,12 +28,12 @@ mod tests;
 const LOG_TARGET: &str = "nokv::cli::memory";
 
 const MIB: u64 = 1 << 20;
-/// The program itself, and its threads.
+/// The memory that is set aside for the program itself and its threads.
 const BASE_BYTES: u64 = 22 * MIB;
 /// The smallest memtable of an embedded database. It also limits a write batch.
 #[cfg(feature = "redis")]
 const MEMTABLE_BYTES_MIN: u64 = 8 * MIB;
-/// Each new segment costs several syncs.
+/// The smallest WAL segment that a budget chooses. Each new segment costs several syncs.
 const WAL_SEGMENT_BYTES_MIN: u64 = 16 * MIB;
 /// Marks `maxmemory-clients` as not configured.
 #[cfg(feature = "redis")]
@@ -60,7 +60,8 @@ impl Budget {
         }
     }
 
-    /// A quarter is left for the page cache, and for what no limit covers: iterators and replicas.
+    /// Returns three quarters of the cgroup's limit or of the machine's memory, whichever is lower. The rest
+    /// is left for the page cache, and for what no limit covers: iterators and replicas.
     fn of_system(root: &Path) -> Self {
         let machine = limit::of_machine(root).unwrap_or(u64::MAX);
         match limit::of_cgroup(root).filter(|limit| *limit < machine) {

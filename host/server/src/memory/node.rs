@@ -13,6 +13,7 @@ use crate::Result;
 
 const LOG_TARGET: &str = "nokv::cli::memory::node";
 
+/// The number of client connections that the smallest budget allows.
 const CLIENTS_MIN: usize = 64;
 
 impl Parts {
@@ -38,7 +39,7 @@ impl Shares {
         let given = options.database.mem_table_bytes;
         options.database.mem_table_bytes = given.max(MEM_TABLE_BYTES_MIN);
         self.size_engine(&mut options.database);
-        // The node raises it again, with a warning.
+        // Restore a size that is too small, so that the node raises it itself and logs a warning.
         if given < MEM_TABLE_BYTES_MIN {
             options.database.mem_table_bytes = given;
         }

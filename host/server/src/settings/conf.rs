@@ -54,7 +54,7 @@ impl Sources {
         Ok(sources)
     }
 
-    /// `named` is the value of `nokv-options`.
+    /// Reads the TOML files among `files`, and the file `named`, which is the value of `nokv-options`.
     fn read_options_files(
         &mut self,
         files: &[&Path],

@@ -75,7 +75,7 @@ struct Layer {
     assignments: Vec<Assignment>,
 }
 
-/// All that has been read.
+/// All sources of settings that have been read.
 #[derive(Debug, Default)]
 pub struct Sources {
     layers: Vec<Layer>,
@@ -110,10 +110,10 @@ pub struct Settings {
     pub unused_work_dir: Option<(PathBuf, Overridden)>,
     /// The flags of `nokv serve` that the files add to the command line.
     pub node_flags: Vec<String>,
-    /// `None` if no source has a Redis setting.
+    /// The Redis settings; `None` if no source has one.
     #[cfg(feature = "redis")]
     pub redis: Option<nokv_redis::Config>,
-    /// The values that have lost where the user may not expect it.
+    /// The values that were overridden where the user may not expect it.
     pub overridden: Vec<Overridden>,
 }
 
@@ -121,10 +121,11 @@ pub struct Settings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overridden {
     pub name: String,
-    /// Where that value stands, and where the one stands that applies.
+    /// The location of the overridden value.
     pub loser: String,
+    /// The location of the value that applies.
     pub winner: String,
-    /// The value is in a file that `nokv-options` names.
+    /// Whether the overridden value is in a file that `nokv-options` names.
     pub is_of_named_file: bool,
 }
 

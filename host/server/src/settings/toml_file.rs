@@ -86,7 +86,9 @@ struct Keys {
     options: Vec<(String, String)>,
     /// The file with only those keys, each on its own line number.
     options_text: String,
+    /// The assignments that only a node takes: flags and Redis settings.
     of_node: Vec<Assignment>,
+    /// The name and location of the first key that only a node takes.
     first_of_node: Option<(String, String)>,
 }
 

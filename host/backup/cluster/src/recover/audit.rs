@@ -36,9 +36,11 @@ const ITEM_BYTES: usize = 256;
 struct Audit<'a> {
     survivors: &'a Survivors,
     losses: Losses,
-    /// By start timestamp and primary key.
+    /// The partial transactions found so far, by start timestamp and primary key.
     partial: BTreeMap<(u64, Bytes), PartialTransaction>,
+    /// The memory charged to the list of locks.
     lock_bytes: usize,
+    /// The memory charged to the lists of partial and unchecked transactions.
     partial_bytes: usize,
 }
 
@@ -109,6 +111,7 @@ impl Survivors {
 }
 
 impl Audit<'_> {
+    /// Lists the locks in `range` whose transaction status has not survived.
     fn locks(&mut self, replica: &Replica, range: &KeyRange, tick: &mut dyn FnMut()) -> Result<()> {
         for row in cursor(&replica.db, CfId::LOCK, range, false)? {
             tick();
@@ -132,6 +135,7 @@ impl Audit<'_> {
         Ok(())
     }
 
+    /// Checks the links in `range`, and lists the transactions for which the other end of a link is missing.
     fn links(&mut self, replica: &Replica, range: &KeyRange, tick: &mut dyn FnMut()) -> Result<()> {
         for row in replica.db.versions(&replica.db.snapshot()?, CfId::WRITE, &range.start, range.upper())? {
             tick();

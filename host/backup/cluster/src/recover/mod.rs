@@ -177,7 +177,7 @@ impl<V: Vfs> Backups<V> {
         let mut is_colocated = false;
         while let Some((key, value)) = pairs.next()? {
             tick();
-            // The fence alone would not do: its range may have no copy.
+            // The fence key alone is not enough to detect co-located rows: its range may have no copy.
             is_colocated |= key == attached::FENCE || attached::split(&key).is_some();
             losses.was_restoring |= key == RESTORE_MARK;
             if key != attached::FENCE && key != RESTORE_MARK {

@@ -90,6 +90,8 @@ impl Pairs<'_> {
                 continue;
             };
 
+            // Take the next key of either cursor. `order` is `Less` if it has only a version, `Greater` if it
+            // has only a lock, and `Equal` if it has both.
             let (key, order) = match (versions.key(), locks.key()) {
                 (Some(key), Some(locked)) => match if reverse { locked.cmp(key) } else { key.cmp(locked) } {
                     Ordering::Greater => (locked, Ordering::Greater),

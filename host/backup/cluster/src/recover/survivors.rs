@@ -252,7 +252,7 @@ fn open_store(overlay: Overlay, dir: &str) -> Result<Store<Overlay>> {
     let options = Options {
         create_if_missing: false,
         background_threads: false,
-        // Raised to the minimum of a node.
+        // The node's options raise this to their minimum.
         mem_table_bytes: 0,
         sealed_mem_tables_max: 1,
         block_cache_bytes: 32 << 20,

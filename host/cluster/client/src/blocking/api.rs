@@ -132,7 +132,7 @@ impl CoreApi for Client {
         Ok(Box::new(ClusterTransaction::begin(self)?))
     }
 
-    /// Backs off between attempts.
+    /// Runs `body` in a transaction and retries it after a conflict, with a backoff between attempts.
     fn transaction(&self, body: &mut dyn FnMut(&mut dyn CoreTransaction) -> Result<()>) -> Result<()> {
         ClusterTransaction::run(self, body)
     }

@@ -88,7 +88,7 @@ impl CoreTransaction for ClusterTransaction<'_> {
         }
         match client.wait(txn.commit()) {
             Ok(commit) => Ok(Seq(commit)),
-            // Also a deadlock's victim has written nothing, and must begin again.
+            // A deadlock victim has written nothing either, and must begin again.
             Err(error) if error.is_contention() => Err(Error::Conflict),
             Err(error) => Err(error.into()),
         }

@@ -159,11 +159,13 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// Sends an administrative command to the control region, with retries.
     async fn operate(&self, command: Command) -> Result<Answer> {
         let answer = self.send(&CONTROL, &command, &mut self.backoff()).await?;
         answer.map_err(TxnRefusal::into_error)
     }
 
+    /// Sends `command` once to the store at `address`, and converts a refusal to an error.
     pub(super) async fn ask(&self, address: &str, command: Command, backoff: &Backoff) -> Result<Answer> {
         let request = Request { command: Some(command), ..Request::default() };
         match self.call(address, request, backoff).await.map_err(|(error, _)| error)? {

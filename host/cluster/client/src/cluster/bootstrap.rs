@@ -242,7 +242,8 @@ impl<N: Net> Cluster<N> {
                     return Ok(init.stores);
                 }
                 Err(error) if error.next_step() == NextStep::TryAgain => {
-                    // An attempt that the deadline cut short blames whichever store it was asking.
+                    // An attempt that the deadline cut short blames whichever store it was asking, so report
+                    // the previous error instead.
                     let is_cut_short = backoff.left_ms(&self.inner.net) == 0;
                     let error = match last_error.take() {
                         Some(previous) if is_cut_short => previous,
@@ -335,6 +336,7 @@ impl<N: Net> Cluster<N> {
         Ok((Voter { info, address, vote }, answer.unwrap_or_default().peers))
     }
 
+    /// Queries the seed stores, then their peers, transitively. The first `required` seeds must respond.
     async fn discover(&self, seeds: &[StoreInfo], required: usize, backoff: &Backoff) -> Result<Discovery> {
         let mut discovery = Discovery::default();
         let mut wave: Vec<(u64, String)> = seeds.iter().map(|seed| (0, seed.address.clone())).collect();

@@ -62,8 +62,11 @@ struct Inner<N> {
     region_cache: Mutex<RegionCache>,
     tso: TsoClient,
     stamps: commit::stamped::Stamps,
+    /// What the last polls have reported about each store's replicas.
     polled: reads::poll::PolledStores,
+    /// The cached key counters of regions.
     counted: gateway::spaces::Counted,
+    /// The key ranges that this client has written, for the Redis command `WAIT`.
     written: Mutex<gateway::copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,

@@ -64,6 +64,7 @@ struct State {
     last_error: Option<ClusterError>,
 }
 
+/// A caller that waits for `count` timestamps greater than `above`.
 struct Waiter {
     count: u32,
     above: u64,
@@ -116,9 +117,9 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Calls `poll`, and then sends one TSO request for all that it has asked for, unless one is in flight.
-    /// That request reaches the transport before this returns, so it can share a message with the other
-    /// requests of `poll`.
+    /// Calls `poll`, and then sends one TSO request for all the timestamps that `poll` has asked for, unless
+    /// a request is in flight. That request reaches the transport before this returns, so it can share a
+    /// message with the other requests of `poll`.
     #[doc(hidden)]
     pub fn sharing_timestamps<T>(&self, poll: impl FnOnce() -> T) -> T {
         let is_first = !mem::replace(&mut self.inner.tso.0.lock().in_flight, true);
@@ -272,6 +273,8 @@ impl TsoClient {
         batch
     }
 
+    /// Hands out the timestamps of `range` to the callers in order, and requeues those for which too few are
+    /// left.
     fn distribute(&self, batch: Vec<Waiter>, range: TimeRange, now_ms: u64) {
         let mut state = self.0.lock();
         let mut next = range.first;

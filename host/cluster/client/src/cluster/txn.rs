@@ -46,7 +46,7 @@ pub struct Txn<N: Net> {
     ranges: Vec<RangeCheck>,
     /// See [`Txn::use_lease`]; 0 if none.
     lease: u64,
-    /// See [`Txn::flush_spaces`].
+    /// The Redis spaces that the commit flushes, one bit each. See [`Txn::flush_spaces`].
     flushed: u32,
     /// Expiry times of the values that the transaction has read, by key.
     expiring: BTreeMap<Bytes, u64>,

@@ -129,7 +129,7 @@ impl Wire {
     }
 }
 
-/// An open stream. Dropping it gives `last` to the waiting callers, also if the runtime shuts down.
+/// An open stream. Dropping it answers all waiting callers with `last`, even if the runtime shuts down.
 struct Open {
     streams: Arc<Streams>,
     stream: Arc<Stream>,

@@ -31,7 +31,7 @@ pub(super) fn closed(sent: bool) -> Unreachable {
 }
 
 struct Caller {
-    /// Dropping it reports a timeout.
+    /// The channel for the answer. Dropping it reports a timeout to the caller.
     answer: oneshot::Sender<Answer>,
     deadline: Option<Instant>,
 }

@@ -17,7 +17,7 @@ struct Claim<'a> {
     store: u64,
     node: &'a Answered,
     region: &'a Region,
-    /// `None` on an older node.
+    /// The replica's Raft state; `None` on a node of an older release.
     raft: Option<&'a ReplicaStatus>,
     leads: bool,
 }
@@ -214,7 +214,8 @@ fn members(region: &Region, claims: &[Claim<'_>], report: Option<&RegionOverview
     })
 }
 
-/// The claim of `peer`. Its store may still have an earlier replica of the region, with another peer id.
+/// Returns the claim of `peer`. It compares peer ids, because the store may still have an earlier replica of
+/// the region.
 fn claim_of<'a>(peer: &Peer, claims: &[Claim<'a>]) -> Option<Claim<'a>> {
     claims
         .iter()
@@ -240,8 +241,8 @@ impl Leader<'_> {
     }
 }
 
-/// The leader that a majority follows. One that has been cut off may not know it yet, so its own claim is not
-/// enough. Among several, the one that the overview names wins.
+/// Finds the leader that a majority follows. A leader that has been cut off may not know it yet, so its own
+/// claim is not enough. Among several, the one that the overview names wins.
 fn find_leader<'a>(
     facts: &Facts,
     view: &RegionView,
@@ -352,8 +353,8 @@ fn region_view(
     view
 }
 
-/// Two voters that cannot reach each other form no majority once the leader has stopped, so only one of them
-/// counts.
+/// Clears `is_caught_up` of each voter that has no link to an earlier caught-up voter. Two voters that cannot
+/// reach each other form no majority once the leader has stopped, so only one of them counts.
 fn require_links(facts: &Facts, replicas: &mut [ReplicaView]) {
     let mut counted: Vec<u64> = Vec::new();
     for replica in replicas.iter_mut().filter(|replica| replica.is_voter()) {

@@ -29,8 +29,8 @@ fn affinity_notes(view: &RegionView) -> Vec<String> {
 }
 
 impl Survey {
-    /// What else limits the cluster's fault tolerance, or this survey. None of it makes the cluster
-    /// unhealthy.
+    /// Describes further limits of the cluster's fault tolerance, or of this survey. None of them makes the
+    /// cluster unhealthy.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
 

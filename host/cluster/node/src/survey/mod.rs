@@ -70,9 +70,9 @@ pub struct StoreView {
     pub state: StoreState,
     /// Why it has not answered; `None` if it is up.
     pub why_down: Option<String>,
-    /// It still answers, but has been asked to stop.
+    /// Whether it has been asked to stop, although it still answers.
     pub is_stopping: bool,
-    /// It runs a release that reports no log positions.
+    /// Whether it runs a release that reports no log positions.
     pub is_old: bool,
     /// The stores that are up, but whose heartbeats do not reach this one.
     pub unheard: Vec<u64>,
@@ -82,7 +82,7 @@ pub struct StoreView {
     pub silent_ms: Option<u64>,
     /// The health of its disk; `Well` while it is down.
     pub sick: DiskHealth,
-    /// Its reads hang or fail.
+    /// Whether its reads hang or fail.
     pub is_unreadable: bool,
     /// Its free disk space, if it is up and has measured it.
     pub free_bytes: Option<u64>,
@@ -109,7 +109,7 @@ pub struct Totals {
     pub bytes: u64,
     /// Voters that have not caught up with a leader, although the store is up.
     pub voters_behind: u64,
-    /// The same for learners.
+    /// Learners that have not caught up with a leader, although the store is up.
     pub learners_behind: u64,
     /// The highest [`ReplicaView::lag`].
     pub lag: u64,
@@ -130,11 +130,12 @@ pub struct RegionView {
     pub bytes: u64,
     /// The leader's commit index, if it reports one.
     pub committed: Option<u64>,
-    /// If it exceeds the split size because its keys are used together: the size at which it is split anyway.
+    /// The size at which the region is split anyway, if it exceeds the split size because its keys are used
+    /// together.
     pub kept_whole_up_to: Option<u64>,
     /// The rate of contended units that keep crossing its start key.
     pub crossings_per_minute: u64,
-    /// Its start key comes from an automatic split, so the scheduler may merge it away.
+    /// Whether its start key comes from an automatic split, so that the scheduler may merge it away.
     pub has_automatic_start: bool,
 }
 
@@ -145,15 +146,16 @@ pub struct ReplicaView {
     pub store: u64,
     /// Whether it votes in the current configuration, and in the outgoing one of a joint configuration.
     pub votes: [bool; 2],
-    /// Its store has answered.
+    /// Whether its store has answered.
     pub is_up: bool,
-    /// It follows the leader and has stored the committed log, so it can acknowledge new entries.
+    /// Whether it follows the leader and has stored the committed log, so that it can acknowledge new
+    /// entries.
     pub has_log: bool,
-    /// See the module documentation.
+    /// Whether it has caught up with its leader, as the module documentation defines it.
     pub is_caught_up: bool,
     /// The committed entries that it has yet to apply; 0 if it has caught up, or if that is unknown.
     pub lag: u64,
-    /// Its leader has to send it a snapshot, or is doing so.
+    /// Whether its leader has to send it a snapshot, or is doing so.
     pub needs_snapshot: bool,
     /// The approximate size of the log that its leader has yet to send, after any snapshot; 0 if unknown.
     pub missing_log_bytes: u64,

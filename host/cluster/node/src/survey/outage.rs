@@ -10,7 +10,7 @@ use super::{StoreView, Survey};
 pub(super) const UNKNOWN_REGIONS: &str = "some regions were not heard of yet";
 
 impl Survey {
-    /// `node 2 is down`, `nodes 1, 2 are down`.
+    /// Names the nodes that are down, as in `node 2 is down` or `nodes 1, 2 are down`.
     pub fn down_text(&self) -> Option<String> {
         match &self.down()[..] {
             [] => None,
@@ -47,15 +47,17 @@ impl Survey {
         })
     }
 
-    /// The answer of a node that is not in this cluster, if no member has answered. The network works then.
+    /// Returns the answer of a node that is not in this cluster, if no member has answered. Such an answer
+    /// shows that the network works.
     pub(super) fn foreign_answer(&self) -> Option<&ClusterError> {
         let error = self.error.as_ref()?;
         let is_foreign = matches!(error, ClusterError::NoCluster(_) | ClusterError::OtherCluster { .. });
         (is_foreign && !self.stores.iter().any(StoreView::is_up)).then_some(error)
     }
 
-    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not
-    /// take all gateways out of service at once.
+    /// Returns the condition that says why a client of the cluster cannot write some or all keys. It fails
+    /// readiness only if the control region has no majority: one lost region or an election must not take all
+    /// gateways out of service at once.
     pub fn outage(&self) -> Option<Condition> {
         if let Some(error) = self.foreign_answer() {
             let cause = format!("no node answers for this cluster: {error}");

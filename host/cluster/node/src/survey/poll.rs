@@ -22,7 +22,7 @@ use super::{RegionView, Survey};
 
 /// The pauses between rounds, in milliseconds. Together they are the time that a replica has to catch up.
 const PAUSES_MS: [u64; 5] = [20, 80, 200, 300, 400];
-/// A node that no other node hears gets only this fraction of the timeout.
+/// The timeout is divided by this for a node whose heartbeats no other node receives.
 const UNHEARD_DIVISOR: u64 = 4;
 /// Maximum number of addresses that one round asks.
 const ADDRESSES_MAX: usize = 4096;

@@ -7,7 +7,8 @@ use nokv_raftstore::group::control;
 
 use super::{RegionView, ReplicaView, StoreView, Survey};
 
-/// A disk is low on space below this multiple of its reserve, where the cluster also shortens its history.
+/// A disk is low on space below this multiple of its reserve. The cluster also shortens its GC lifetime at
+/// that point.
 const LOW_SPACE_RESERVES: u64 = 4;
 
 impl ReplicaView {
@@ -48,7 +49,7 @@ impl StoreView {
             && !matches!(self.sick, DiskHealth::Stalled | DiskHealth::Exhausted)
     }
 
-    /// A PD node holds only the control region.
+    /// Whether the store's role allows a replica of the region. A PD node holds only the control region.
     fn is_meant_for(&self, view: &RegionView) -> bool {
         !self.info.no_data || view.region.id == control::REGION
     }
@@ -114,7 +115,7 @@ impl RegionView {
         self.replicas.iter().map(|replica| replica.lag).max().unwrap_or(0)
     }
 
-    /// `region 7`, or `the control region`.
+    /// The region's name in messages: `region 7`, or `the control region`.
     pub fn name(&self) -> String {
         match self.region.id {
             control::REGION => "the control region".to_owned(),

@@ -114,7 +114,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// A key without a lock of the transaction is an error, unless it is committed already.
+    /// Checks a key that has no lock of the transaction. Returns an error unless the key is already
+    /// committed.
     async fn check_committed(
         &self,
         key: &Bytes,

@@ -66,6 +66,7 @@ pub struct RequestContext<'a> {
     until_ms: u64,
 }
 
+/// Returns a key that orders region epochs from old to new.
 fn age_of(epoch: RegionEpoch) -> (u64, u64) {
     (epoch.version, epoch.conf_ver)
 }

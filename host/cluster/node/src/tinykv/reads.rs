@@ -226,7 +226,8 @@ impl RequestContext<'_> {
 
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
-                // Unlike a collection, this key was a plain value, so the client would miss it.
+                // Report an error instead of skipping the key. Unlike a collection, it was a plain value, so
+                // the client would miss it.
                 if Chunks::of(&pair.key, &value).is_some() {
                     let key = nokv_client::space::describe(&pair.key);
                     let what = format!("the key {key} holds a chunked string of the Redis server");

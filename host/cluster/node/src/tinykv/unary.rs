@@ -18,6 +18,7 @@ pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 const WORK_PER_ELEMENT: usize = 6;
 
 tokio::task_local! {
+    /// The memory charge of the current call.
     static HELD: RefCell<MemoryCharge>;
     static CONNECTION: u64;
 }

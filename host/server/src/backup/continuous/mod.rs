@@ -24,21 +24,23 @@ pub(crate) mod status;
 mod worker;
 
 const LOG_TARGET: &str = "nokv_cli::commands::redis::backup";
+/// The name of the setting that holds the backup's address.
 const ADDRESS: &str = "nokv-backup";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the start waits for a refusal: at a new destination, and at one that has had a base of this
 /// database.
 const START_WAITS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(100));
+/// How long a stopping server waits for the backup to store the last write.
 const STOP_WAIT: Duration = Duration::from_secs(8);
 
 #[derive(Clone)]
 pub(crate) struct Settings {
     address: String,
-    /// As in the settings.
+    /// The address as written in the settings, before `~/` is expanded.
     given_address: String,
     key_file: Option<PathBuf>,
     policy: Policy,
-    /// At the start.
+    /// Whether the server was a replica when it started.
     is_replica: bool,
 }
 
@@ -50,7 +52,7 @@ fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result
     thread.map(|_| result).map_err(|error| Error::new(error.to_string(), ADDRESS, "try again"))
 }
 
-/// Waits for `time`, unless the sender is dropped.
+/// Waits for `time`. Returns false at once if the sender of `running` is dropped.
 fn pause(time: Duration, running: &Receiver<()>) -> bool {
     running.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
 }
@@ -73,7 +75,7 @@ fn expand_home(path: String) -> String {
 }
 
 impl Settings {
-    /// Returns `None` if the server has no backup.
+    /// Reads the backup's settings from `config`. Returns `None` if the server has no backup.
     pub(crate) fn of(config: &Config, is_gateway: bool) -> Result<Option<Self>> {
         let text = |name| {
             nokv_redis::settings::find(name)
@@ -111,7 +113,8 @@ impl Settings {
         }))
     }
 
-    /// A file that cannot be read is reported when the address is opened.
+    /// Identifies the destination by its address and a checksum of its keys. A key file that cannot be read
+    /// is reported later, when the address is opened.
     fn destination(&self) -> Destination {
         let mut text = String::new();
         if let Some(Ok(file)) = self.key_file.as_ref().map(std::fs::File::open) {
@@ -129,7 +132,8 @@ impl Settings {
         }
     }
 
-    /// Runs before the database in `dir` is opened, so that a server that has lost it does not start empty.
+    /// Checks the destination. It runs before the database in `dir` is opened, so that a server that has lost
+    /// its database does not start empty.
     pub(crate) fn check(&self, dir: &Path, note: &mut dyn FnMut(&str)) -> Result<()> {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
@@ -194,7 +198,7 @@ impl Settings {
     }
 }
 
-/// Dropping it ends the threads.
+/// A running continuous backup. Dropping it ends the threads.
 pub(crate) struct Running {
     pub(crate) status: Arc<Status>,
     ended: Receiver<bool>,
@@ -202,7 +206,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Returns whether the backup has the last write.
+    /// Stops the backup, and waits for it for at most `STOP_WAIT`. Returns whether the backup has the last
+    /// write.
     pub(crate) fn finish(self) -> bool {
         drop(self.senders);
         self.ended.recv_timeout(STOP_WAIT) == Ok(true)

@@ -27,9 +27,9 @@ struct Facts {
     started_ms: u64,
     restorable_ms: Option<u64>,
     oldest_ms: Option<u64>,
-    /// A restore of the latest moment gets this server's changes.
+    /// Whether a restore of the latest moment gets this server's changes.
     is_continuous: bool,
-    /// This replica leaves the address to its master.
+    /// Whether this server is a replica that leaves the address to its master.
     stands_by: bool,
     /// Why this server does not have the address, unless it stands by.
     exclusion: Option<String>,
@@ -123,7 +123,8 @@ impl Status {
         facts.stands_by && self.standing().is_replica
     }
 
-    /// The server does not have the address. Without an `exclusion`, it stands by.
+    /// Records that the server does not have the address. `exclusion` is the reason; without one, the server
+    /// stands by.
     pub(super) fn wait(&self, exclusion: Option<String>) {
         let facts = &mut *self.facts.lock();
         *facts = Facts {
@@ -153,7 +154,8 @@ impl Status {
         facts.report();
     }
 
-    /// Call it periodically, because a writer that hangs reports nothing.
+    /// Publishes the conditions and the `INFO` lines. Call it periodically, because a writer that hangs
+    /// reports nothing.
     pub(super) fn report(&self) {
         let mut facts = self.facts.lock();
         let stands_by = self.stands_by(&facts);
@@ -177,7 +179,7 @@ impl Status {
         }
     }
 
-    /// The writer has done all that was due.
+    /// Records that the writer has done all that was due, which clears the last failure.
     pub(super) fn note_idle(&self) {
         self.facts.lock().failure = None;
     }

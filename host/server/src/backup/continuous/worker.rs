@@ -154,7 +154,7 @@ impl Worker {
         false
     }
 
-    /// Runs until the server stops, or the writer has lost its address.
+    /// Writes the backup until the server stops, or the writer has lost its address.
     fn follow(&mut self, place: &BackupTarget, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
         self.refuse = None;
         self.status.connect(&self.settings.address, &writer);

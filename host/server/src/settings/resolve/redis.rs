@@ -8,8 +8,8 @@ use crate::Result;
 use crate::memory::redis_defaults;
 use crate::settings::{Layer, RedisFlag, Settings, Source, Sources, Value, conf, redis_table};
 
-/// A server changes these in its file by itself, for Sentinel or an operator. An argument that overrides the
-/// file then brings back an old role or password.
+/// The settings that a server rewrites in its own file, for Sentinel or an operator. An argument that
+/// overrides the file then brings back an old role or password.
 const REWRITTEN: [&str; 2] = ["replicaof", "requirepass"];
 
 impl<'s> Entry<'s> {
@@ -49,7 +49,7 @@ pub(super) fn replaces(later: Entry<'_>, earlier: Entry<'_>) -> bool {
     };
 
     match earlier.assignment.value {
-        // A flag overrides `[redis]`, so that of an earlier file could undo what a later file has closed.
+        // A flag overrides `[redis]`, so a flag in an earlier file could undo a restriction of a later file.
         Value::NodeFlag(_) => match name {
             "bind" | "port" => earlier_name == "redis-addr",
             "requirepass" => earlier_name == "redis-password-file",
@@ -130,6 +130,7 @@ fn report_file(name: &str, winner: Entry<'_>, layers: &[&Layer], settings: &mut 
         .extend(entries.rev().find(|entry| entry.sets(name)).map(|loser| loser.overridden_by(winner)));
 }
 
+/// Decides between `work_dir` and the Redis setting `dir`, and records the one that is overridden.
 fn choose_directory(entries: &[Entry<'_>], settings: &mut Settings) {
     // A node's `dir` holds only the dumps of its gateway.
     let Some(dir) = entries.iter().rfind(|entry| !entry.is_in_toml_file() && entry.sets("dir")) else {

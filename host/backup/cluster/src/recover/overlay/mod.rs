@@ -69,6 +69,7 @@ struct Content {
 
 type SharedContent = Arc<RwLock<Content>>;
 
+/// What a path refers to in the overlay.
 enum Name {
     File(SharedContent),
     Dir,
@@ -86,13 +87,15 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// Fails if no file can be created in `scratch_dir`.
+    /// Creates an overlay of `original`. Fails if no file can be created in `scratch_dir`.
     pub(super) fn new<V: Vfs>(original: V, scratch: V, scratch_dir: &str) -> IoResult<Self> {
         let below = Disks { original, scratch, scratch_dir: scratch_dir.to_owned() };
         below.scratch_file()?;
         Ok(Self { below: Arc::new(below), names: Arc::default() })
     }
 
+    /// Returns the shared state of the file at `path`. The first use of an original file registers it in
+    /// `names`.
     fn content(&self, names: &mut Names, path: &str) -> IoResult<SharedContent> {
         match names.get(path) {
             Some(Name::File(content)) => return Ok(content.clone()),
@@ -205,7 +208,7 @@ impl Vfs for Overlay {
         Ok(())
     }
 
-    /// Unknown: the engine would otherwise reserve room for compactions that never run here.
+    /// Reports unlimited space. The engine would otherwise reserve space for compactions that never run here.
     fn free_space(&self, _: &str) -> IoResult<u64> {
         Ok(u64::MAX)
     }

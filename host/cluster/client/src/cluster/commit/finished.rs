@@ -36,8 +36,9 @@ impl Resolution {
 
 struct Entry {
     resolution: Resolution,
-    /// How many of the transaction's locks this client has met, and the key of the last one.
+    /// The number of the transaction's locks that this client has met.
     met: usize,
+    /// The key of the last lock that was met.
     last_key: Vec<u8>,
 }
 

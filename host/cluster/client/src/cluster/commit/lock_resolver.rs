@@ -49,6 +49,8 @@ impl Reader {
         Self { at, bypassed: Vec::new(), validates: Some(start) }
     }
 
+    /// Returns the start timestamps of all transactions whose locks the read ignores, including the one that
+    /// it validates.
     pub(in crate::cluster) fn bypassed(&self) -> Vec<u64> {
         self.bypassed.iter().copied().chain(self.validates).collect()
     }

@@ -35,7 +35,8 @@ pub(in crate::cluster) struct RangeCheck {
 }
 
 impl RangeCheck {
-    /// Extends the range by `other`, if that has the same options and overlaps or touches it.
+    /// Extends the range by `other`, if that has the same options and overlaps or touches it. Returns whether
+    /// it did.
     pub(in crate::cluster) fn absorb(&mut self, other: &Span) -> bool {
         let own = &mut self.span;
         let options = |span: &Span| (span.keys_only, span.with_expired, span.with_attached);
@@ -121,6 +122,8 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
+    /// Scans the range at `check.read_at` and at `commit`, and fails with a conflict at the first key that
+    /// differs.
     async fn compare(&self, check: &RangeCheck, start: u64, commit: u64) -> Result<()> {
         let span = Span { reverse: false, keys_only: true, with_expired: true, ..check.span.clone() };
         let cursor = |at| Cursor {

@@ -23,12 +23,15 @@ use crate::cluster::routing::send::AttemptError;
 use crate::error::Result;
 use crate::net::Net;
 
+/// The maximum number of spare timestamps that are kept as ids for later writes.
 const IDS_MAX: usize = 256;
-/// A region refuses ids below its GC safe point, so older ones are not used.
+/// The maximum age of a spare timestamp that is used as an id. A region refuses ids below its GC safe point.
 const ID_AGE_MS_MAX: u64 = 1000;
-/// A leader answers a read of more keys with the timestamps alone.
+/// The maximum number of keys that are read together with timestamps. For a read of more keys, a leader
+/// returns only the timestamps.
 const KEYS_MAX: usize = 16;
 
+/// The client's state for requests whose timestamps the leader takes: cluster support, and spare ids.
 #[derive(Default)]
 pub(in crate::cluster) struct Stamps {
     is_supported: AtomicBool,
@@ -56,7 +59,7 @@ impl Stamps {
 
 /// The result of [`Cluster::try_stamped`].
 pub(in crate::cluster) enum Attempt {
-    /// The first timestamp, and the result if the command has run.
+    /// The leader has taken the timestamps. Holds the first one, and the result if the command has run.
     Stamped(u64, Option<stamped::Result>),
     Failed {
         may_have_run: bool,

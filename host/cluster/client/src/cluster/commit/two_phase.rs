@@ -54,8 +54,8 @@ impl Item for LockedKey {
     }
 }
 
-/// How many of these requests may be in flight. Those of a small transaction leave together, so that each
-/// node gets them in one message, and replicates them with one batch and one sync.
+/// Returns how many of these requests may be in flight at once. Those of a small transaction are sent
+/// together, so that each node gets them in one message, and replicates them with one batch and one sync.
 fn width_for<T: Item>(groups: &[Group<T>]) -> usize {
     let bytes: usize = groups.iter().flat_map(|group| &group.items).map(Item::bytes).sum();
     if bytes <= REQUEST_BYTES { SMALL_REQUESTS_MAX } else { CONCURRENT_REQUESTS_MAX }

@@ -33,8 +33,8 @@ pub(in crate::cluster) struct Conditions {
     pub(in crate::cluster) deadline_ms: u64,
     /// Ranges that must not change before the commit. They require two-phase commit.
     pub(in crate::cluster) ranges: Vec<RangeCheck>,
-    /// The client itself reads the checked keys at the commit timestamp and enforces the deadline. Stores
-    /// below cluster version 4 do neither. Requires two-phase commit.
+    /// Whether the client itself reads the checked keys at the commit timestamp and enforces the deadline.
+    /// Stores below cluster version 4 do neither. Requires two-phase commit.
     pub(in crate::cluster) reads_checks: bool,
     /// The id of the range lease that the transaction owns; 0 = none.
     pub(in crate::cluster) lease: u64,
@@ -66,7 +66,7 @@ pub(in crate::cluster) struct PendingWrite {
     lost: bool,
     /// See [`Cluster::on_reserve`].
     uses_reserve: bool,
-    /// No other key is committed together with the primary key.
+    /// If set, no other key is committed together with the primary key.
     pub(super) commits_primary_alone: bool,
 }
 
@@ -189,7 +189,7 @@ impl<N: Net> Cluster<N> {
             .await
     }
 
-    /// Fails if the transaction can no longer commit.
+    /// Builds the pending write of a transaction. Fails if the transaction can no longer commit.
     pub(in crate::cluster) fn pending_txn(
         &self,
         start: u64,

@@ -46,7 +46,8 @@ struct Part {
     /// All changes of this subrange before this position have been read.
     next: Position,
     hint: FeedHint,
-    /// In this state of its region, the subrange has no further changes.
+    /// The state of the region at the last read. While the region stays in it, the subrange has no further
+    /// changes.
     mark: Option<RegionMark>,
     /// True once a store has returned a page of changes for this subrange in the feed's current polling
     /// round.

@@ -24,17 +24,19 @@ use crate::cluster::routing::send::{AttemptError, TxnRefusal};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
-/// Below the shortest default timeout of the common Redis clients, which is 2 seconds in Jedis.
+/// The time after which a first attempt to commit expires. It is below the shortest default timeout of the
+/// common Redis clients, which is 2 seconds in Jedis.
 const ATTEMPT_MS: u64 = 1500;
-/// An older timestamp would leave an attempt too little time.
+/// The maximum age of the timestamp from which an attempt's expiry is computed. An older one would leave the
+/// attempt too little time.
 const TIMESTAMP_AGE_MS_MAX: u64 = 1000;
 
 /// Whether the caller of a write still waits for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It waits.
+    /// The caller is still waiting.
     Waiting,
-    /// It has left for good.
+    /// The caller has left and will not return.
     Left,
     /// Nobody has checked recently, as after a pause of the process.
     Unknown,
@@ -43,6 +45,7 @@ pub enum Presence {
 /// Takes the size of the rows in a response, and returns whether there is memory to keep them.
 pub type RowMeter = Arc<dyn Fn(usize) -> bool + Send + Sync>;
 
+/// The caller of one write: a function that reports its presence, and the time that the next attempt gets.
 pub(in crate::cluster) struct Caller<F: ?Sized = dyn Fn(u64) -> Presence + Send + Sync> {
     attempt_ms: AtomicU64,
     presence: F,
@@ -64,7 +67,7 @@ impl<N: Net> Cluster<N> {
         Self { meter, ..self }
     }
 
-    /// Drops an answer if there is no memory for its rows.
+    /// Passes `answer` on, or fails with `RolledBack` if there is no memory for its rows.
     pub(in crate::cluster) fn keep(&self, answer: Answer) -> std::result::Result<Answer, AttemptError> {
         let has_room = self.meter.as_ref().is_none_or(|meter| match &answer {
             Answer::Values(values)
@@ -83,8 +86,9 @@ impl<N: Net> Cluster<N> {
             .is_some_and(|caller| (caller.presence)(self.inner.net.now_ms()) == Presence::Left)
     }
 
-    /// As [`Cluster::try_request`], for a request that commits a write. `lost` has the write's primary key
-    /// and start timestamp if an earlier attempt may have been executed, or may still be.
+    /// Sends a request that commits a write, as [`Cluster::try_request`] does, with an expiry if the write
+    /// has a caller. `lost` has the write's primary key and start timestamp if an earlier attempt may have
+    /// been executed, or may still be.
     pub(in crate::cluster) async fn try_commit(
         &self,
         route: &Route,
@@ -110,8 +114,8 @@ impl<N: Net> Cluster<N> {
         result
     }
 
-    /// The expiry of an attempt that is sent now. [`Presence::Waiting`] as the error asks for a new
-    /// timestamp.
+    /// Returns the expiry of an attempt that is sent now, or the caller's presence as the error. The error
+    /// [`Presence::Waiting`] means that a new timestamp is needed.
     fn expiry(&self, caller: &Caller) -> std::result::Result<u64, Presence> {
         // ORDER: the timestamp is read first, so a pause at any later point uses up the attempt's time.
         let (timestamp, received_ms) = self.last_timestamp_and_arrival();
@@ -124,6 +128,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// Waits until an attempt may be sent, and returns its expiry. If the caller has left, it rolls the write
+    /// back and fails, or returns 0 if the write has already committed.
     async fn await_expiry(
         &self,
         caller: &Caller,

@@ -37,9 +37,9 @@ pub(in crate::cluster) const fn is_write(command: &Command) -> bool {
 struct Range {
     start: Bytes,
     end: Bytes,
-    /// The number of its last write.
+    /// The sequence number of the last write to this range.
     write: u64,
-    /// The followers that are known to have that write.
+    /// The number of followers that are known to have that write; `None` until they are counted.
     followers: Option<u32>,
 }
 
@@ -72,13 +72,14 @@ impl Written {
 #[doc(hidden)]
 pub struct WriteCopies<N: Net> {
     cluster: Cluster<N>,
-    /// Each range has the log indexes of its first count, so that a lagging follower can reach them.
+    /// The written ranges. Each keeps the log index of its first count for each region, so that a lagging
+    /// follower can reach that index.
     ranges: Vec<(Epoch, Range, BTreeMap<Epoch, u64>)>,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the writes that this client and its clones have finished. Without any, all data stands for
-    /// them.
+    /// Returns the writes that this client and its clones have finished. If there are none, the whole key
+    /// space counts as written.
     #[doc(hidden)]
     pub fn write_copies(&self) -> WriteCopies<N> {
         let mut written = self.inner.written.lock();
@@ -89,7 +90,7 @@ impl<N: Net> Cluster<N> {
         WriteCopies { cluster: self.clone(), ranges: ranges.collect() }
     }
 
-    /// Asks the regions that now hold the range.
+    /// Asks the regions that now hold the range for their follower counts, and records the lowest.
     async fn count_followers(
         &self,
         (epoch, range, indexes): &mut (Epoch, Range, BTreeMap<Epoch, u64>),

@@ -32,10 +32,11 @@ use crate::net::Net;
 use crate::options::DEADLOCK_WAIT_MS;
 use crate::space::front::SYSTEM;
 
-/// The name of a primary key is this and the set of spaces. It is only ever deleted.
+/// The prefix of the name of a flush's primary key, which the set of spaces follows. The key is only ever
+/// deleted.
 const PRIMARY: &[u8] = b"flush";
-/// One millisecond of timestamps. A one-phase commit that is not yet acknowledged may be ahead of the
-/// timestamp oracle, but by no more than the number of writes in flight.
+/// How far a commit can be ahead of the timestamp oracle: one millisecond of timestamps. A one-phase commit
+/// that is not yet acknowledged may be ahead, but by no more than the number of writes in flight.
 const AHEAD_MAX: u64 = 1 << 18;
 
 impl<N: Net> Cluster<N> {
@@ -101,7 +102,7 @@ impl<N: Net> Cluster<N> {
         self.commit_primary_batch(pending, commit, prewritten, backoff).await
     }
 
-    /// Returns the highest timestamp that a region has seen.
+    /// Takes the range locks in all regions (step b). Returns the highest timestamp that a region has seen.
     async fn prepare_flush(&self, prepare: PrepareFlush, backoff: &Backoff) -> Result<u64> {
         let mut gather = self.begin_gather(Selection::rows(prepare.spaces), backoff.clone());
         let net = &self.inner.net;
@@ -174,8 +175,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// A locked key in each region. A region that is missed here stays locked until another client resolves
-    /// it.
+    /// Returns one locked key in each region, with which its range lock is resolved. A region that is missed
+    /// here stays locked until another client resolves it.
     async fn key_per_region(&self, spaces: u32, backoff: &Backoff) -> Vec<LockedKey> {
         let rows = Selection::rows(spaces);
         let routes = self.routes_of(rows, &mut backoff.clone()).await.unwrap_or_default();

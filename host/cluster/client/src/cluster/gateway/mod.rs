@@ -149,7 +149,8 @@ impl<N: Net> Cluster<N> {
         let attempt = async { Ok(self.try_run(&route, run, 0, 0, backoff).await) };
         match try_join(self.checked_timestamps(count, backoff), attempt).await? {
             (first, Ok(Answer::Ran(ran))) if unix_ms(first) < ran.valid_until_ms => Ok((first, Some(ran))),
-            // The attempt had no effect. The one with the timestamp meets any lasting error again.
+            // The attempt had no effect. If its error is lasting, the retry with the timestamp will report
+            // it.
             (first, _) => {
                 self.inner.region_cache.lock().record_untimed(&route, false);
                 Ok((first, None))

@@ -21,8 +21,9 @@ use crate::cluster::{Cluster, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
-/// How often, and for how long, a region that is counting its keys is asked again. This extends the deadline.
+/// The interval at which a region that is still counting its keys is asked again.
 const POLL_MS: u64 = 25;
+/// The longest total wait for regions that are counting their keys. This wait extends the deadline.
 const COUNTING_MS_MAX: u64 = 60_000;
 
 /// The counters of one region; see `KeyTotals` in `store.proto`.
@@ -42,16 +43,17 @@ pub(in crate::cluster) struct MarkedTotals {
     totals: RegionTotals,
 }
 
-/// By region id and version.
+/// The cached counters, by region id and version.
 type KnownTotals = BTreeMap<(u64, u64), Arc<MarkedTotals>>;
 pub(in crate::cluster) type Counted = Mutex<KnownTotals>;
 
 /// Collects one answer from each region of a selection.
 pub(in crate::cluster) struct Gather {
     rows: Selection,
-    /// By region id and version.
+    /// The answers so far, by region id and version.
     answers: BTreeMap<(u64, u64), Answer>,
     pub(in crate::cluster) backoff: Backoff,
+    /// The time spent waiting for regions that are counting their keys.
     counting_ms: u64,
 }
 

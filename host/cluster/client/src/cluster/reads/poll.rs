@@ -16,7 +16,8 @@ use crate::cluster::Cluster;
 use crate::cluster::routing::send::run_all;
 use crate::net::{Net, within};
 
-/// A poll gets this fraction of an attempt's timeout, because the reads that replace it need time too.
+/// A poll's timeout is that of an attempt divided by this, because the reads that replace a failed poll need
+/// time too.
 const TIMEOUT_DIVISOR: u64 = 4;
 
 /// A store's replicas, as of one of its answers.
@@ -30,6 +31,7 @@ struct Replicas {
 #[derive(Clone, Default)]
 pub(in crate::cluster) struct PolledStore {
     replicas: Arc<Replicas>,
+    /// The time at which a poll of this store last failed.
     failed_ms: Option<u64>,
 }
 
@@ -53,6 +55,7 @@ impl<N: Net> Cluster<N> {
     /// poll's range.
     pub(in crate::cluster) async fn unchanged(&self, poll: Poll, marks: &[&RegionMark]) -> Vec<bool> {
         let mut stores = self.stores_to_poll(marks);
+        // Polling saves nothing unless it takes fewer requests than reading the regions.
         if stores.len() >= marks.len() {
             stores.clear();
         }
@@ -76,7 +79,8 @@ impl<N: Net> Cluster<N> {
         marks.iter().map(|mark| holds(mark, &answers)).collect()
     }
 
-    /// Each region's leader, and as many followers as make a quorum: those that have failed least recently.
+    /// Chooses the stores to poll: each region's leader, and as many followers as make a quorum. It prefers
+    /// the followers that have failed least recently.
     fn stores_to_poll(&self, marks: &[&RegionMark]) -> BTreeMap<u64, Arc<Replicas>> {
         let polled = self.inner.polled.lock();
         let mut stores = BTreeMap::new();

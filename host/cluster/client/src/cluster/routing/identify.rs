@@ -19,7 +19,8 @@ use crate::cluster::Cluster;
 use crate::error::{ClusterError, Result};
 use crate::net::{Net, within};
 
-/// How long a minority that agrees waits for a further answer, in milliseconds.
+/// How long to wait for a further answer, in milliseconds, while the stores that have answered agree but are
+/// no majority.
 const DISSENT_MS: u64 = 500;
 
 /// Returns the status in the answer of the store at `address`, if that store belongs to a cluster.

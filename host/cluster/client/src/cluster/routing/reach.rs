@@ -19,17 +19,20 @@ use parking_lot::Mutex;
 use crate::Net;
 use crate::cluster::Cluster;
 
-/// Just below the interval at which an idle bus answers.
+/// The interval between probes of a store. It is just below the interval at which an idle bus answers.
 const PROBE_MS: u64 = 900;
-/// Longer than leaders take to leave a failed link, and than the bus lists a dead gateway.
+/// How long a store must be silent to count as missed. It is longer than leaders take to leave a failed link,
+/// and than the bus lists a dead gateway.
 const MISSED_MS: u64 = 5000;
 
+/// What the probes have found out about one store.
 #[derive(Default)]
 struct Probed {
-    /// `u64::MAX` while a probe is in flight.
+    /// The time at which the next probe is due; `u64::MAX` while a probe is in flight.
     due_ms: u64,
     leads: bool,
     is_silent: bool,
+    /// Since when the store has been silent while another gateway lists it.
     missed_since_ms: Option<u64>,
 }
 
@@ -58,9 +61,9 @@ impl Probes {
 pub struct Reach {
     /// The stores that answer, and lead a region.
     pub leaders: Vec<u64>,
-    /// The stores that it misses.
+    /// The stores that this gateway misses.
     pub missed: Vec<u64>,
-    /// Its clients are better off at another gateway.
+    /// Whether this gateway is behind, so that its clients are better off at another gateway.
     pub is_behind: bool,
 }
 

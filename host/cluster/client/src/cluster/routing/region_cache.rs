@@ -23,9 +23,9 @@ pub(crate) struct Route {
     /// The id of the target store, normally the leader's.
     pub(crate) store: u64,
     pub(crate) address: Arc<str>,
-    /// The leader has last said that it admits untimed reads.
+    /// Whether the leader admits untimed reads, according to its last reply.
     pub(crate) admits_untimed: bool,
-    /// The last attempt in this region has failed, so a success must be recorded.
+    /// Whether the last attempt in this region has failed. If so, a success must be recorded.
     pub(crate) has_failed: bool,
 }
 

@@ -42,7 +42,7 @@ pub(in crate::cluster) struct Retry {
     after_ms: Option<u64>,
     /// True if the failed attempt may have been executed.
     pub(in crate::cluster) lost: bool,
-    /// The attempt had expired when the store got to it.
+    /// True if the attempt had expired before the store could execute it.
     pub(in crate::cluster) was_late: bool,
     /// The new leaders that must be sent a fresh timestamp before they can serve the command.
     pub(in crate::cluster) challenges: Vec<TimestampChallenge>,
@@ -100,10 +100,12 @@ impl TxnRefusal {
 }
 
 impl Retry {
+    /// A retry without backoff, as after a redirect.
     const fn at_once(cause: ClusterError) -> Self {
         Self { cause, after_ms: None, lost: false, was_late: false, challenges: Vec::new(), time_limit: None }
     }
 
+    /// A retry after the usual backoff.
     pub(super) fn soon(cause: ClusterError) -> Self {
         Self { after_ms: Some(0), ..Self::at_once(cause) }
     }
@@ -232,6 +234,7 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// Classifies a store's refusal, and updates the region cache and the record of outages from it.
     fn refused(&self, route: &Route, refusal: Refusal) -> AttemptError {
         let is_up = !matches!(refusal.why, Some(Why::Failed(_) | Why::OtherCluster(_)));
         self.inner.outages.lock().record(&route.region, route.store, is_up, self.inner.net.now_ms());

@@ -14,7 +14,8 @@ use super::text::{named, size, stores};
 use super::{RegionView, StoreView, Survey};
 
 const CLOCK: &str = "clock";
-/// A node's reports of these are skipped. They are derived from fields that earlier releases send too.
+/// The names of the conditions that the survey derives itself, from fields that earlier releases send too. A
+/// node's own reports of them are skipped.
 const DERIVED: [&str; 5] = ["certificate", "disk", "disk_space", "heartbeats", "shared_ca"];
 const START_NODES: &str = "start the nodes that are down, and check the network between them";
 const FREE_SPACE: &str = "delete data, add a node or enlarge the disks";
@@ -42,8 +43,8 @@ fn reported_by(store: &StoreView) -> Vec<Condition> {
     all
 }
 
-/// The cluster holds only a part of a backup. A survey does not show this: the caller reads the restore
-/// marker.
+/// Returns the condition for an unfinished restore, where the cluster holds only a part of a backup. A survey
+/// does not show this: the caller reads the restore marker.
 pub fn restore_condition() -> Condition {
     let action = "if it has stopped, run nokv cluster restore again, or with --abandon";
     Condition::new("restore", Severity::Unready, "a restore is not finished", action)
@@ -172,7 +173,8 @@ impl Survey {
         counted.chain(full).chain(unknown).chain(self.zone_warning()).collect()
     }
 
-    /// With fewer than three zones, some zone must have a majority.
+    /// Warns of regions with a majority of their voters in one zone. There is no warning with fewer than
+    /// three zones, because some zone must then have a majority.
     fn zone_warning(&self) -> Option<Condition> {
         let zones = BTreeSet::from_iter(
             self.members()
@@ -238,7 +240,8 @@ impl Survey {
         self.conditions().into_iter().filter(is_listed).map(|condition| condition.cause).collect()
     }
 
-    /// Empty if the cluster is healthy.
+    /// Describes each condition that is more severe than a warning. The list is empty if the cluster is
+    /// healthy.
     pub fn problems(&self) -> Vec<String> {
         self.causes(|one| one.severity != Severity::Warning)
     }
