@@ -2,7 +2,8 @@
 //! those.
 //!
 //! Used by everything that opens a log. No crash removes the magic number: a segment gets its name after its
-//! header is durable, every later header has the same number, and [`super::standalone::open::remove_after`] leaves it.
+//! header is durable, every later header has the same number, and [`super::standalone::open::remove_after`]
+//! leaves it.
 
 use alloc::format;
 

@@ -40,7 +40,8 @@ const STACK_BYTES: usize = 8 << 20;
 /// The server's storage backend, once the cluster is available.
 type Backend = Arc<OnceLock<Weak<nokv_redis_cluster::Gateway>>>;
 
-/// Fits the Redis settings to the node that the gateway runs in. Returns `None` if nothing asks for a gateway.
+/// Fits the Redis settings to the node that the gateway runs in. Returns `None` if nothing asks for a
+/// gateway.
 pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions) -> Result<Option<Config>> {
     let Some(mut config) = resolved.or_else(|| has_tls.then(memory::redis_defaults)) else { return Ok(None) };
     if has_tls {

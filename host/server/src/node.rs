@@ -60,11 +60,11 @@ impl Plan {
         })
     }
 
-    /// Starts the node. With `may_follow_another`, waits for the directory lock: the node of a previous parent
-    /// process may still be shutting down.
+    /// Starts the node. With `may_follow_another`, waits for the directory lock: the node of a previous
+    /// parent process may still be shutting down.
     ///
-    /// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true
-    /// meanwhile.
+    /// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes
+    /// true meanwhile.
     pub fn start(
         self,
         options: &NodeOptions,

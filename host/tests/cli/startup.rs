@@ -1,4 +1,5 @@
-//! What a server starts with: its effective settings for each layout of files and flags, and the files of Redis.
+//! What a server starts with: its effective settings for each layout of files and flags, and the files of
+//! Redis.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

@@ -357,8 +357,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         self.merge_into(from, taken, n + 1, reason)
     }
 
-    /// `seed`, and other tables of level `n` that lie within the tables below it, up to the size of those. Sorted
-    /// input leaves many small tables above one large one, and each would otherwise rewrite it.
+    /// `seed`, and other tables of level `n` that lie within the tables below it, up to the size of those.
+    /// Sorted input leaves many small tables above one large one, and each would otherwise rewrite it.
     fn with_enclosed(&self, n: u8, seed: &'a TableMeta) -> Vec<&'a TableMeta> {
         let mut taken = Vec::from([seed]);
         let next = &self.version.levels()[usize::from(n) + 1];

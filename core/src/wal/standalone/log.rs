@@ -108,8 +108,8 @@ impl<V: Vfs> Log<V> {
     /// Opens the log in `dir`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] (see [`OnDamage`](crate::wal::OnDamage)); [`Error::Locked`] if another writer has it
-    /// open; [`Error::InvalidArgument`] when opening a database's WAL for writing; I/O errors.
+    /// [`Error::Corrupt`] (see [`OnDamage`](crate::wal::OnDamage)); [`Error::Locked`] if another writer has
+    /// it open; [`Error::InvalidArgument`] when opening a database's WAL for writing; I/O errors.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
             Self::open_read_only(fs, dir, options)

@@ -1,4 +1,5 @@
-//! The standalone logs: `Log`, `RecordLog` and `Journal`. They share the segments and the writer with the engine's log.
+//! The standalone logs: `Log`, `RecordLog` and `Journal`. They share the segments and the writer with the
+//! engine's log.
 
 pub(super) mod append;
 pub(super) mod backup;

@@ -1,7 +1,7 @@
 //! One segment file, used directly: for programs that manage segments themselves.
 //!
-//! Thread-safe. Do not use it in a directory that a [`Log`](crate::wal::Log) has open for writing. A per-segment
-//! lock file excludes other writers. Invariants:
+//! Thread-safe. Do not use it in a directory that a [`Log`](crate::wal::Log) has open for writing. A
+//! per-segment lock file excludes other writers. Invariants:
 //! 1. Frames, header, recovery and index file are those of the log.
 //! 2. Records have consecutive log indexes from the first one on, or none has one.
 //! 3. One thread at a time syncs, seals or truncates (`flush`, taken before `state`): headers are stored in

@@ -1,7 +1,8 @@
 //! The totals of a region's Redis keys: what one key adds to them, their row, and the scan that computes
 //! them.
 //!
-//! They cover the newest version of each key, even if it has expired. `group/redis/counting.rs` keeps them current.
+//! They cover the newest version of each key, even if it has expired. `group/redis/counting.rs` keeps them
+//! current.
 
 use nokv_db::core::formats::redis::SPACES;
 use nokv_db::core::formats::redis::counters::Totals;

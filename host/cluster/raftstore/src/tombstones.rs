@@ -7,7 +7,8 @@
 //! 1. Tombstones are part of the region's state, so snapshots, splits and merges carry them.
 //! 2. Once a tombstone is proposed, no version up to its `up_to` is added to the rows that it covers
 //!    (`group/redis/flush.rs`).
-//! 3. It is removed after the safe point has passed it and the hidden versions are gone (`group/redis/purge.rs`).
+//! 3. It is removed after the safe point has passed it and the hidden versions are gone
+//!    (`group/redis/purge.rs`).
 
 use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;

@@ -40,7 +40,8 @@ const WRITE_BYTES: usize = 512 << 10;
 /// after a failed write.
 const GATHER_MS: u64 = 20;
 const RETRY_MS: u64 = 1000;
-/// How long a gateway that is shutting down waits for the next batch of index updates. It outlasts an election.
+/// How long a gateway that is shutting down waits for the next batch of index updates. It outlasts an
+/// election.
 const DRAIN_MS: u64 = 5000;
 
 struct Update {

@@ -228,7 +228,8 @@ impl Executor<'_> {
             let reply = reply?;
 
             let has_written = executor.keys.effects().stream.writes != before;
-            // Only a commit with writes checks its reads. Without one, another client may have created the key.
+            // Only a commit with writes checks its reads. Without one, another client may have created the
+            // key.
             if has_written {
                 absent.into_iter().for_each(|key| executor.keys.replicate_absence(key));
             }

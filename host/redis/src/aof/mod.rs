@@ -67,7 +67,8 @@ pub fn is_manifest_or_directory(path: &Path) -> bool {
     path.is_dir() || path.extension().is_some_and(|extension| extension == MANIFEST_EXTENSION)
 }
 
-/// Returns the files to read, in order. `path` is a single file, a manifest, or a directory with one manifest.
+/// Returns the files to read, in order. `path` is a single file, a manifest, or a directory with one
+/// manifest.
 ///
 /// # Errors
 /// The manifest is missing, unreadable or damaged.

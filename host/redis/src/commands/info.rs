@@ -276,8 +276,8 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
 
-        // Sentinel must never promote a gateway, because a cluster cannot have replicas. Nor a server without a
-        // whole copy, whose master would then lose its data to it.
+        // Sentinel must never promote a gateway, because a cluster cannot have replicas. Nor a server without
+        // a whole copy, whose master would then lose its data to it.
         let priority = if state.is_standalone() && state.has_whole_copy() {
             state.config.text_of("replica-priority")
         } else {

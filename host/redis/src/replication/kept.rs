@@ -4,8 +4,8 @@
 //! replica.backlog := id 40 bytes, start u64, end u64, the stream from start to end, CRC-32C u32 of that stream
 //! ```
 //! 1. Numbers are little-endian. The next start reads the file, and deletes it.
-//! 2. It counts only if its id and end are the database's stored position. A stream never changes under one id,
-//!    so such a file is right, whatever has happened in between.
+//! 2. It counts only if its id and end are the database's stored position. A stream never changes under one
+//!    id, so such a file is right, whatever has happened in between.
 //! 3. Any failure, or a crash, costs those replicas only a full sync.
 
 use std::fs::File;

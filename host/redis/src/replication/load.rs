@@ -222,7 +222,8 @@ impl Server {
 
     /// Abandons the load of `path`, which has failed with `error`, and serves an empty database.
     fn give_up_load(&mut self, path: &Path, error: &str) {
-        // The file goes first, because emptying the database may need its space. A start without it gives up too.
+        // The file goes first, because emptying the database may need its space. A start without it gives up
+        // too.
         let is_copy = path.ends_with(SYNC_FILE);
         if is_copy {
             remove_copy(path);
@@ -266,8 +267,8 @@ fn remove_copy(path: &Path) {
     }
 }
 
-/// Loads a file on a blocking thread. Clients get `LOADING` meanwhile, and also after a failure. `position` is
-/// the replication id and offset of a master's dump.
+/// Loads a file on a blocking thread. Clients get `LOADING` meanwhile, and also after a failure. `position`
+/// is the replication id and offset of a master's dump.
 async fn fill_server(
     shared: &Rc<Shared>,
     dir: PathBuf,

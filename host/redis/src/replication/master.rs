@@ -156,8 +156,8 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
     client.feed = Some(Box::default());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     replica.attach(&client, Stage::Online, offset);
-    // The request acknowledges this offset. Otherwise the backlog would drop what it has sent, although a server
-    // that cannot apply it asks for it again.
+    // The request acknowledges this offset. Otherwise the backlog would drop what it has sent, although a
+    // server that cannot apply it asks for it again.
     if replica.port != 0 {
         replica.has_acked = true;
         replica.acked = offset;

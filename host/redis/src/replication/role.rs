@@ -70,7 +70,8 @@ impl State {
                 keys.effects().stream.is_on = self.feeds_replicas();
             }
             Role::Replica(master) => {
-                // Sentinel takes the downtime for the age of the data, which a new master's name does not change.
+                // Sentinel takes the downtime for the age of the data, which a new master's name does not
+                // change.
                 let was_replica = self.config.replicated.master.replace(master).is_some();
                 let down_since = self.replication.link.down_since.filter(|_| was_replica);
                 self.replication.link = Link { down_since, ..Link::default() };

@@ -14,8 +14,8 @@ fn is_toml(path: &Path) -> bool {
 }
 
 impl Sources {
-    /// Reads the `files` of `--config`, the `arguments` in the form of `redis.conf` lines, and the options file
-    /// that they name.
+    /// Reads the `files` of `--config`, the `arguments` in the form of `redis.conf` lines, and the options
+    /// file that they name.
     pub fn of_redis(files: &[&Path], arguments: &[String], flags: &mut dyn NodeFlags) -> Result<Self> {
         let mut sources = Self::default();
         // Some lines are valid only after others, so each is checked on top of those before it.

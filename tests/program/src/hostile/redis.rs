@@ -56,7 +56,8 @@ pub fn rdb(bytes: &[u8]) {
     }
 }
 
-/// An append-only file, and a manifest. The server's own parser takes each command that the file's reader passes.
+/// An append-only file, and a manifest. The server's own parser takes each command that the file's reader
+/// passes.
 pub fn aof(bytes: &[u8]) {
     if let Ok(names) = manifest::parse(bytes) {
         assert!(names.iter().all(|name| std::path::Path::new(name).components().count() == 1));

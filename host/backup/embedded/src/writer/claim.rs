@@ -166,7 +166,8 @@ impl<V: Vfs> Claim<V> {
             // Another server has taken the address since the proof. It takes the lock back.
             Ok(_) if verdict == Verdict::Take && archive.holder()? != self.holder => Err(taken(&archive.dir)),
             Ok(mut writer) => {
-                // A live writer cannot upload to a full destination either, so silence gives no right to prune.
+                // A live writer cannot upload to a full destination either, so silence gives no right to
+                // prune.
                 let may_prune =
                     last == LastWriter::Itself || verdict == Verdict::Succeed || self.is_requested;
                 let holder = self.as_holder(standing, last, database);

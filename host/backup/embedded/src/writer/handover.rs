@@ -20,7 +20,8 @@ use crate::files::{list, remove, sync_dir};
 use crate::format::Archive;
 
 const PREDECESSOR: &str = "PREDECESSOR";
-/// A [`Vfs`] has no shared locks, so a look at a lock takes it for a moment. A server that joins outwaits that.
+/// A [`Vfs`] has no shared locks, so a look at a lock takes it for a moment. A server that joins outwaits
+/// that.
 const JOIN_ATTEMPTS: u32 = 100;
 const JOIN_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 20 });
 

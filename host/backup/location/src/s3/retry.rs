@@ -12,7 +12,8 @@ use super::cause::Cause;
 
 /// The default of `AWS_MAX_ATTEMPTS`.
 pub(super) const ATTEMPTS: usize = 16;
-/// No attempt starts later than this after the first failure. An attempt that makes progress can take any time.
+/// No attempt starts later than this after the first failure. An attempt that makes progress can take any
+/// time.
 const DEADLINE: Duration = Duration::from_secs(180);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Eight doubling pauses take 25.5 s, and the other seven reach the deadline.

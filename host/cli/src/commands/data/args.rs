@@ -171,7 +171,8 @@ pub struct Import {
     #[command(flatten)]
     pub service: ServiceArgs,
 
-    /// With rdb: skip and list keys of unsupported types and data behind the dump, instead of rejecting the file
+    /// With rdb: skip and list keys of unsupported types and data behind the dump, instead of rejecting the
+    /// file
     #[arg(long, hide = !cfg!(feature = "redis"))]
     pub skip_unsupported: bool,
 }
@@ -189,7 +190,8 @@ pub enum InputFormat {
     Tsv,
     /// Stanzas of "Field: text" lines, separated by empty lines
     Deb822,
-    /// A Redis RDB file (dump.rdb), or its append-only file or directory: all databases, types and expiry times
+    /// A Redis RDB file (dump.rdb), or its append-only file or directory: all databases, types and expiry
+    /// times
     #[cfg(feature = "redis")]
     #[value(alias = "aof")]
     Rdb,

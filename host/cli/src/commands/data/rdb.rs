@@ -170,7 +170,8 @@ impl<B: Backend> Session<'_, B> {
         Ok(())
     }
 
-    /// Reads the dump to its end, and refuses or lists the keys of unsupported types. Returns what follows it.
+    /// Reads the dump to its end, and refuses or lists the keys of unsupported types. Returns what follows
+    /// it.
     fn check_rdb(&mut self, args: &args::Import, input: &Rereadable) -> Result<Rest> {
         let skips = args.skip_unsupported;
         let mut accept = |record: &Record| {

@@ -61,7 +61,8 @@ impl Backlog {
     }
 
     /// Estimates the expiry time of the oldest due key. The scan's position is only a lower bound: it stays
-    /// while leaders or another gateway delete the keys. A scan that starts over is at 0, which means unknown.
+    /// while leaders or another gateway delete the keys. A scan that starts over is at 0, which means
+    /// unknown.
     pub(super) fn oldest_due_ms(&self, position_ms: u64) -> u64 {
         if position_ms == 0 { 0 } else { position_ms.max(self.reached_ms.get()) }
     }

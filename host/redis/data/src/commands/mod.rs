@@ -1,7 +1,7 @@
 //! The data commands: those that need only the keyspace, a [`Session`] and a [`Host`].
 //!
-//! Each command group is a module with a `COMMANDS` table and its handlers. A handler reads its arguments from
-//! a [`Call`], works on the keyspace in the current transaction, and returns a reply. It must validate
+//! Each command group is a module with a `COMMANDS` table and its handlers. A handler reads its arguments
+//! from a [`Call`], works on the keyspace in the current transaction, and returns a reply. It must validate
 //! everything before changing anything, because a failed command does not roll back the transaction.
 
 pub mod args;

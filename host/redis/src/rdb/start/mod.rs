@@ -1,5 +1,6 @@
 //! Replaces the whole database with an RDB file, so that a crash never leaves partial data that looks
-//! complete. A new database loads the `dump.rdb` or the append-only files in its directory; a replica loads its master's snapshot.
+//! complete. A new database loads the `dump.rdb` or the append-only files in its directory; a replica loads
+//! its master's snapshot.
 //!
 //! ```text
 //! a. the file is complete and durable                    crash: the keys are unchanged
@@ -205,7 +206,8 @@ pub fn fill(
     fill_at(backend, (dir, name), None, (now, expired), progress, note)
 }
 
-/// As [`fill`], for a master's dump. Its `position` is stored from step b on, so that a repeated load knows it.
+/// As [`fill`], for a master's dump. Its `position` is stored from step b on, so that a repeated load knows
+/// it.
 pub(crate) fn fill_at(
     backend: Arc<dyn Backend>,
     (dir, name): (&Path, &str),

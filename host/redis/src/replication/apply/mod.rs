@@ -273,8 +273,8 @@ impl Master {
         }
     }
 
-    /// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full
-    /// sync.
+    /// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a
+    /// full sync.
     fn reject(&self, server: &mut Server, command: &str, fail: &Fail) -> String {
         if self.is_file {
             return format!("cannot apply {command}: {}", fail.line());

@@ -1,5 +1,5 @@
-//! Work that an [I/O thread](super::net::io) does ahead of the connection thread: it runs read-only commands, and
-//! for a write it brings the old rows into the cache and compresses large values.
+//! Work that an [I/O thread](super::net::io) does ahead of the connection thread: it runs read-only commands,
+//! and for a write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
 //! framer    parses the requests in a connection's input

@@ -1,7 +1,7 @@
 //! Decides which assignments apply. A later [`Source`] overrides an earlier one, with these additions:
 //!
-//! 1. `work_dir` and the Redis setting `dir` both name the database. `work_dir` wins only from a later file of
-//!    `--config`, so that an options file that many servers share cannot move one of them.
+//! 1. `work_dir` and the Redis setting `dir` both name the database. `work_dir` wins only from a later file
+//!    of `--config`, so that an options file that many servers share cannot move one of them.
 //! 2. `--sync` overrides the option `sync_writes`.
 //! 3. A later TOML file also replaces the keys of an earlier one that would undo its own: see `redis`.
 
@@ -30,7 +30,8 @@ impl Entry<'_> {
         }
     }
 
-    /// Whether `earlier` does not apply at all. Most assignments need no such rule: they are applied in order.
+    /// Whether `earlier` does not apply at all. Most assignments need no such rule: they are applied in
+    /// order.
     fn replaces(self, earlier: Self) -> bool {
         match (&self.assignment.value, &earlier.assignment.value) {
             (Value::NodeFlag(_), Value::NodeFlag(_)) => self.assignment.name == earlier.assignment.name,

@@ -88,7 +88,8 @@ fn a_master_whose_request_got_no_reply_takes_no_writes_until_an_abort() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     force_switch(&mut master, listener.local_addr().unwrap().port());
 
-    // Each connection ends once the request has arrived. The second one shows that the master has not given up.
+    // Each connection ends once the request has arrived. The second one shows that the master has not given
+    // up.
     for stream in listener.incoming().take(2) {
         let mut peer = Client::over(stream.unwrap());
         while !peer.reply().ends_with(" FAILOVER]") {

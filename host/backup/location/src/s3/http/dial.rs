@@ -182,7 +182,8 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(ServerCertVerified::assertion())
     }
 
-    // A certificate that nobody checks may also be one that cannot be parsed, so its signatures prove nothing.
+    // A certificate that nobody checks may also be one that cannot be parsed, so its signatures prove
+    // nothing.
     fn verify_tls12_signature(
         &self,
         _: &[u8],

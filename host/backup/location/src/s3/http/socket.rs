@@ -56,8 +56,8 @@ pub(super) struct Socket {
 
 impl Socket {
     pub(super) fn new(stream: TcpStream, activity: Arc<Activity>) -> Self {
-        // Otherwise the kernel accepts megabytes at once, and their progress is invisible. The option does not
-        // limit the bytes in flight. Without it, a slow upload relies on its longer timeout.
+        // Otherwise the kernel accepts megabytes at once, and their progress is invisible. The option does
+        // not limit the bytes in flight. Without it, a slow upload relies on its longer timeout.
         #[cfg(any(target_os = "android", target_os = "linux"))]
         if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(64 << 10) {
             tracing::debug!(target: super::LOG_TARGET, %error, "cannot limit the unsent bytes of a socket");

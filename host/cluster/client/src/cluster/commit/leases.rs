@@ -24,8 +24,8 @@ impl<N: Net> Cluster<N> {
     ///
     /// `id` is a timestamp that the caller owns, and gives the lease its age: keep it across the attempts of
     /// one task. The call waits for overlapping leases with a lower id. Then take a fresh snapshot, pass `id`
-    /// to [`Txn::use_lease`](crate::cluster::Txn::use_lease), and call [`Cluster::release_ranges`] after the last
-    /// attempt. A region grants no lease of more than 64 ranges, or whose keys exceed 16 KiB.
+    /// to [`Txn::use_lease`](crate::cluster::Txn::use_lease), and call [`Cluster::release_ranges`] after the
+    /// last attempt. A region grants no lease of more than 64 ranges, or whose keys exceed 16 KiB.
     ///
     /// # Errors
     /// Fails if the token may not write the ranges, or a region is unavailable or leased until the deadline.

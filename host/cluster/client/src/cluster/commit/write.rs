@@ -1,6 +1,7 @@
 //! The write path: one-phase commit if one region holds all keys, otherwise two-phase commit.
 //!
-//! [`Cluster::write`] uses it for blind writes, and [`crate::cluster::Txn`] for writes that depend on a snapshot.
+//! [`Cluster::write`] uses it for blind writes, and [`crate::cluster::Txn`] for writes that depend on a
+//! snapshot.
 //!
 //! 1. A write is identified by its start timestamp, and its status is recorded under the primary key.
 //!    Resending it after a lost response is therefore idempotent.

@@ -1,5 +1,5 @@
-//! The store's part in region merges, which involve two of its replicas. `group/placement/merge.rs` describes the
-//! protocol.
+//! The store's part in region merges, which involve two of its replicas. `group/placement/merge.rs` describes
+//! the protocol.
 //!
 //! The right-hand (source) replica is removed in one of three ways:
 //!

@@ -76,8 +76,8 @@ impl Keyspace {
         self.budget.note_value(self.txn.changes().largest_value());
         let mut bytes = self.txn.memory() + self.counted.update(&self.effects);
 
-        // A command that works without replicas must work with them. Beyond an allowance of their own, they get a
-        // full sync instead.
+        // A command that works without replicas must work with them. Beyond an allowance of their own, they
+        // get a full sync instead.
         match self.budget.stream_bytes_max() {
             None => bytes += self.counted.stream_bytes,
             Some(bytes_max) if self.counted.stream_bytes > bytes_max => {
