@@ -36,7 +36,7 @@ pub struct Replay<'p> {
     server: Server,
     progress: &'p Progress,
     replayed: Replayed,
-    /// The setting `aof-load-truncated`.
+    /// Whether a file that ends in an incomplete command may still be loaded (`aof-load-truncated`).
     allows_cut: bool,
     /// The bytes of the files before the current one.
     bytes_before: u64,

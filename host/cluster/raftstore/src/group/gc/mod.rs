@@ -67,7 +67,8 @@ pub(super) struct GcState {
     pub written: Option<u64>,
     /// Whether the safe point has advanced since the last GC pass began.
     is_due: bool,
-    /// The current pass, between two pages. It is `None` while the background scan behind `scan` owns it.
+    /// The current pass, between two pages. It is `None` when no pass runs, and while the background scan
+    /// behind `scan` owns it.
     pass: Option<GcPass>,
     scan: Option<Slot<GcPage>>,
     /// How many times the deletes of a page are doubled.
