@@ -19,7 +19,7 @@
 //!
 //! # Limits
 //!
-//! `docs/guarantees.md` and `docs/limits.md` list them.
+//! `docs/reference/guarantees.md` and `docs/reference/limits.md` list them.
 //!
 //! # Memory
 //!
@@ -38,8 +38,8 @@
 //! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more
 //!   than a quarter. The reply to a write does not count while it is being read.
 //!
-//! Tables that only some workloads fill can each add a share of the memory budget. `docs/limits.md` lists
-//! them.
+//! Tables that only some workloads fill can each add a share of the memory budget. `docs/reference/limits.md`
+//! lists them.
 //!
 //! # Cancellation
 //!

@@ -35,12 +35,15 @@ const FOREIGN: [&str; 12] = [
 ];
 
 fn pages() -> BTreeMap<String, String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let docs = fs::read_dir(root.join("docs")).expect("docs").map(|entry| entry.expect("an entry").path());
-    docs.chain([root.join("README.md")])
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    [docs.clone(), docs.join("reference")]
+        .into_iter()
+        .flat_map(|folder| fs::read_dir(folder).expect("a folder of the manual"))
+        .map(|entry| entry.expect("an entry").path())
+        .chain([docs.join("../README.md")])
         .filter(|path| path.extension().is_some_and(|ext| ext == "md"))
         .map(|path| {
-            let name = path.file_name().expect("a name").to_string_lossy().into_owned();
+            let name = path.strip_prefix(&docs).expect("a path from docs").to_string_lossy().into_owned();
             (name, fs::read_to_string(&path).expect("a page"))
         })
         .collect()

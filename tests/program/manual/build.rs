@@ -9,8 +9,9 @@ use std::{env, fs};
 
 fn main() {
     let root = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("Cargo sets it")).join("../../..");
-    let mut pages: Vec<PathBuf> = fs::read_dir(root.join("docs"))
-        .expect("docs")
+    let mut pages: Vec<PathBuf> = ["docs", "docs/reference"]
+        .into_iter()
+        .flat_map(|folder| fs::read_dir(root.join(folder)).expect(folder))
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|ext| ext == "md"))
         .collect();

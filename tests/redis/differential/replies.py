@@ -1,7 +1,7 @@
 """Decides whether two replies to a command agree.
 
 Replies must be equal, error messages and RESP types included, except in what Redis leaves unspecified (order, clock
-readings) and in what docs/redis-differences.md and docs/redis-compatibility.md list.
+readings) and in what docs/reference/redis-differences.md and docs/reference/redis-compatibility.md list.
 """
 
 import re

@@ -1,5 +1,5 @@
-//! Generates the manual's `docs/configuration.md` from the option table, so that the page cannot go out of
-//! date.
+//! Generates the manual's `docs/reference/configuration.md` from the option table, so that the page cannot go
+//! out of date.
 
 use std::fmt::Write;
 
@@ -10,8 +10,8 @@ const HEAD: &str = "\
 # Configuration
 
 These are the options of the storage engine. Each is a field of `nokv::Options` and a key in a TOML file, and may change
-between opens. For server settings, see [Redis server](redis.md) and [Deploy a cluster](deploy.md); for tuning advice, see
-[Operate](operate.md).
+between opens. For server settings, see [Redis server](../redis.md) and [Deploy a cluster](../deploy.md); for tuning advice, see
+[Operate](../operate.md).
 
 `nokv options` lists the current values, with their names in the original NoKV. `nokv options --toml` prints a complete
 file; load it with `--config FILE` or `Options::from_toml_file`. The only environment variable is
@@ -19,7 +19,7 @@ file; load it with `--config FILE` or `Options::from_toml_file`. The only enviro
 listener, the file system, `background_threads` and `seed` can only be set in code.
 
 A node's file takes these keys too. A server sizes the memtables and caches that you do not set by its
-[memory budget](operate.md#memory), so they can differ from the defaults below.
+[memory budget](../operate.md#memory), so they can differ from the defaults below.
 
 - **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MB\"`, `\"1.5GiB\"`. All units are powers of 1024.
 - **duration**: a string with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.

@@ -27,7 +27,7 @@
 //!
 //! # Limits
 //!
-//! `docs/guarantees.md` and `docs/limits.md` list them.
+//! `docs/reference/guarantees.md` and `docs/reference/limits.md` list them.
 #![forbid(unsafe_code)]
 
 mod admission;

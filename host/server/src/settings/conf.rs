@@ -94,6 +94,6 @@ pub(super) fn wrong(name: &str, error: ConfError) -> Error {
         Some(_) => format!("\n  {}: {}", place(other), other.what),
     };
     let others: String = error.others.iter().map(other).collect();
-    let next = "docs/redis-compatibility.md lists the settings; database options belong in a .toml file, named by nokv-options or another --config";
+    let next = "docs/reference/redis-compatibility.md lists the settings; database options belong in a .toml file, named by nokv-options or another --config";
     Error::new(&*error.what, place(&error), format!("{next}{others}"))
 }

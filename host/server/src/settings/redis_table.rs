@@ -12,7 +12,7 @@ use crate::{Error, Result};
 /// The lines of `redis.conf` that are not settings, and may be repeated.
 const DIRECTIVES: [&str; 3] = ["include", "rename-command", "user"];
 
-const NEXT: &str = "docs/redis-compatibility.md lists the Redis settings";
+const NEXT: &str = "docs/reference/redis-compatibility.md lists the Redis settings";
 
 pub(super) fn read<'a>(
     file: &Text<'a>,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 #[test]
 fn the_options_page_matches_the_option_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let page = nokv_db::options_page();
     if std::env::var_os("NOKV_BLESS").is_some() {
         std::fs::write(&path, &page).unwrap();
@@ -12,7 +12,7 @@ fn the_options_page_matches_the_option_table() {
     let stored = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         stored == page,
-        "docs/configuration.md does not match the option table: run this test with NOKV_BLESS=1"
+        "docs/reference/configuration.md does not match the option table: run this test with NOKV_BLESS=1"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Checks the commands and settings in `docs/redis-compatibility.md` against the server.
+//! Checks the commands and settings in `docs/reference/redis-compatibility.md` against the server.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,7 +7,7 @@ use nokv_redis::Config;
 use nokv_redis::commands::Table;
 use nokv_redis::settings::SETTINGS;
 
-const PAGE: &str = "docs/redis-compatibility.md";
+const PAGE: &str = "docs/reference/redis-compatibility.md";
 
 fn page() -> (std::path::PathBuf, String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);

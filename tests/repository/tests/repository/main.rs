@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod compat;
+mod links;
 mod parity;
 mod stacks;
 mod unsafe_page;

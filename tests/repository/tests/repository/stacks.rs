@@ -51,7 +51,7 @@ fn a_stack_does_not_build_those_above_it() {
 #[test]
 #[ignore = "long: .ci/run runs it"]
 fn the_documented_package_graph_is_the_real_one() {
-    let page = read(&root().join("docs/internals.md"));
+    let page = read(&root().join("docs/reference/internals.md"));
     let block = page.split("<!-- package-graph -->\n```text\n").nth(1).unwrap().split("```").next().unwrap();
     // Each package stands above those that it uses.
     let mut reached = BTreeMap::<&str, BTreeSet<&str>>::new();

@@ -174,6 +174,11 @@ fn dependencies(folder: &str) -> Vec<(String, bool)> {
 
 /// All Rust files below a folder, paths from the root; build output and hidden entries left out.
 pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
+    files(folder, "rs")
+}
+
+/// The files with this extension below `folder`, outside hidden folders and build output.
+pub(crate) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![folder.to_owned()];
     while let Some(dir) = open.pop() {
@@ -184,10 +189,10 @@ pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
                 continue;
             }
             if path.is_dir() {
-                if !path.ends_with("target") {
+                if !path.ends_with("target") && !path.ends_with("node_modules") {
                     open.push(path);
                 }
-            } else if path.extension().is_some_and(|e| e == "rs") {
+            } else if path.extension().is_some_and(|e| e == extension) {
                 found.push(path);
             }
         }
@@ -422,10 +427,7 @@ fn every_declared_dependency_is_used() {
         let mut docs: Vec<String> = rust_files(&base.join("src")).iter().map(|f| read(f)).collect();
         // This package compiles the examples of the manual.
         if *folder == "tests/program/manual" {
-            let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-            docs.extend(
-                pages.filter(|page| page.extension().is_some_and(|ext| ext == "md")).map(|page| read(&page)),
-            );
+            docs.extend(files(&root().join("docs"), "md").iter().map(|page| read(page)));
         }
         for (name, only_tests) in dependencies(folder) {
             let in_sources = sources.iter().any(|code| names_crate(code, &name));
