@@ -2,14 +2,15 @@
 //! the API.
 //!
 //! ```text
-//! plan      decides what can be restored and what can be pruned, for both kinds
-//! files     writes and reads whole files, for both kinds
-//! format    the names and contents of an embedded database's backup
-//! catalog   lists and verifies it
-//! hosts     says who wrote which of its moments
-//! restore   turns it into a database
-//! prune     removes what is older than the retention period
-//! writer    follows an open database
+//! plan        decides what can be restored and what can be pruned, for both kinds
+//! files       writes and reads whole files, for both kinds
+//! format      the names and contents of an embedded database's backup
+//! catalog     lists and verifies it
+//! hosts       says who wrote which of its moments
+//! restore     turns it into a database
+//! prune       removes what is older than the retention period
+//! writer      follows an open database
+//! checkpoint  uploads and downloads a single copy of one
 //! ```
 //! A *base* is a copy of the database's files. A *history* is a chain of change files from one log, with its
 //! bases. No restore uses changes and a base of different histories, so it does not matter what happened to
@@ -17,6 +18,8 @@
 #![forbid(unsafe_code)]
 
 mod catalog;
+#[doc(hidden)]
+pub mod checkpoint;
 #[doc(hidden)]
 pub mod files;
 mod format;

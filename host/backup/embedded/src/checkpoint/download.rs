@@ -63,7 +63,7 @@ fn check_target(fs: &impl Vfs, dir: &str, marker: &str) -> Result<()> {
 }
 
 /// `progress` receives the bytes done and their total. Returns the number of bytes that had to be fetched.
-pub(super) fn download(
+pub fn download(
     (source, from): (&impl Vfs, &str),
     (target, to): (&impl Vfs, &str),
     progress: &mut dyn FnMut(u64, u64),

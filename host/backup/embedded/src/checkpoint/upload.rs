@@ -16,7 +16,7 @@ use super::manifest::{File, Manifest, NAME, PIECE, hash, pieces};
 const LOCK: &str = "LOCK";
 
 /// Fails if `dir` holds anything but an unfinished upload. Returns the names of that upload's pieces.
-pub(super) fn check_unused(fs: &impl Vfs, dir: &str) -> Result<HashSet<String>> {
+pub fn check_unused(fs: &impl Vfs, dir: &str) -> Result<HashSet<String>> {
     let entries = match fs.list(dir) {
         Err(error) if error.kind == IoErrorKind::NotFound => Vec::new(),
         entries => entries.map_err(|e| Error::io("list", dir, e))?,
@@ -54,7 +54,7 @@ fn list_files(fs: &impl Vfs, root: &str) -> Result<Manifest> {
 
 /// The target must show a file only once it is whole, as an object store does. `progress` receives the bytes
 /// done and their total. Returns the number of bytes that had to be sent.
-pub(super) fn upload(
+pub fn upload(
     (source, from): (&impl Vfs, &str),
     (target, to): (&impl Vfs, &str),
     progress: &mut dyn FnMut(u64, u64),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nokv_archive::checkpoint;
 use nokv_db::Error;
 use serde_json::json;
 
@@ -11,12 +12,6 @@ use crate::output::progress::{Progress, Unit};
 use crate::session::Session;
 use crate::store::location::{Location, location_failure, open_location};
 use crate::store::{Access, Backend, Failure, Result, Store};
-
-mod download;
-mod manifest;
-#[cfg(test)]
-mod tests;
-mod upload;
 
 fn failure(location: &Location, address: &str, error: &Error) -> Failure {
     location_failure(location, error).unwrap_or_else(|| match error {
@@ -32,7 +27,7 @@ impl<B: Backend> Session<'_, B> {
         let address = crate::store::db::text_of(to)?;
         let location = open_location(address, None)?;
         let fail = |error| failure(&location, address, &error);
-        upload::check_unused(&location, address).map_err(fail)?;
+        checkpoint::check_unused(&location, address).map_err(fail)?;
 
         // The open database keeps other runs away from the temporary directory.
         let store = self.open(dir, Access::Write)?;
@@ -64,7 +59,7 @@ impl<B: Backend> Session<'_, B> {
             let mut meter = Meter::new("uploaded", Unit::Bytes);
             let progress = &mut |done, total| meter.at(done, Some(total));
             let from = (&nokv_db::StdFs::new(), crate::store::db::text_of(&temporary)?);
-            let sent = upload::upload(from, (&location, address), progress).map_err(fail)?;
+            let sent = checkpoint::upload(from, (&location, address), progress).map_err(fail)?;
             Ok(json!({"to": address, "seq": summary["seq"], "bytes": meter.finish(), "transferred_bytes": sent}))
         });
 
@@ -79,7 +74,7 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn restore_checkpoint(&mut self, location: &Location, address: &str, dir: &str) -> Result<()> {
         let mut meter = Meter::new("downloaded", Unit::Bytes);
         let progress = &mut |done, total| meter.at(done, Some(total));
-        let received = download::download((location, address), (&nokv_db::StdFs::private(), dir), progress)
+        let received = checkpoint::download((location, address), (&nokv_db::StdFs::private(), dir), progress)
             .map_err(|error| failure(location, address, &error))?;
         self.answer(
             &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),
