@@ -9,10 +9,14 @@
 //! | `listener`, `host` | the sockets of all Redis servers, and the name under which a gateway is listed |
 //! | `memory`, `backup`, `monitor` | the memory budget, the continuous backup, metrics and health |
 //! | `role` | a standalone server's role and master, for the status page |
+//! | `certs` | the certificate authority that secures the servers |
 //! | `directory` | what a directory holds |
 
 #[doc(hidden)]
 pub mod backup;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod certs;
 #[doc(hidden)]
 pub mod directory;
 #[cfg(all(feature = "cluster", feature = "redis"))]

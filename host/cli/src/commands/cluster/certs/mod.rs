@@ -12,12 +12,6 @@ use super::{ClusterArgs, ClusterCommand};
 use crate::args::Command;
 
 #[cfg(feature = "tls")]
-mod authority;
-#[cfg(feature = "tls")]
-mod directory;
-#[cfg(feature = "tls")]
-mod revoke;
-#[cfg(feature = "tls")]
 mod run;
 
 const DAY_SECONDS: u64 = 86_400;

@@ -4,12 +4,10 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use nokv_net::internal::x509::Certificate;
+use nokv_server::certs::{Authority, CA, Directory, Entry, REDIS_CA, REKEYED, Role, revoke};
 use serde_json::{Value as Json, json};
 
 use super::CertsArgs;
-use super::authority::{Authority, CA, Entry, REDIS_CA, REKEYED, Role};
-use super::directory::Directory;
-use super::revoke::revoke;
 use crate::args::moment::date;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};

@@ -24,24 +24,24 @@ use rcgen::{
     IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
 };
 
-use super::DAY_SECONDS;
 use super::directory::Directory;
-use crate::store::{Failure, Result};
+use crate::{Error, Result};
 
 /// The name of the pair of files of the cluster's CA.
-pub(super) const CA: &str = "ca";
+pub const CA: &str = "ca";
 /// The same for the CA of applications, which only Redis ports trust.
-pub(super) const REDIS_CA: &str = "redis-ca";
+pub const REDIS_CA: &str = "redis-ca";
 /// The action for a certificate that was reissued with another key.
-pub(super) const REKEYED: &str = "rekeyed";
+pub const REKEYED: &str = "rekeyed";
 /// The names in every node certificate. The first identifies a node to its cluster.
 const NODE_HOSTS: [&str; 4] = ["nokv-store", "localhost", "127.0.0.1", "::1"];
+const DAY_SECONDS: u64 = 86_400;
 const CA_LIFETIME_MIN: Duration = Duration::from_secs(7305 * DAY_SECONDS);
 /// Certificates start this long before their creation, so that a machine whose clock is behind accepts them.
 const BACKDATE_SECONDS: u64 = DAY_SECONDS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub enum Role {
     Ca,
     Node,
     Client,
@@ -60,7 +60,7 @@ impl Role {
 }
 
 /// A certificate in the directory, and what this run did to it.
-pub(super) struct Entry {
+pub struct Entry {
     pub name: String,
     pub role: Role,
     /// `created`, `renewed`, `kept` or [`REKEYED`].
@@ -70,7 +70,7 @@ pub(super) struct Entry {
     pub hosts: Vec<String>,
 }
 
-pub(super) struct Authority<'a> {
+pub struct Authority<'a> {
     /// [`CA`] or [`REDIS_CA`].
     pub name: &'static str,
     directory: &'a Directory,
@@ -85,8 +85,8 @@ fn from_now(duration: Duration) -> u64 {
     (SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + duration).as_secs()
 }
 
-fn cannot_issue(error: impl std::fmt::Display) -> Failure {
-    Failure::new(format!("cannot issue a certificate ({error})"), "nokv cluster certs", "")
+fn cannot_issue(error: impl std::fmt::Display) -> Error {
+    Error::new(format!("cannot issue a certificate ({error})"), "nokv cluster certs", "")
 }
 
 /// Returns the parameters that all certificates share.
@@ -140,7 +140,7 @@ impl<'a> Authority<'a> {
     /// Loads the CA `name`, or creates one that lasts for at least `lifetime`.
     pub fn open(directory: &'a Directory, name: &'static str, lifetime: Duration) -> Result<(Self, Entry)> {
         let refuse = |what: &str, next: &str| {
-            Failure::new(what, directory.certificate_path(name).display().to_string(), next)
+            Error::new(what, directory.certificate_path(name).display().to_string(), next)
         };
         let start_over = "use a new directory, which gets a new CA";
         let (certificates, key, action) = match (directory.certificates(name)?, directory.key(name)?) {
@@ -225,7 +225,7 @@ impl<'a> Authority<'a> {
             None => format!("this file was not issued by the directory's CA, {}.pem", self.name),
         };
         let path = self.directory.certificate_path(name).display().to_string();
-        Err(Failure::new(what, path, "choose another name, or move it and its key out of the directory"))
+        Err(Error::new(what, path, "choose another name, or move it and its key out of the directory"))
     }
 
     /// Returns whether `NAME.key` is the key of a revoked certificate.
@@ -296,7 +296,7 @@ impl<'a> Authority<'a> {
         let old = self.existing(name, role)?;
         if self.has_revoked_key(name)? {
             let path = self.directory.key_path(name).display().to_string();
-            return Err(Failure::new(
+            return Err(Error::new(
                 "this key is revoked",
                 path,
                 "delete it to get a new one, or choose another name",

@@ -15,19 +15,19 @@ use nokv_net::internal::x509::Certificate;
 use rcgen::KeyPair;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::store::{Failure, Result};
+use crate::{Error, Result};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const TEMPORARY: &str = ".nokv-certs.tmp";
 
-pub(super) struct Directory {
+pub struct Directory {
     path: PathBuf,
     handle: File,
 }
 
-fn failure(path: &Path, error: &io::Error) -> Failure {
+fn failure(path: &Path, error: &io::Error) -> Error {
     let next = "check the path, its permissions and the free disk space";
-    Failure::new(error.to_string(), path.display().to_string(), next)
+    Error::new(error.to_string(), path.display().to_string(), next)
 }
 
 impl Directory {
@@ -115,7 +115,7 @@ impl Directory {
         KeyPair::from_pem(&String::from_utf8_lossy(&text)).map(Some).map_err(|_| {
             let what = "the file is not an unencrypted PKCS#8 key of type P-256, P-384, Ed25519 or RSA (2048 to 4096 bits)";
             let next = "convert it with openssl pkey -in OLD -out NEW, or use a new directory";
-            Failure::new(what, path.display().to_string(), next)
+            Error::new(what, path.display().to_string(), next)
         })
     }
 
@@ -153,7 +153,7 @@ impl Directory {
 pub(super) fn certificates_in(path: &Path) -> Result<Option<Vec<Certificate>>> {
     let Some(text) = read(path)? else { return Ok(None) };
     Certificate::all_from_pem(&text).map(Some).ok_or_else(|| {
-        Failure::new("the file is malformed", path.display().to_string(), "move it out of the directory")
+        Error::new("the file is malformed", path.display().to_string(), "move it out of the directory")
     })
 }
 

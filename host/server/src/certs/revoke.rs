@@ -9,7 +9,7 @@ use nokv_net::internal::x509::Certificate;
 
 use super::authority::Authority;
 use super::directory::{Directory, certificates_in};
-use crate::store::{Failure, Result};
+use crate::{Error, Result};
 
 /// Returns the certificates of `target`, which is a name in the directory or the path of a file.
 fn select(directory: &Directory, target: &str) -> Result<Vec<Certificate>> {
@@ -21,13 +21,13 @@ fn select(directory: &Directory, target: &str) -> Result<Vec<Certificate>> {
     if selected.is_empty() {
         let next =
             "pass the NAME of NAME.pem in the directory, or a certificate file; a CA cannot be revoked";
-        return Err(Failure::new("there is no such node, client or application certificate", target, next));
+        return Err(Error::new("there is no such node, client or application certificate", target, next));
     }
     Ok(selected)
 }
 
 /// Revokes `targets`, or nothing if one is wrong. Returns the names of the CAs whose files have their lists.
-pub(super) fn revoke(
+pub fn revoke(
     directory: &Directory,
     authorities: &[&Authority<'_>],
     targets: &[String],
@@ -37,7 +37,7 @@ pub(super) fn revoke(
         for certificate in select(directory, target)? {
             if !authorities.iter().any(|authority| authority.has_issued(&certificate)) {
                 let next = "run the command in the directory of the CA that issued it";
-                return Err(Failure::new(
+                return Err(Error::new(
                     "no CA of this directory issued the certificate",
                     target.as_str(),
                     next,
