@@ -30,11 +30,11 @@ pub(super) use self::watch::Watch;
 mod cancel;
 mod ledger;
 mod memory;
-#[cfg(test)]
-mod model;
 mod pool;
 mod reservation;
 mod stall;
+#[cfg(test)]
+mod tests;
 mod wait;
 mod watch;
 
