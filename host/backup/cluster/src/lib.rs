@@ -6,6 +6,7 @@
 //! segment            a file of the stored change feed
 //! follow, archive    write and read the stored change feed
 //! catalog, prune     what can be restored, and what can be removed
+//! schedule           when a policy asks for a backup or a prune
 //! export, promote    from a cluster to an embedded database, and back
 //! recover            from the directories of stopped nodes to a backup
 //! families           maps column families to the cluster's key spaces
@@ -30,6 +31,7 @@ mod promote;
 mod prune;
 mod recover;
 mod restore;
+mod schedule;
 mod segment;
 mod separate;
 mod shift_expiry;
@@ -55,7 +57,6 @@ pub mod internal {
     pub use crate::catalog::Catalog;
     pub use crate::recover::CREATE_SCRATCH_FILE;
     pub use crate::restore::{Wanted, abandon_restore};
-    pub use crate::take::is_damage;
 }
 
 /// A write batch is closed once it reaches this size.

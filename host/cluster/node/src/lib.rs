@@ -10,6 +10,8 @@ compile_error!(
 );
 
 mod compat;
+#[doc(hidden)]
+pub mod erase;
 mod join;
 pub mod local;
 mod node;
@@ -18,6 +20,8 @@ mod resolver;
 mod survey;
 mod tinykv;
 pub mod tokens;
+#[doc(hidden)]
+pub mod ttl_keys;
 
 pub use node::{Node, NodeError, NodeOptions};
 

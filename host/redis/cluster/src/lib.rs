@@ -22,6 +22,7 @@
 //! field_expiry   when hashes with field expiries may be stored
 //! packing        when small collections may be stored in one row
 //! admission      the limits and version rules for promotion, restore and import
+//! overwrite      plain writes to keys that may hold Redis data
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
 //!
@@ -51,6 +52,8 @@ mod late_regions;
 mod layout;
 mod loader;
 mod messages;
+#[doc(hidden)]
+pub mod overwrite;
 mod packing;
 mod reader;
 mod region;

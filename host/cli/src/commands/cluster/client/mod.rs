@@ -1,6 +1,5 @@
 //! Runs the commands on records against a cluster.
 
-pub(crate) mod overwrite;
 pub(crate) mod past;
 pub(crate) mod store;
 pub(crate) mod waiting;

@@ -14,10 +14,10 @@ use nokv_metrics::internal::Listener;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_proto::attached::FENCE;
 use nokv_proto::v1::Purpose;
+use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
-use super::overwrite;
 use super::past::Past;
 use super::waiting::Waiting;
 use crate::args::moment::Moment;

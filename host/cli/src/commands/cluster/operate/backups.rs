@@ -177,8 +177,11 @@ impl<B: Backend> Session<'_, B> {
         }
 
         let past = args.at.map(|at| Past::pin(client, at, &admin.addresses.join(","))).transpose()?;
-        let is_full =
-            args.full || place.needs_full(client, args.policy()).map_err(|error| place.fail(&error))?;
+        let is_full = args.full
+            || place
+                .backups
+                .needs_full(client, args.policy(), now_unix_ms())
+                .map_err(|error| place.fail(&error))?;
         let taken = counted("rows", |progress| match &past {
             Some(past) => place.backups.take_at(client, past.at, is_full, progress),
             None if is_full => place.backups.take_full(client, progress),
@@ -331,7 +334,7 @@ impl<B: Backend> Session<'_, B> {
         if let Some(ms) = retention.map(millis_of) {
             self.note(&retention_note(ms))?;
             let pruned = counted("verified", |progress| {
-                backups.prune(place.trusted_cutoff_ms(now_unix_ms(), ms)?, true, progress)
+                backups.prune(backups.trusted_cutoff_ms(now_unix_ms(), ms)?, true, progress)
             });
             add_pruned(&mut text, &mut json, pruned.map_err(fail)?, true);
         }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use nokv_backup::{BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use nokv_client::{Span, space};
 use nokv_db::{CfId, Options};
+use nokv_node::ttl_keys;
 use nokv_proto::v1::Purpose;
 use serde_json::json;
 
-use super::{Admin, ttl_keys};
+use super::Admin;
 use crate::args::bytes_of;
 use crate::args::moment::Moment;
 use crate::commands::cluster::client::past::Past;

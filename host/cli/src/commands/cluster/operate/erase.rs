@@ -3,13 +3,9 @@
 
 use std::time::Instant;
 
-use nokv_client::space::FIRST_KEY;
-use nokv_client::space::front::{NOTES, SYSTEM};
-use nokv_client::{Bytes, ClusterError, Span, StoreState};
-use nokv_core::engine::prefix_end;
-use nokv_core::formats::redis::SYSTEM_BUILDING;
-use nokv_proto::attached;
-use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress, StoreInfo};
+use nokv_client::{Client, ClusterError, StoreState};
+use nokv_node::erase::Eraser;
+use nokv_proto::v1::{Erase, EraseProgress, StoreInfo};
 use serde_json::json;
 
 use super::{Admin, POLL_INTERVAL};
@@ -18,29 +14,17 @@ use crate::output::progress::{Progress, Unit};
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
 
-/// The notes of gateways are cached scripts, under this prefix, and the positions of scan cursors.
-const SCRIPT_NOTES: &[u8] = b"script/";
-const CURSORS_AT_ONCE: u32 = 256;
+impl Eraser for Admin {
+    type Error = Failure;
 
-/// Whether the regions together have all keys.
-fn cover_all_keys(collected: &[CollectedRegion]) -> bool {
-    let mut ranges: Vec<_> = collected.iter().flat_map(|of| &of.region).map(|r| (&r.start, &r.end)).collect();
-    ranges.sort_unstable();
-    let mut covered: Bytes = FIRST_KEY;
-    for (start, end) in ranges {
-        if *start > covered {
-            return false;
-        }
-        if end.is_empty() {
-            return true;
-        }
-        covered = covered.max(end.clone());
+    fn client(&self) -> &Client {
+        &self.client
     }
-    false
-}
 
-impl Admin {
-    /// Sleeps, or fails with `what` at the deadline.
+    fn wait<T>(&self, request: impl Future<Output = nokv_client::Result<T>>) -> Result<T> {
+        Self::wait(self, request)
+    }
+
     fn pause(&self, what: &str) -> Result<()> {
         if Instant::now() >= self.until {
             let next = "deleted data may remain: run the command again, with a longer --timeout";
@@ -54,7 +38,6 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns `None` if the store does not answer now.
     fn ask_to_erase(&self, store: &StoreInfo, erase: Erase) -> Result<Option<EraseProgress>> {
         match self.client.wait(self.client.cluster().erase(&store.address, erase)) {
             Ok(progress) => Ok(Some(progress)),
@@ -63,92 +46,6 @@ impl Admin {
                 Err(Failure::new(error.to_string(), store.address.clone(), "upgrade all nodes"))
             }
             Err(error) => Err(self.fail(&error)),
-        }
-    }
-
-    /// A gateway deletes the elements of a large collection after its key. Waits for those of earlier
-    /// commands.
-    fn await_sweeps(&self) -> Result<()> {
-        let cluster = self.client.cluster();
-        let began = self.wait(cluster.timestamps(1))?;
-        let mut rest = Some(Span { keys_only: true, ..SYSTEM.span(SYSTEM_BUILDING, &[], None) });
-        while let Some(span) = &rest {
-            let page = self.wait(cluster.scan(0, span, 0))?;
-            if page.pairs.iter().flat_map(|pair| &pair.value).any(|record| record.version <= began) {
-                self.pause(
-                    "a Redis collection is not yet deleted; if its gateway has died, start a gateway",
-                )?;
-            } else {
-                rest = page.rest;
-            }
-        }
-        Ok(())
-    }
-
-    /// A cursor's position is the name of a key or element. A scan whose position is gone searches for it, or
-    /// starts over.
-    fn remove_cursors(&self) -> Result<()> {
-        let cluster = self.client.cluster();
-        let mut rest = Some(Span { keys_only: true, with_expired: true, ..NOTES.span(&[], &[], None) });
-        while let Some(span) = rest {
-            let page = self.wait(cluster.scan(0, &span, CURSORS_AT_ONCE))?;
-            let cursors = page.pairs.into_iter().filter(|pair| !pair.key[1..].starts_with(SCRIPT_NOTES));
-            let deletes = Vec::from_iter(cursors.map(|pair| nokv_client::delete(pair.key)));
-            if !deletes.is_empty() {
-                self.wait(cluster.write(deletes))?;
-            }
-            rest = page.rest;
-        }
-        Ok(())
-    }
-
-    fn has_key_with(&self, prefix: &[u8]) -> Result<bool> {
-        let start = Bytes::copy_from_slice(prefix);
-        let end = prefix_end(prefix).unwrap_or_default().into();
-        let mut rest = Some(Span { start, end, keys_only: true, with_attached: true, ..Span::default() });
-        while let Some(span) = rest {
-            let page = self.wait(self.client.cluster().scan(0, &span, 1))?;
-            if !page.pairs.is_empty() {
-                return Ok(true);
-            }
-            rest = page.rest;
-        }
-        Ok(false)
-    }
-
-    /// The regions whose start is not the beginning of any existing key, so that it may be a deleted name.
-    fn regions_with_stale_start(&self) -> Result<Vec<u64>> {
-        let mut found = Vec::new();
-        let behind = attached::behind(&[]);
-        for region in self.overview()?.0.regions.into_iter().filter_map(|of| of.region) {
-            let name = region.start.strip_suffix(&behind[..]).unwrap_or(&region.start);
-            // The first byte is the key space, and one more names nobody.
-            if name.len() > 2 && !self.has_key_with(name)? {
-                found.push(region.id);
-            }
-        }
-        Ok(found)
-    }
-
-    fn await_collection(&self, stores: &[StoreInfo], up_to: u64) -> Result<Vec<CollectedRegion>> {
-        let progress = Progress::on_stderr("regions", Unit::Steps);
-        let mut collected = Vec::<CollectedRegion>::new();
-        let id = |of: &CollectedRegion| of.region.as_ref().map(|region| (region.id, region.version));
-        loop {
-            for store in stores {
-                let answer = self.ask_to_erase(store, Erase { up_to, collected: Vec::new() })?;
-                collected.extend(answer.into_iter().flat_map(|answer| answer.collected));
-            }
-            // The first report of a region has the lowest index.
-            collected.sort_by_key(id);
-            collected.dedup_by_key(|of| id(of));
-            progress.at(collected.len() as u64, None);
-            if cover_all_keys(&collected) {
-                return Ok(collected);
-            }
-            self.pause(
-                "old versions are not yet collected; an open snapshot or a running backup keeps them",
-            )?;
         }
     }
 }
@@ -181,7 +78,10 @@ impl<B: Backend> Session<'_, B> {
         // The timestamp follows the deletes above, so that their old versions are collected too.
         let up_to = admin.wait(admin.client.cluster().timestamps(1))?;
         self.note("collecting old versions")?;
-        let erase = Erase { up_to, collected: admin.await_collection(&stores, up_to)? };
+        let bar = Progress::on_stderr("regions", Unit::Steps);
+        let collected = admin.await_collection(&stores, up_to, &mut |regions| bar.at(regions, None))?;
+        drop(bar);
+        let erase = Erase { up_to, collected };
 
         for store in &stores {
             self.note(&format!("rewriting the files of node {}", store.id))?;
@@ -227,25 +127,5 @@ impl<B: Backend> Session<'_, B> {
         let erased: Vec<u64> = stores.iter().map(|store| store.id).collect();
         let text = format!("erased deleted data from the files of {}", plural(erased.len() as u64, "node"));
         self.done(text, json!({"stores": erased, "skipped": skipped, "stale_bounds": bounds, "timestamp": up_to.to_string()}))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nokv_proto::v1::Region;
-
-    use super::*;
-
-    #[test]
-    fn regions_cover_all_keys_only_without_a_gap() {
-        let covers = |ranges: &[(&'static str, &'static str)]| {
-            let region = |&(start, end): &(&'static str, &'static str)| CollectedRegion {
-                region: Some(Region { start: start.into(), end: end.into(), ..Region::default() }),
-                index: 0,
-            };
-            cover_all_keys(&ranges.iter().map(region).collect::<Vec<_>>())
-        };
-        assert!(covers(&[("c", ""), ("\x01", "d"), ("a", "b")]));
-        assert!(!covers(&[("\x01", "b"), ("c", "")]) && !covers(&[("\x01", "b")]) && !covers(&[("a", "")]));
     }
 }

@@ -31,7 +31,6 @@ mod removal;
 mod retention;
 mod settings;
 mod status;
-pub(crate) mod ttl_keys;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,9 +1,9 @@
-//! Converts the TTL keys of NoKV 0.7's Redis gateway into expiries.
+//! Converts the TTL keys of the Go original's Redis gateway into expiries.
 //!
 //! ```text
 //! TTL key := "!redis:ttl!" key      its value: Unix seconds u64, big-endian; 0 = never
 //! ```
-//! Used by the command line. One transaction sets the expiry of a key and deletes its TTL key. An
+//! One transaction sets the expiry of a key and deletes its TTL key. An
 //! interruption therefore leaves each key either converted or untouched, and a second run finds only the
 //! untouched keys.
 
@@ -30,7 +30,7 @@ pub struct Report {
     /// TTL keys that were deleted without effect: the data key is missing, is not a string or already has an
     /// expiry, or the time is 0.
     pub unused: u64,
-    /// TTL keys that were kept because their value is not a valid time. The NoKV 0.7 gateway ignores them
+    /// TTL keys that were kept because their value is not a valid time. The Go original ignores them
     /// too.
     pub malformed: u64,
 }

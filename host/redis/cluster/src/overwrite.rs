@@ -16,7 +16,8 @@ use nokv_client::{
 };
 use nokv_core::formats::redis::{self, SYSTEM_BUILDING};
 use nokv_proto::attached;
-use nokv_redis_cluster::rows::{Expiry, elements_of, name_of};
+
+use crate::rows::{Expiry, elements_of, name_of};
 
 /// The maximum number of retries after a transaction conflict.
 const RETRIES_MAX: usize = 100;
