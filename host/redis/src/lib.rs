@@ -43,9 +43,9 @@
 //!
 //! # Cancellation
 //!
-//! `docs/redis.md` has the rule. A wait counts from the second tick that finds it, which is after 0.1 to 0.2
-//! seconds. If over 8 MiB of an upload arrive after its wait, the client was still there, and the wait is
-//! forgotten.
+//! `docs/reference/server.md` has the rule. A wait counts from the second tick that finds it, which is after
+//! 0.1 to 0.2 seconds. If over 8 MiB of an upload arrive after its wait, the client was still there, and the
+//! wait is forgotten.
 //!
 //! After a pause of a second or more, a gateway cancels the requests that it finds on closed connections, and
 //! a standalone server runs them before all others.

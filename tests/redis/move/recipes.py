@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the code blocks of docs/migrate.md against real Redis and Valkey, beside a writer.
+"""Runs the code blocks of docs/migrate.md and docs/reference/migration.md against real servers, beside a writer.
 
     NOKV_TEST_SERVERS=DIR tests/redis/move/recipes.py target/debug/nokv [--recipes sentinel] [--into server]
 
@@ -27,11 +27,13 @@ from move import MASTER_OPTIONS, load_dump, must
 from resp import Client, Error, Failure
 from servers import RedisServer, Servers, free_port, real_program, wait_for
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/migrate.md"
+ROOT = Path(__file__).resolve().parents[3]
+PAGES = [ROOT / "docs/migrate.md", ROOT / "docs/reference/migration.md"]
 
 
 def blocks(heading: str) -> list[str]:
-    section = PAGE.read_text().split(f"\n### {heading}\n")[1].split("\n##")[0]
+    text = "".join(page.read_text() for page in PAGES)
+    section = text.split(f"\n### {heading}\n")[1].split("\n##")[0]
     return re.findall(r"```text\n(.*?)```", section, re.DOTALL)
 
 

@@ -88,8 +88,8 @@ impl Start {
 fn each_row_of_the_manuals_table_overrides_the_rows_above_it() {
     const LOSER: (&str, SyncPolicy, usize) = ("no", SyncPolicy::No, 8192);
     const WINNER: (&str, SyncPolicy, usize) = ("always", SyncPolicy::Always, 16384);
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/redis.md"));
-    let page = page.expect("the manual");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/server.md");
+    let page = std::fs::read_to_string(path).expect("the manual");
     let table = page
         .lines()
         .skip_while(|line| !line.starts_with("| source |"))

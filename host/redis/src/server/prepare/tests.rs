@@ -206,7 +206,7 @@ fn the_comparison_fails_without_any_one_rule() {
 }
 
 impl Target for World {
-    const NAME: &'static str = "embedded";
+    const NAME: &'static str = "standalone";
     const CONSTANT: [u64; 2] = [0; 2];
 
     fn open() -> Self {

@@ -17,7 +17,7 @@ struct Embedded {
 }
 
 impl Target for Embedded {
-    const NAME: &'static str = "embedded";
+    const NAME: &'static str = "standalone";
     /// A scan returns a hash of 500 fields whole.
     const CONSTANT: [u64; 2] = [64 << 10, 2560];
 

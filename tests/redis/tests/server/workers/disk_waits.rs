@@ -43,7 +43,7 @@ fn noise(seed: u64, bytes: u64) -> String {
 }
 
 impl Target for Cold {
-    const NAME: &'static str = "embedded";
+    const NAME: &'static str = "standalone";
     const CONSTANT: [u64; 2] = [0; 2];
 
     fn open() -> Self {
