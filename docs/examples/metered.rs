@@ -1,5 +1,5 @@
-//! A wrapper of any file system that counts the bytes written. `docs/porting.md` checks it and opens a
-//! database on it.
+//! A wrapper of any file system that counts the bytes written. `docs/reference/porting-traits.md` checks it
+//! and opens a database on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

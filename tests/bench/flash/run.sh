@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the figures of the comparison in docs/microcontroller.md, in bytes: flash traffic on a simulated chip, and RAM and
-# code on an emulated Cortex-M4. Takes a few minutes. Needs qemu-system-arm and Rust's target thumbv7em-none-eabihf.
+# Prints the figures of the comparison in docs/reference/flash.md, in bytes: flash traffic on a simulated chip,
+# and RAM and code on an emulated Cortex-M4. Takes a few minutes. Needs qemu-system-arm and Rust's target thumbv7em-none-eabihf.
 #
 #   tests/bench/flash/run.sh [STORE...]    STORE is nokv (Store), nokv-direct (FlashStore), ekv or sequential-storage; all by default
 set -euo pipefail

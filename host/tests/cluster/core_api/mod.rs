@@ -40,7 +40,7 @@ fn keys(iter: impl Iterator<Item = Result<(Vec<u8>, nokv::Value)>>) -> String {
 
 #[test]
 fn the_manuals_program_runs_on_a_directory_and_on_a_cluster() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library.md")).unwrap();
+    let manual = include_str!("../../../../docs/reference/library-api.md");
     let (_, program) = include_str!("program.rs").split_once("\n\n").unwrap();
     assert!(manual.contains(program), "the manual has another program");
     on_both(|db| program::run_hotel(db).unwrap());

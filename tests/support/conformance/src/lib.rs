@@ -1,7 +1,7 @@
 //! Conformance checks for a custom [`Vfs`](nokv_core::Vfs) or [`MemIndex`](nokv_core::MemIndex).
 //!
 //! Each tests what the trait's documentation requires, and then runs the engine on the implementation. Call
-//! them from a test. `docs/porting.md` has complete examples.
+//! them from a test. `docs/porting.md` and `docs/reference/porting-traits.md` have complete examples.
 //!
 //! ```
 //! use nokv_core::Vfs;
