@@ -521,10 +521,12 @@ fn every_metric_in_the_manual_exists() {
     let is_crate = |name: &str| ["nokv_raftstore", "nokv_client", "nokv_redis", "nokv_db"].contains(&name);
     // A name that ends in `_` is a prefix, as in `nokv_cluster_*`.
     let exists = |name: &str| known.iter().any(|k| k == name || name.ends_with('_') && k.starts_with(name));
-    let mentioned = names_in(&read("../docs/monitor.md"));
-    assert!(!mentioned.is_empty(), "docs/monitor.md names no metric");
-    let unknown: Vec<&String> = mentioned.iter().filter(|name| !exists(name) && !is_crate(name)).collect();
-    assert!(unknown.is_empty(), "docs/monitor.md names metrics that do not exist: {unknown:#?}");
+    for page in ["docs/monitor.md", "docs/reference/metrics.md", "docs/reference/troubleshooting.md"] {
+        let mentioned = names_in(&read(&format!("../{page}")));
+        assert!(!mentioned.is_empty(), "{page} names no metric");
+        let unknown: Vec<_> = mentioned.iter().filter(|name| !exists(name) && !is_crate(name)).collect();
+        assert!(unknown.is_empty(), "{page} names metrics that do not exist: {unknown:#?}");
+    }
 }
 
 #[test]
