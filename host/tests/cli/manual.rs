@@ -165,6 +165,10 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
     let (file, _) = file.split_once("```").expect("its end");
     lines.push(format!("cat > node.toml <<'EOF'\n{}EOF", file.replace(MACHINES.0, MACHINES.1)));
     lines.extend(all.iter().flat_map(|(_, lines)| lines).map(|line| line.replace(MACHINES.0, MACHINES.1)));
+    // The page's check only reads, so that a restore can follow. The same login also writes.
+    let check = lines.last().expect("the check").clone();
+    assert!(check.ends_with(" get app:hello"), "{check}");
+    lines.push(check.replace(" get app:hello", " set app:hello world"));
     // Neither port answers a client without a certificate.
     lines.push(format!("redis-cli -h {}1 -p 6380 --tls --cacert certs/ca.pem ping && exit 1", MACHINES.1));
     lines.push("NOKV_CLUSTER_CERT= NOKV_CLUSTER_KEY= nokv get app:hello && exit 1".to_owned());

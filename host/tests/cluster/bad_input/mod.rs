@@ -27,7 +27,7 @@ mod raw;
 const MIB: usize = 1 << 20;
 /// `--client-bytes` of the nodes, and `maxmemory-clients` of the gateways.
 const CLIENT_BYTES: usize = 128 * MIB;
-/// What docs/operate.md ("Memory") allows for those clients, and for the program with a nearly empty
+/// What docs/reference/resources.md allows for those clients, and for the program with a nearly empty
 /// database.
 const PEAK_BYTES_MAX: usize = 2 * CLIENT_BYTES + 128 * MIB;
 /// No generated message names this key.
