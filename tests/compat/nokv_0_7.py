@@ -1,4 +1,4 @@
-"""A client of NoKV 0.7 on a cluster, from the .proto files alone: python nokv_0_7.py PROGRAM.
+"""A client of the Go original on a cluster, from the .proto files alone: python nokv_0_7.py PROGRAM.
 
 It starts `PROGRAM cluster` in a new directory, and needs grpcio-tools.
 """

@@ -42,7 +42,7 @@ pub(crate) struct Session<'a, B> {
     pub err: &'a mut dyn Write,
     pub json: bool,
     pub draw: bool,
-    /// A flag used Go syntax (`-name`), which selects the NoKV 0.7 output format of `nokv regions`.
+    /// A flag used Go syntax (`-name`), which selects the Go original's output of `nokv regions`.
     pub has_go_flags: bool,
     /// The database options loaded from `--config`.
     pub config: Option<Options>,

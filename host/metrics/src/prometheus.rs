@@ -156,7 +156,7 @@ fn scale(path: &str, name: &str) -> f64 {
         return 1.0;
     }
 
-    // These NoKV 0.7 fields are in nanoseconds, although their names have no unit.
+    // These fields of the Go original are in nanoseconds, although their names have no unit.
     let is_implicit_ns = last == "window_slot_duration" || last == "decay_interval";
     if last.ends_with("_ms") {
         1e-3

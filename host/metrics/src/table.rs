@@ -139,7 +139,7 @@ const fn latency(path: &'static str, quantile: &'static str) -> From {
     From { path, suffix: "", label: Some(("quantile", quantile)) }
 }
 
-/// Metrics for the statistics that NoKV 0.7 also has.
+/// Metrics for the statistics that the Go original also has.
 const ORIGINAL: &[Metric] = metrics! {
     Gauge "nokv_entries" "entries" "Entries in SSTables and memtables, including old versions, tombstones and expired entries; not a key count."
 
@@ -297,7 +297,7 @@ const RINGS: &[Metric] = rings! {
     Gauge "nokv_hot_ring_last_decay_timestamp_seconds" "last_decay_unix" "Unix time of the last decay of the hot-key counts; 0 if never."
 };
 
-/// Metrics for the statistics under `engine`, which NoKV 0.7 does not have.
+/// Metrics for the statistics under `engine`, which the Go original does not have.
 const ENGINE: &[Metric] = metrics! {
     Gauge "nokv_offline" "engine.offline" "1 if the statistics were computed from files only, so that counters and latencies are 0."
     Gauge "nokv_seq_published" "engine.seqs.published" "Highest sequence number visible to reads."

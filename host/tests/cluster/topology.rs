@@ -1,4 +1,5 @@
-//! The example topology file starts a cluster: by hand, as users of NoKV 0.7 do it, and through the script.
+//! The example topology file starts a cluster: by hand, as users of the Go original do it, and through the
+//! script.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -91,7 +92,7 @@ impl Site {
         Running(TestProcess::spawn_with_log(&mut self.command(line), path).terminate_on_drop())
     }
 
-    /// Seeds a store and starts it, with the commands that the scripts of NoKV 0.7 use.
+    /// Seeds a store and starts it, with the commands that the scripts of the Go original use.
     fn store(&self, id: usize) -> Running {
         let mut flags = String::new();
         for line in self.ends(0, "nokv-config regions").lines() {

@@ -1,4 +1,5 @@
-//! Accepts Go-style flags (`-addr`, `-json=true`, `-store-id 0x10`) for the commands that NoKV 0.7 also has.
+//! Accepts Go-style flags (`-addr`, `-json=true`, `-store-id 0x10`) for the commands that the Go original
+//! also has.
 
 use std::any::TypeId;
 use std::ffi::OsString;

@@ -225,11 +225,12 @@ Example:
     /// Every flag is also a key of the TOML file of --config, such as redis_addr for --redis-addr. Flags
     /// override the file. SIGTERM stops the node; SIGHUP does not.
     ///
-    /// With --pd-addr or --raft-config, the node starts as in NoKV 0.7: the nodes bootstrap the cluster
-    /// automatically, from the regions in the topology file or those recorded by `nokv config manifest`.
+    /// With --pd-addr or --raft-config, the node starts as in the Go original: the nodes bootstrap the
+    /// cluster automatically, from the regions in the topology file or those recorded by `nokv config
+    /// manifest`.
     Serve(ServeArgs),
 
-    /// Run a node without user data, replacing the PD of NoKV 0.7
+    /// Run a node without user data, replacing the PD of the Go original
     ///
     /// The node holds only a replica of the control region, which stores cluster metadata and issues
     /// timestamps. It joins the cluster of the nodes that name it in --pd-addr. Its directory is --workdir,
@@ -246,7 +247,7 @@ Example:
     /// may not write both its key and its primary key, waits until that transaction ends, even to read.
     Token(crate::commands::cluster::TokenArgs),
 
-    /// Query a NoKV 0.7 topology file
+    /// Query a topology file of the Go original
     ///
     /// Reads the file of --config (default: raft_config.example.json). Meant for scripts that start nodes and
     /// clients from such a file. For database options, see `nokv options`.

@@ -1,5 +1,5 @@
-//! Emulates the other binaries of NoKV 0.7: invoked through a link named `nokv-config` or `nokv-redis`, the
-//! program runs that subcommand.
+//! Emulates the other binaries of the Go original: invoked through a link named `nokv-config` or
+//! `nokv-redis`, the program runs that subcommand.
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -391,7 +391,8 @@ pub trait Store {
     /// Fails on corruption or an I/O error.
     fn regions(&self) -> Result<Json>;
 
-    /// The regions, or the replicas of a node, with the JSON names of NoKV 0.7 if the backend has those.
+    /// The regions, or the replicas of a node, with the JSON names of the Go original if the backend has
+    /// those.
     ///
     /// # Errors
     /// As [`Store::regions`].

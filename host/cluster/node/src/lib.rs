@@ -1,5 +1,5 @@
 //! A complete cluster node. [`Node`] joins the Raft store with what needs a cluster client: joining, lock
-//! resolution and the gRPC services of NoKV 0.7. [`local`] runs a whole cluster on this machine.
+//! resolution and the gRPC services of the Go original. [`local`] runs a whole cluster on this machine.
 //!
 //! Programs use this package as `nokv::cluster`.
 #![forbid(unsafe_code)]

@@ -70,7 +70,7 @@ pub struct NodeOptions {
     pub no_data: bool,
     /// Raft settings, with times in ticks of 50 ms. `None` selects the defaults.
     pub raft: Option<nokv_raftstore::group::raft::RaftOptions>,
-    /// The lowest id that the NoKV 0.7 service `pb.PD` allocates.
+    /// The lowest id that the Go original's service `pb.PD` allocates.
     pub first_id: u64,
     /// Options of the node's storage engine. Options that could make replicas diverge are overridden.
     pub database: Options,

@@ -1,5 +1,5 @@
-//! Connects the clients inside a node (its Redis gateway, lock resolver and NoKV 0.7 services) to the node's
-//! own store, without the network.
+//! Connects the clients inside a node (its Redis gateway, lock resolver and the Go original's services) to
+//! the node's own store, without the network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

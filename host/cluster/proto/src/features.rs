@@ -29,7 +29,7 @@ pub enum Feature {
     ColocatedRows,
     /// Leaders send clock readings, and cluster time may differ from wall time.
     ClockOffset,
-    /// The commit timestamp of a NoKV 0.7 client is a lower bound.
+    /// The commit timestamp of a client of the Go original is a lower bound.
     RaisedCommits,
     /// Timestamps carry the shared-state version, so a change holds at all gateways at once.
     SharedState,

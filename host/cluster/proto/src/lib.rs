@@ -37,7 +37,7 @@ impl std::hash::Hash for v1::RedisCommand {
     }
 }
 
-/// The protocol of NoKV 0.7, served for compatibility with its clients.
+/// The protocol of the Go original, served for compatibility with its clients.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod pb {
     include!("generated/pb.rs");

@@ -2,7 +2,7 @@
 //! line's listing and the manual's configuration page.
 //!
 //! Any option may change between opens. The unit is in the type ([`Duration`]) or the name (`_bytes`). Where
-//! the original NoKV uses a negative number for "off" or "default", 0 is used here.
+//! the Go original uses a negative number for "off" or "default", 0 is used here.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub struct OptionField {
     pub group: &'static str,
     /// The type of the option's value.
     pub kind: OptionKind,
-    /// The option's name in the original NoKV; empty if it has no counterpart there.
+    /// The option's name in the Go original; empty if it has no counterpart there.
     pub original: &'static str,
     /// The option's documentation, line by line.
     pub doc: &'static [&'static str],

@@ -13,7 +13,7 @@ These are the options of the storage engine. Each is a field of `nokv::Options` 
 between opens. For server settings, see [Redis server](../redis.md) and [Deploy a cluster](../deploy.md); for tuning advice, see
 [Operate](../operate.md).
 
-`nokv options` lists the current values, with their names in the original NoKV. `nokv options --toml` prints a complete
+`nokv options` lists the current values, with their names in the Go original. `nokv options --toml` prints a complete
 file; load it with `--config FILE` or `Options::from_toml_file`. The only environment variable is
 [`NOKV_MMAP=0`](guarantees.md#memory-mapped-writes), which turns off all memory maps. The clock, the event
 listener, the file system, `background_threads` and `seed` can only be set in code.
@@ -27,7 +27,7 @@ A node's file takes these keys too. A server sizes the memtables and caches that
 - **count**: a non-negative integer.
 
 An unknown key, a wrong type or unit, or a value out of range is an error that names the option and the line. For a key
-from the original NoKV, the error gives the new name.
+from the Go original, the error gives the new name.
 
 <!-- Generated from host/db/src/options. To update, run the `options_page` test with NOKV_BLESS=1. -->
 ";

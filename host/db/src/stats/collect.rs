@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{Db, HotReport, HotRingReport, Options};
 
-/// Converts to the signed type that the original NoKV's statistics use, saturating at `i64::MAX`.
+/// Converts to the signed type that the Go original's statistics use, saturating at `i64::MAX`.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

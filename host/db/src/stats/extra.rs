@@ -1,4 +1,4 @@
-//! The `engine` object of a [`super::StatsSnapshot`]: statistics that the original NoKV does not have.
+//! The `engine` object of a [`super::StatsSnapshot`]: statistics that the Go original does not have.
 //!
 //! The doc comment of each field is its definition. Sizes are in bytes, and times are in the unit that the
 //! name ends in.
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::hot_key::HotKeyStat;
 use super::snapshot::RingSnapshot;
 
-/// Engine statistics that the original NoKV (the Go implementation) does not have.
+/// Engine statistics that the Go original does not have.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct EngineSnapshot {

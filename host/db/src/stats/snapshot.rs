@@ -1,7 +1,7 @@
 //! The statistics snapshot that [`crate::Db::stats`] returns and that is served as JSON. The doc comment of
 //! each field is its definition.
 //!
-//! 1. JSON field names are exactly those of the original NoKV (the Go implementation). Additions are under
+//! 1. JSON field names are exactly those of the Go original. Additions are under
 //!    `engine`.
 //! 2. A field is omitted only where the original omits it when empty. No number is NaN or infinite.
 //! 3. Deserialisation treats missing fields as 0 and ignores unknown ones, so a tool can read an older or
@@ -55,7 +55,7 @@ pub struct StatsSnapshot {
     pub transport: TransportSnapshot,
     /// The Redis server's counters; 0 if the database serves no Redis clients.
     pub redis: RedisSnapshot,
-    /// Engine statistics that the original NoKV (the Go implementation) does not have.
+    /// Engine statistics that the Go original does not have.
     pub engine: EngineSnapshot,
 }
 
@@ -172,7 +172,7 @@ pub struct ValueLogStatsSnapshot {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHead {
-    /// Always 0. The field exists for compatibility with the original NoKV.
+    /// Always 0. The field exists for compatibility with the Go original.
     #[cfg_attr(not(nokv_lite), serde(rename = "Len"))]
     pub len: u32,
     /// The segment's length in bytes.

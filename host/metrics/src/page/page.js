@@ -467,7 +467,7 @@ function render() {
   const none = empty("No node reports statistics.");
   fill(place("percentiles"), stats.engine ? percentiles(stats.engine.latency) : none);
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
-  // A single server counts in the engine, where a Redis write first reads its key.
+  // A standalone server counts in the engine, where a Redis write first reads its key.
   const countsLookups = redis && !vars["NoKV.Cluster"];
   const hotKeys = stats.engine && (node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot);
   fill(place("hot"), stats.engine ? hot(hotKeys, countsLookups) : none);

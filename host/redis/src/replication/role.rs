@@ -24,7 +24,7 @@ use crate::store::position;
 /// A replica also stores its position after this many bytes without a write, such as those of `PUBLISH`.
 pub(super) const UNSTORED_BYTES_MAX: u64 = 256 << 10;
 
-/// The role of a single server.
+/// The role of a standalone server.
 pub(crate) enum Role {
     Master,
     /// Of the master at this host and port.

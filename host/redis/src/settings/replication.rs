@@ -35,7 +35,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     at_start(
         CLUSTER_ENABLED,
-        "Only `no`. If it is set, a gateway looks like a single server",
+        "Only `no`. If it is set, a gateway looks like a standalone server",
         |_| "no".into(),
         |c, v| only(v, "no").map(|()| keep_as_text(c, CLUSTER_ENABLED, Some("no"))),
     ),

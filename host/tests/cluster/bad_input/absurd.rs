@@ -150,7 +150,7 @@ fn every_absurd_command_is_answered() {
     site.check();
 }
 
-/// A request of NoKV 0.7, and its method.
+/// A request of the Go original, and its method.
 fn old_request(d: &mut Generator) -> (&'static str, Vec<u8>) {
     let region_epoch = d.maybe(|_| pb::RegionEpoch { conf_ver: 1, version: 1 });
     let context = d.maybe(|d| pb::Context {

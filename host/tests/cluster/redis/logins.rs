@@ -177,7 +177,7 @@ impl Site {
         self.last_requirepass[at] = self.requirepass;
         for (name, account) in &mut self.accounts {
             let by_requirepass = (*name == "default").then(|| Line::with(self.requirepass));
-            // A single server remembers nothing but its files.
+            // A standalone server remembers nothing but its files.
             if self.world.is_none() {
                 *account = Account::default();
             }

@@ -23,7 +23,7 @@ fn both_layouts(test: impl Fn(&World, Server)) {
     test(&apart, apart.server());
 }
 
-/// What a client of NoKV 0.7 gets for "hash", and the keys of its scan.
+/// What a client of the Go original gets for "hash", and the keys of its scan.
 fn read_as_0_7(world: &World) -> (String, Vec<nokv_client::Bytes>) {
     let (region, _) = leader(&world.client, &world.addresses, &key("hash"));
     let region_epoch = Some(RegionEpoch { conf_ver: region.members_version, version: region.version });

@@ -1,4 +1,4 @@
-//! A client that behaves like that of NoKV 0.7.
+//! A client that behaves like that of the Go original.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! NoKV 0.7 requests with old timestamps.
+//! The Go original's requests with old timestamps.
 
 use std::time::Duration;
 

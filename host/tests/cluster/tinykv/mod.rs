@@ -1,4 +1,4 @@
-//! Clients of NoKV 0.7 on nodes of this release.
+//! Clients of the Go original on nodes of this release.
 
 use nokv_client::Net;
 use nokv_proto::pb::CheckTxnStatusAction as Action;

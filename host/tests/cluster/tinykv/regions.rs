@@ -1,4 +1,4 @@
-//! The region descriptors that NoKV 0.7 clients receive, and how these clients find the leader.
+//! The region descriptors that the Go original's clients receive, and how these clients find the leader.
 
 use nokv_proto::pb::{
     Context, GetRequest, KvBatchGetRequest, KvGetRequest, KvScanRequest, RegionEpoch, RegionError,

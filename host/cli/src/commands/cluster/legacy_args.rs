@@ -1,5 +1,5 @@
-//! Arguments kept for compatibility with NoKV 0.7: those of `nokv pd`, and the topology and Raft flags of
-//! `nokv serve`.
+//! Arguments kept for compatibility with the Go original: those of `nokv pd`, and the topology and Raft flags
+//! of `nokv serve`.
 //!
 //! Also compiled without the feature `cluster`, because the argument parser needs them.
 
@@ -12,7 +12,7 @@ use super::NodeArgs;
 use super::topology::Scope;
 use crate::args::quantity::size;
 
-const TOPOLOGY: &str = "Topology of NoKV 0.7";
+const TOPOLOGY: &str = "Topology of the Go original";
 const RAFT: &str = "Raft";
 
 /// Flags that locate the node's cluster, in addition to `--pd-addr`.
@@ -80,8 +80,8 @@ pub struct PdArgs {
 
     /// Lowest timestamp that may be issued
     ///
-    /// Timestamps are Unix milliseconds times 2^18, far above the counters of NoKV 0.7. A value in the future
-    /// is rejected.
+    /// Timestamps are Unix milliseconds times 2^18, far above the counters of the Go original. A value in the
+    /// future is rejected.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub ts_start: u64,
 

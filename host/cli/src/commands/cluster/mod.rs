@@ -127,7 +127,7 @@ pub struct ServeArgs {
     #[command(flatten)]
     pub gateway: GatewayArgs,
 
-    /// NoKV 0.7 topology flags.
+    /// The Go original's topology flags.
     #[command(flatten)]
     pub topology: legacy_args::TopologyArgs,
 

@@ -221,7 +221,7 @@ fn no_segments(log: &WalDir) -> Failure {
         format!("this is the directory of a database; its log is in {}", log.dir.join("wal").display())
     } else {
         "give the directory of a walfs log, and --ext if its files have another extension; \
-                  logs of other formats, such as NoKV 0.7's, cannot be read"
+                  logs of other formats, such as the Go original's, cannot be read"
             .to_owned()
     };
     Failure::new(format!("there are no log segments (NNNNNNNNN{})", log.ext), dir.to_string(), next)

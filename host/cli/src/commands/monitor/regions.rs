@@ -1,7 +1,7 @@
 //! `nokv regions`: the regions of a directory.
 //!
 //! Scripts rely on two output formats. A cluster node's directory, or any call with Go-style flags, gets the
-//! text and JSON of NoKV 0.7. Everything else gets the native format.
+//! text and JSON of the Go original. Everything else gets the native format.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn quoted(key: &[u8]) -> String {
     format!("\"{text}\"")
 }
 
-/// Formats a region as one line in the format of NoKV 0.7.
+/// Formats a region as one line in the format of the Go original.
 pub(crate) fn line(region: &RegionMeta) -> String {
     let peers: Vec<String> = region
         .peers
@@ -69,7 +69,7 @@ pub(crate) fn to_json(region: &RegionMeta) -> Json {
     })
 }
 
-/// Converts a region to the JSON format of NoKV 0.7.
+/// Converts a region to the JSON format of the Go original.
 pub(crate) fn to_original_json(region: &RegionMeta) -> Json {
     let key = |key: &[u8]| (!key.is_empty()).then(|| BASE64_STANDARD.encode(key));
     let RegionEpoch { version, conf_version } = region.epoch;

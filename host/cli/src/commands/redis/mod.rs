@@ -65,7 +65,7 @@ pub struct RedisArgs {
     #[arg(long, value_enum, value_name = "WHO")]
     pub tls_auth_clients: Option<AuthClients>,
 
-    /// Serve the cluster described by this NoKV 0.7 topology file
+    /// Serve the cluster described by this topology file of the Go original
     #[arg(long, value_name = "FILE")]
     pub raft_config: Option<PathBuf>,
 

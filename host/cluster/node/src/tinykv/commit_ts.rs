@@ -1,4 +1,4 @@
-//! Chooses the commit timestamp of a NoKV 0.7 transaction.
+//! Chooses the commit timestamp of a transaction of the Go original.
 //!
 //! Snapshot isolation needs a commit timestamp that was issued after the last lock was written. The Go client
 //! fetches its commit timestamp before the prewrite, so the timestamp in a request is only a lower bound.

@@ -106,8 +106,8 @@ impl Control {
         }
     }
 
-    /// Probes a region's peers to find the current leader. NoKV 0.7 clients fail if the first listed peer is
-    /// on a dead store.
+    /// Probes a region's peers to find the current leader. The Go original's clients fail if the first listed
+    /// peer is on a dead store.
     async fn leader(&self, cluster: u64, location: &Location) -> Option<u64> {
         let region = location.region.as_ref()?;
         let command = Some(Command::Get(Get::default()));

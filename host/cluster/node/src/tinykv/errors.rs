@@ -1,4 +1,5 @@
-//! Translates store errors into the region errors, key errors and gRPC statuses that NoKV 0.7 clients expect.
+//! Translates store errors into the region errors, key errors and gRPC statuses that the Go original's
+//! clients expect.
 
 use nokv_client::ClusterError;
 use nokv_client::space::default_key;

@@ -1,4 +1,4 @@
-//! Translates keys and regions between the cluster and NoKV 0.7 clients.
+//! Translates keys and regions between the cluster and the Go original's clients.
 //!
 //! These clients know a single key space: the column family `default`. Regions are clipped to that family,
 //! and a region that holds none of its keys is hidden.

@@ -1,5 +1,5 @@
-//! Routes NoKV 0.7 requests to the node's own store: validates the region epoch, and retries commands after
-//! transient errors.
+//! Routes the Go original's requests to the node's own store: validates the region epoch, and retries
+//! commands after transient errors.
 //!
 //! 1. A request is rejected if its epoch differs from the region's. The store checks the region version again
 //!    when it executes the command.
@@ -133,8 +133,8 @@ impl LocalStore {
         }
     }
 
-    /// Looks up a region that is not on this store. A NoKV 0.7 client's write fails unless the error includes
-    /// its region's descriptor.
+    /// Looks up a region that is not on this store. In the Go original's client, a write fails unless the
+    /// error includes its region's descriptor.
     async fn elsewhere(&self, map: &Map, id: u64) -> Option<RegionMeta> {
         if map.cluster == 0 {
             return None;

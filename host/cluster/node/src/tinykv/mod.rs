@@ -1,4 +1,4 @@
-//! The gRPC services of NoKV 0.7, `pb.TinyKv` and `pb.PD`, which let its clients use a cluster of this
+//! The gRPC services of the Go original, `pb.TinyKv` and `pb.PD`, which let its clients use a cluster of this
 //! release.
 //!
 //! A node serves them on its own port. Each request is translated into `nokv.v1` commands for the node's own
@@ -52,7 +52,7 @@ use local_store::{LocalStore, REQUEST_TIMEOUT_MS};
 const CONCURRENCY_MAX: usize = 64;
 /// The maximum number of keys in one store command.
 const KEYS_MAX: usize = 1024;
-/// The maximum size of a response. NoKV 0.7 clients accept only 4 MiB by default.
+/// The maximum size of a response. The Go original's clients accept only 4 MiB by default.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// Creates both services for the store at the address `own`. `addresses` lists all known stores, this one

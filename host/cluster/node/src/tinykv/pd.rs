@@ -1,7 +1,7 @@
-//! The service `pb.PD`, the placement driver API of NoKV 0.7.
+//! The service `pb.PD`, the placement driver API of the Go original.
 //!
-//! Stores of this release do not use it for heartbeats. Heartbeats sent to it are validated as in NoKV 0.7,
-//! and then ignored.
+//! Stores of this release do not use it for heartbeats. Heartbeats sent to it are validated as in the Go
+//! original, and then ignored.
 
 use nokv_net::{Call, Level, Serving};
 use nokv_proto::pb::pd_server::SERVICE_NAME;

@@ -189,7 +189,7 @@ impl RequestContext<'_> {
 
         let Some((first, end)) = keys::span(self.region()) else { return Err(unexpected_response()) };
         let mut start = keys::to_cluster_key(&request.start_key)?;
-        // NoKV 0.7 scans have no end key, so stop at the end of the range that the caller may read.
+        // The Go original's scans have no end key, so stop at the end of the range that the caller may read.
         let end = match self.caller().reach(nokv_net::Level::Read, &start).unwrap_or(&start) {
             [] => end,
             reach => end.min(reach.to_vec().into()),

@@ -1,5 +1,5 @@
-//! Reads details that NoKV 0.7 clients expect but store responses omit: every lock with its kind, and the
-//! last writer of a key.
+//! Reads details that the Go original's clients expect but store responses omit: every lock with its kind,
+//! and the last writer of a key.
 //!
 //! Use this module only after the store has answered a command of the request as the leader. Its database
 //! then holds all writes acknowledged before the request. Nothing is written here.
@@ -21,8 +21,8 @@ const STEPS_MAX: usize = 65_536;
 /// Read-only access to the database of the node's own store.
 pub struct Rows(pub Db);
 
-/// The key error for a lock seen by a reader at `at`. NoKV 0.7 reports every lock that started by then, even
-/// one that cannot affect the result.
+/// The key error for a lock seen by a reader at `at`. The Go original reports every lock that started by
+/// then, even one that cannot affect the result.
 fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
     let reported =
         v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };

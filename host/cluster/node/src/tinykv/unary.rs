@@ -11,7 +11,7 @@ use nokv_raftstore::server::messages::{RawMessage, send};
 
 use super::ANSWER_BYTES_MAX;
 
-/// The maximum size of a request: the gRPC default, as in NoKV 0.7.
+/// The maximum size of a request: the gRPC default, as in the Go original.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The memory charged per request element, as a multiple of its decoded size. It covers the store command and
 /// the result or error.

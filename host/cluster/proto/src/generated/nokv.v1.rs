@@ -64,7 +64,7 @@ pub struct StoreInfo {
     /// 1. Region splits and replica moves.
     /// 1. Merges, hibernation, garbage collection of status records, follower reads and coprocessor requests.
     /// 1. Elements and expiries of Redis keys are co-located with their keys.
-    /// 1. Cluster time may differ from wall time by the clock offset; commit timestamps of NoKV 0.7 clients are lower
+    /// 1. Cluster time may differ from wall time by the clock offset; commit timestamps of the Go original's clients are lower
     ///    bounds.
     /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one. Cluster
     ///    settings can be changed, and the control region allocates store ids. Stores confirm the leaders of many regions

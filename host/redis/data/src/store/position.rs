@@ -1,4 +1,4 @@
-//! The stored replication position of a single server. It claims that the data is exactly that of a
+//! The stored replication position of a standalone server. It claims that the data is exactly that of a
 //! replication stream at an offset, so any other writer of the data deletes it first.
 
 use std::sync::Arc;

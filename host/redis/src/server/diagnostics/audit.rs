@@ -141,7 +141,8 @@ impl State {
         let is_unknown = matches!(failure, Some(Fail::Store(Error::OutcomeUnknown(_))));
         for call in &calls {
             let command = self.table.entries()[call.command].command;
-            // On a single server, the users and settings that a failed transaction has changed stay changed.
+            // On a standalone server, the users and settings that a failed transaction has changed stay
+            // changed.
             let stays =
                 has_run && request.multi.is_some() && !self.is_gateway() && !command.flags.has(Flags::WRITE);
             let continues = matches!(command.name, "bgsave" | "bgrewriteaof" | "sync" | "psync");

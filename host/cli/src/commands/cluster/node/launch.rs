@@ -135,15 +135,15 @@ fn given(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Maps the id in `--peer` to a store id. NoKV 0.7 treats it as a peer id, although its help calls it a store
-/// id.
+/// Maps the id in `--peer` to a store id. The Go original treats it as a peer id, although its help calls it
+/// a store id.
 fn store_of(id: u64, seeds: &[RegionMeta]) -> Option<u64> {
     let peers = || seeds.iter().flat_map(|region| &region.peers);
     let peer = peers().find(|peer| peer.peer_id == id).or_else(|| peers().find(|peer| peer.store_id == id));
     peer.map(|peer| peer.store_id)
 }
 
-/// The startup lines about regions, in the format of NoKV 0.7.
+/// The startup lines about regions, in the format of the Go original.
 fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
     if regions.is_empty() {
         return vec!["Manifest contains no regions; waiting for bootstrap".to_owned()];

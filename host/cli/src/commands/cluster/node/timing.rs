@@ -11,12 +11,13 @@ use nokv_raftstore::server::ServerOptions;
 use crate::commands::cluster::legacy_args::RaftArgs;
 use crate::store::{Failure, Result};
 
-/// The defaults of NoKV 0.7: tick interval, election ticks, maximum in-flight messages.
+/// The defaults of the Go original: tick interval, election ticks, maximum in-flight messages.
 const LEGACY_DEFAULTS: (Duration, usize, usize) = (Duration::from_millis(100), 10, 256);
 /// The longest allowed election timeout. Clients would time out long before a slower election.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
-/// Builds the Raft options from the flags. With `is_legacy`, omitted flags take the defaults of NoKV 0.7.
+/// Builds the Raft options from the flags. With `is_legacy`, omitted flags take the defaults of the Go
+/// original.
 pub(crate) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
     let ServerOptions { tick: own_tick, raft, .. } = ServerOptions::new(0, ([127, 0, 0, 1], 0).into(), 0);
     let (tick, election, inflight) =

@@ -305,7 +305,11 @@ impl<B: Backend> Session<'_, B> {
         let list = Vec::from_iter(catalog.backups.iter().flatten().cloned());
         let periods = catalog.periods();
         if list.is_empty() && nokv_archive::Archive::new(place.location.clone(), dir).has_base() == Ok(true) {
-            return Err(Failure::new("these are the backups of a single server", dir, "use nokv backups"));
+            return Err(Failure::new(
+                "these are the backups of a standalone server",
+                dir,
+                "use nokv backups",
+            ));
         }
 
         let mut verified = None;

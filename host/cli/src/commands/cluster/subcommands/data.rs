@@ -171,7 +171,7 @@ Example:
   nokv serve --workdir data --store-id 1 --addr 127.0.0.1:20161")]
     Promote,
 
-    /// Convert the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
+    /// Convert the !redis:ttl! keys of the Go original's Redis gateway into expiry times
     ///
     /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is
     /// deleted. Keys that have already expired are deleted too. If the command is interrupted, run it again.

@@ -1,4 +1,4 @@
-//! The topology file of NoKV 0.7: `raft_config.json`.
+//! The topology file of the Go original: `raft_config.json`.
 //!
 //! Unknown names are ignored, and so are blanks around addresses and directories.
 

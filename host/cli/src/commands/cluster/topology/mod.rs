@@ -1,4 +1,4 @@
-//! `nokv config`: prints parts of a NoKV 0.7 topology file for scripts.
+//! `nokv config`: prints parts of a topology file of the Go original for scripts.
 
 use std::fmt::Write;
 use std::path::Path;

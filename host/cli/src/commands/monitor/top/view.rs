@@ -181,7 +181,7 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     }
 }
 
-/// Converts a statistic that is signed, as in NoKV 0.7, but never negative.
+/// Converts a statistic that is signed, as in the Go original, but never negative.
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

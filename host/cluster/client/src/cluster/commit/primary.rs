@@ -1,6 +1,7 @@
 //! Individual two-phase commit operations on a transaction's primary key, routed to its region.
 //!
-//! The NoKV 0.7 compatibility services use them, because their clients drive two-phase commit themselves.
+//! The compatibility services of the Go original use them, because their clients drive two-phase commit
+//! themselves.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
