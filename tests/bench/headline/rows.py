@@ -1,4 +1,4 @@
-"""The rows of the README's table, and the measurements that they come from."""
+"""The rows of the performance page, and the measurements that they come from."""
 
 from dataclasses import dataclass, replace
 
@@ -52,7 +52,7 @@ class Measurement:
 
 YCSB = Measurement(
     name="ycsb",
-    command="nokv-bench run --engines nokv-art,rocksdb --workloads A --repeats 1",
+    command="nokv-bench run --engines nokv-art,rocksdb --workloads A,C,E --repeats 1",
     sizes="--records 1000000 --ops 1000000",
     smoke_sizes="--records 5000 --ops 5000",
     peer=ROCKSDB,
@@ -63,13 +63,13 @@ YCSB = Measurement(
 )
 READS = Measurement(
     name="reads",
-    command="reads",
+    command="reads --engines lmdb,nokv-art-owned:1024,nokv-art-owned:32,nokv-art-mapped:32",
     sizes="--rows 1000000",
     smoke_sizes="--rows 5000",
     peer=LMDB,
     ours="nokv-art-owned:1024",
     theirs="lmdb",
-    features=("lmdb",),
+    features=("lmdb", "mapped"),
 )
 REDIS = Measurement(
     name="redis",
@@ -80,6 +80,7 @@ REDIS = Measurement(
     ours="nokv",
     theirs="valkey",
 )
+SHAPES = replace(REDIS, name="shapes", command="redis/ranking.py NOKV", sizes="", smoke_sizes="hash")
 COLD = Measurement(
     name="cold",
     command="redis/beyond_memory.py NOKV embedded --random-order",
@@ -102,6 +103,13 @@ LATENCY = Measurement(
     theirs="kvrocks 2",
     needs_cgroup=True,
 )
+PAIR = replace(
+    LATENCY,
+    name="pair",
+    command="redis/pair.py NOKV --attach-first --cap 171",
+    sizes="--keys 250000 --seconds 10",
+    smoke_sizes="--keys 2000 --seconds 1",
+)
 CLUSTER = Measurement(
     name="cluster",
     command="cluster NOKV --rounds 1 --clients 64 --only reads,sustained",
@@ -113,17 +121,30 @@ CLUSTER = Measurement(
     features=("cluster",),
     keeps_awake=True,
 )
-GATEWAY = replace(REDIS, name="gateway", command="redis/run.py NOKV cluster:set", peer=SYNCING_VALKEY, keeps_awake=True)
+GATEWAY = replace(
+    REDIS, name="gateway", command="redis/run.py NOKV cluster:get,set", peer=SYNCING_VALKEY, keeps_awake=True
+)
 REGIONS = replace(GATEWAY, name="regions", command="redis/run.py NOKV cluster:mset --regions 16")
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One run of one row."""
+
+    ours: float
+    theirs: float
+    # Above 1, NoKV is better.
+    ratio: float
 
 
 @dataclass(frozen=True)
 class Row:
     measurement: Measurement
     suffix: str
+    # Ends with the unit.
     title: str
     figure: str
-    # The figure is a CPU time or a latency, so less is better.
+    # The figure is a time or a size, so less is better.
     is_cost: bool = False
     # Overrides the measurement's.
     ours: str | None = None
@@ -132,39 +153,85 @@ class Row:
     def name(self) -> str:
         return f"{self.measurement.name}-{self.suffix}"
 
-    def ratio(self, figures: Figures) -> float:
-        """Above 1, NoKV is better."""
+    def sample(self, figures: Figures) -> Sample:
         ours = figures[self.ours or self.measurement.ours][self.figure]
         theirs = figures[self.measurement.theirs][self.figure]
-        return theirs / ours if self.is_cost else ours / theirs
+        return Sample(ours, theirs, theirs / ours if self.is_cost else ours / theirs)
 
 
-GETS = "Library, gets per CPU second"
-SCANS = "Library, cached scans of 10 rows per CPU second"
-COLD_GETS = "Data four times memory, cold `GET`s per CPU second"
-OVERWRITES = "Data four times memory, overwrites per CPU second with GC"
-FIXED_RATE = "Data three times memory, 6,000 requests a second"
-GET_CPU = "cold `GET`: CPU time, µs"
-OVERWRITE_CPU = "overwrite of a cold key: CPU time, µs"
+def cost(measurement: Measurement, suffix: str, title: str, figure: str, ours: str | None = None) -> Row:
+    return Row(measurement, suffix, title, figure, is_cost=True, ours=ours)
 
-ROWS = [
-    Row(YCSB, "a", "Library, YCSB A, unsynced", "A"),
-    Row(READS, "get", f"{GETS}, within the cache", "get while written", is_cost=True),
-    Row(READS, "miss", f"{GETS}, ten times the cache", "get while written", is_cost=True, ours="nokv-art-owned:32"),
-    Row(READS, "scan", f"{SCANS}, while the tree is written", "10 rows while written", is_cost=True),
-    Row(READS, "rescan", f"{SCANS}, after a pause in the writes", "10 rows after a pause", is_cost=True),
-    Row(REDIS, "get", "Redis server, `GET`", "embedded/1/1 get"),
-    Row(REDIS, "set", "Redis server, `SET`", "embedded/1/1 set"),
-    Row(REDIS, "script", "Redis server, rate-limiter script", "embedded/1/1 script"),
-    Row(REDIS, "mget", "Redis server, `MGET` of 10 keys", "embedded/1/1 mget"),
-    Row(COLD, "get", f"{COLD_GETS}, random bytes", GET_CPU, is_cost=True),
-    Row(JSON, "get", f"{COLD_GETS}, JSON", GET_CPU, is_cost=True),
-    Row(COLD, "overwrite", f"{OVERWRITES}, random bytes", OVERWRITE_CPU, is_cost=True),
-    Row(JSON, "overwrite", f"{OVERWRITES}, JSON", OVERWRITE_CPU, is_cost=True),
-    Row(LATENCY, "get", f"{FIXED_RATE}, p99 latency of `GET`", "any `GET`: p99, ms", is_cost=True),
-    Row(LATENCY, "set", f"{FIXED_RATE}, p99 latency of `SET`", "`SET`: p99, ms", is_cost=True),
-    Row(CLUSTER, "writes", "Three nodes, synced writes", "sustained writes a second"),
-    Row(CLUSTER, "reads", "Three nodes, linearizable reads", "linearizable reads a second, 64 clients"),
-    Row(GATEWAY, "set", "Redis on a cluster, `SET`", "cluster/1/1 set"),
-    Row(REGIONS, "mset", "Redis on a cluster, `MSET` of 4 keys in 16 regions", "cluster/16/1 mset"),
-]
+
+def beyond_memory(measurement: Measurement, values: str) -> list[Row]:
+    rows = [
+        ("get", "cold `GET`, CPU µs", "cold `GET`: CPU time, µs"),
+        ("overwrite", "overwrite with GC, CPU µs", "overwrite of a cold key: CPU time, µs"),
+        ("written", "overwrite with GC, KiB written", "overwrite of a cold key: KiB written"),
+        ("disk", "disk use after the overwrites, MiB", "disk use after the overwrites, MiB"),
+        ("heap", "peak heap, MiB", "peak heap of the whole run, MiB"),
+    ]
+    return [cost(measurement, suffix, f"{values}, four times memory: {text}", figure) for suffix, text, figure in rows]
+
+
+SMALL_CACHE = "nokv-art-owned:32"
+MAPPED = "nokv-art-mapped:32"
+BEYOND_CACHE = "ten times the cache"
+
+# By the name of their table on the page.
+TABLES = {
+    "library": [
+        Row(YCSB, "a", "Library, YCSB A (half updates), thousands a second", "A"),
+        Row(YCSB, "c", "Library, YCSB C (gets), thousands a second", "C"),
+        Row(YCSB, "e", "Library, YCSB E (short scans), thousands a second", "E"),
+    ],
+    "reads": [
+        cost(READS, "get", "Library, get, cached, CPU µs", "get while written"),
+        cost(READS, "miss", f"Library, get, {BEYOND_CACHE}, CPU µs", "get while written", SMALL_CACHE),
+        cost(READS, "mapped", f"Library, get, {BEYOND_CACHE}, mapped tables, CPU µs", "get while written", MAPPED),
+        cost(READS, "scan", "Library, 10 rows, cached, CPU µs", "10 rows while written"),
+        cost(READS, "fifty", "Library, 50 rows, cached, CPU µs", "50 rows while written"),
+        cost(READS, "rescan", "Library, 10 rows, cached, after a pause, CPU µs", "10 rows after a pause"),
+        cost(READS, "far", f"Library, 10 rows, {BEYOND_CACHE}, CPU µs", "10 rows while written", SMALL_CACHE),
+        cost(
+            READS,
+            "refar",
+            f"Library, 10 rows, {BEYOND_CACHE}, after a pause, CPU µs",
+            "10 rows after a pause",
+            SMALL_CACHE,
+        ),
+    ],
+    "server": [
+        Row(REDIS, "get", "Standalone server, `GET`s a second", "embedded/1/1 get"),
+        Row(REDIS, "set", "Standalone server, `SET`s a second", "embedded/1/1 set"),
+        Row(REDIS, "script", "Standalone server, rate-limiter scripts a second", "embedded/1/1 script"),
+        Row(REDIS, "mget", "Standalone server, `MGET`s of 10 keys a second", "embedded/1/1 mget"),
+    ],
+    "shapes": [
+        cost(SHAPES, "mean", "Every command, pipelined: geometric mean, CPU µs", "mean"),
+        cost(SHAPES, "worst", "Every command, pipelined: the worst shape, CPU µs", "worst"),
+    ],
+    "latency": [
+        cost(LATENCY, "get", "Fixed rate: `GET`, p99, ms", "any `GET`: p99, ms"),
+        cost(LATENCY, "set", "Fixed rate: `SET`, p99, ms", "`SET`: p99, ms"),
+        cost(LATENCY, "tail", "Fixed rate: `SET`, p99.9, ms", "`SET`: p99.9, ms"),
+        cost(LATENCY, "written", "Fixed rate: MiB written a second", "written, MiB/s"),
+        cost(LATENCY, "disk", "Fixed rate: mean disk use, MiB", "disk use: mean, MiB"),
+    ],
+    "pair": [
+        cost(PAIR, "sync", "Full sync, CPU seconds of both servers", "full sync: CPU time of both, s"),
+        cost(PAIR, "master", "A write at the master, CPU µs", "master: CPU time per write, µs"),
+        cost(PAIR, "replica", "A write at the replica, CPU µs", "replica: CPU time per write, µs"),
+    ],
+    "beyond memory": [*beyond_memory(COLD, "Random bytes"), *beyond_memory(JSON, "JSON")],
+    "cluster": [
+        Row(CLUSTER, "writes", "Three nodes, synced writes a second", "sustained writes a second"),
+        Row(CLUSTER, "reads", "Three nodes, linearizable reads a second", "linearizable reads a second, 64 clients"),
+    ],
+    "gateway": [
+        Row(GATEWAY, "get", "Redis on a cluster, `GET`s a second", "cluster/1/1 get"),
+        Row(GATEWAY, "set", "Redis on a cluster, `SET`s a second", "cluster/1/1 set"),
+        Row(REGIONS, "mset", "Redis on a cluster, `MSET`s of 4 keys in 16 regions a second", "cluster/16/1 mset"),
+    ],
+}
+ROWS = [row for rows in TABLES.values() for row in rows]

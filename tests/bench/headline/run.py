@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Installs the peers, builds NoKV, and prints the README's table of ratios with medians and ranges.
+"""Installs the peers, builds NoKV, and measures the tables of the performance page.
 
 The data goes to TMPDIR, which must be on a disk. Exits with 1 if a measurement fails; the others still run.
 """
@@ -15,12 +15,13 @@ from subprocess import SubprocessError
 sys.path.append(str(Path(__file__).resolve().parents[1] / "redis"))
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import pages
 import prepare
 from resp import Failure
 from rows import ROWS, Measurement, Row
 from runner import Runner
 from servers import unwind_on_sigterm
-from table import Ratios, markdown
+from table import Samples, markdown
 
 
 def absolute(path: str) -> Path:
@@ -35,11 +36,14 @@ def arguments() -> argparse.Namespace:
     add("--install", action="store_true", help="only install the peers")
     add("--nokv", metavar="PATH", type=absolute, help="an optimized nokv, instead of building it")
     add("--examples", metavar="DIR", type=absolute, help="this package's built examples, instead of building them")
-    add("--runs", metavar="N", type=int, default=3, help="runs of each measurement (%(default)s)")
+    add("--runs", metavar="N", type=int, default=pages.RUNS, help="runs of each measurement (%(default)s)")
+    add("--write", action="store_true", help="also write each complete table into the manual and the README")
     add("--smoke", action="store_true", help="use tiny sizes, to check the setup")
     args = parser.parse_intermixed_args()
     if args.runs <= 0:
         parser.error("--runs must be positive")
+    if args.write and (args.smoke or args.runs != pages.RUNS):
+        parser.error(f"--write needs {pages.RUNS} runs at the full sizes")
     if args.nokv and not shutil.which(args.nokv):
         parser.error(f"program not found: {args.nokv}")
     for name in args.rows:
@@ -68,15 +72,15 @@ def build(args: argparse.Namespace, measurements: list[Measurement]) -> Runner:
     return Runner(nokv, examples, Path(logs), args.smoke)
 
 
-def record(runner: Runner, measurement: Measurement, run: int, ratios: Ratios) -> None:
-    """Adds one ratio to each row of the measurement, or reports why it cannot."""
+def record(runner: Runner, measurement: Measurement, run: int, samples: Samples) -> None:
+    """Adds one sample to each row of the measurement, or reports why it cannot."""
     label = f"run {run}, {measurement.name}"
     start = time.monotonic()
     try:
         figures = runner.measure(measurement, run)
-        for row, values in ratios.items():
+        for row, values in samples.items():
             if row.measurement == measurement:
-                values.append(row.ratio(figures))
+                values.append(row.sample(figures))
     except (Failure, OSError, SubprocessError, KeyError, ValueError, ZeroDivisionError) as error:
         print(f"{label} FAILED: {type(error).__name__}: {error}", file=sys.stderr)
         print(f"  see {runner.log_of(measurement, run)}", file=sys.stderr)
@@ -99,16 +103,20 @@ def main() -> int:
         return 0
     runner = build(args, measurements)
     print(f"logs: {runner.logs}", file=sys.stderr)
-    ratios: Ratios = {row: [] for row in rows}
+    samples: Samples = {row: [] for row in rows}
     try:
         # A row's runs are far apart, so that one noisy period does not decide its median.
         for run in range(1, args.runs + 1):
             for measurement in measurements:
-                record(runner, measurement, run, ratios)
-                (runner.logs / "table.md").write_text(markdown(ratios, args.runs, args.smoke))
+                record(runner, measurement, run, samples)
+                (runner.logs / "table.md").write_text(markdown(samples, args.runs))
     finally:
-        print(markdown(ratios, args.runs, args.smoke), end="")
-    return int(any(len(values) < args.runs for values in ratios.values()))
+        if args.smoke:
+            print("SMOKE TEST: these figures mean nothing.\n")
+        print(markdown(samples, args.runs), end="")
+        if args.write:
+            print("written:", ", ".join(pages.write(samples)) or "no table", file=sys.stderr)
+    return int(any(len(values) < args.runs for values in samples.values()))
 
 
 if __name__ == "__main__":

@@ -1,31 +1,34 @@
-"""Formats the ratios of all runs as a Markdown table."""
+"""Formats the samples of all runs as a Markdown table."""
 
 import statistics
 from decimal import Decimal
 
-from rows import Row
+from rows import Row, Sample
 
-# One ratio for each run that succeeded.
-Ratios = dict[Row, list[float]]
+# One sample for each run that succeeded.
+Samples = dict[Row, list[Sample]]
+
+HEADER = [
+    "| Workload | Compared with | NoKV | The other | Ratio (above 1, NoKV is better) | Range |",
+    "|---|---|---:|---:|---:|---:|",
+]
 
 
 def two_digits(value: float) -> str:
-    return format(Decimal(f"{value:.1e}"), "f")
+    return format(Decimal(f"{value:.1e}"), ",f")
 
 
-def cells(ratios: list[float], runs: int) -> str:
-    if not ratios:
-        return "NOT MEASURED | -"
-    spread = f"{two_digits(min(ratios))} to {two_digits(max(ratios))}"
-    if len(ratios) < runs:
-        spread += f" (ONLY {len(ratios)} of {runs} runs)"
-    return f"{two_digits(statistics.median(ratios))} | {spread}"
+def line(row: Row, samples: list[Sample], runs: int) -> str:
+    cells = ["-", "-", "NOT MEASURED", "-"]
+    if samples:
+        ratios = [sample.ratio for sample in samples]
+        columns = [sample.ours for sample in samples], [sample.theirs for sample in samples], ratios
+        spread = f"{two_digits(min(ratios))} to {two_digits(max(ratios))}"
+        if len(samples) < runs:
+            spread += f" (ONLY {len(samples)} of {runs} runs)"
+        cells = [*(two_digits(statistics.median(column)) for column in columns), spread]
+    return "| " + " | ".join([row.title, row.measurement.peer.title, *cells]) + " |"
 
 
-def markdown(ratios: Ratios, runs: int, is_smoke: bool) -> str:
-    lines = ["SMOKE TEST: these figures mean nothing.", ""] if is_smoke else []
-    lines.append(f"| Workload | Compared with | Ratio, median of {runs} (above 1, NoKV is better) | Range |")
-    lines.append("|---|---|---:|---:|")
-    for row, values in ratios.items():
-        lines.append(f"| {row.title} | {row.measurement.peer.title} | {cells(values, runs)} |")
-    return "\n".join(lines) + "\n"
+def markdown(samples: Samples, runs: int) -> str:
+    return "\n".join([*HEADER, *(line(row, values, runs) for row, values in samples.items())]) + "\n"

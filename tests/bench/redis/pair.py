@@ -16,6 +16,7 @@ from subprocess import SubprocessError
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import tsv
 from beyond_memory import Rows, cell, live_bytes, print_table, server_command
 from disk_load import KEY, PIPELINE, Writer, settle
 from fixed_rate import Column, columns_of
@@ -128,12 +129,14 @@ def measure(column: Column, args: argparse.Namespace, stack: contextlib.ExitStac
         if not args.attach_first:
             totals = load.enter_context(overwriting(master, args))
         began = time.monotonic()
+        spent_on_load = master.cpu_seconds()
         replica = start(column, stack, cap, folder / "replica", "--slaveof", f"127.0.0.1 {master.port}")
         heaps = load.enter_context(sampling(lambda: (heap_mib(master.child.pid), heap_mib(replica.child.pid))))
         catch_up(master, replica, args.timeout)
         yield "a new replica catches up, s", time.monotonic() - began
         if args.attach_first:
             settle([master, replica])
+            yield "full sync: CPU time of both, s", master.cpu_seconds() - spent_on_load + replica.cpu_seconds()
             totals = load.enter_context(overwriting(master, args))
         yield from write_costs(master, replica, totals, args)
     yield "master: peak heap, MiB", max(heap for heap, _ in heaps)
@@ -152,6 +155,7 @@ def arguments() -> tuple[argparse.Namespace, list[Column]]:
     add("--servers", default="embedded,kvrocks", choices=["embedded", "kvrocks", "embedded,kvrocks"], metavar="LIST")
     add("--kvrocks", metavar="PROGRAM", default="kvrocks")
     add("--attach-first", action="store_true", help="sync the replica before the writes begin")
+    add("--tsv", metavar="FILE", type=Path, help="also write the figures, by server and column number")
     for flag, default, text in [
         ("cap", 128, "MiB of memory for each server"),
         ("keys", 2_120_000, "strings that are loaded"),
@@ -188,6 +192,8 @@ def main() -> int:
                 failed = True
     print(f"{args.sets:,} `SET`s a second, from {'after' if args.attach_first else 'before'} the first sync; {cap}.\n")
     print_table(f"{live_bytes(args) / MIB:,.0f} MiB of data", table)
+    if args.tsv:
+        tsv.save(args.tsv, {f"{column.kind} {number}": table[column.name] for number, column in enumerate(columns, 1)})
     return int(failed)
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import tsv
 from resp import Client, Error, Failure
 from servers import RedisServer, unwind_on_sigterm
 from shapes import GROUPS, LIBRARY, SCRIPT, UNMEASURED
@@ -163,11 +164,22 @@ def report(rows: list[Row]) -> None:
         print(f"\ngeometric mean of {len(ratios)} ratios: {statistics.geometric_mean(ratios):.2f}; above 5: {above}")
 
 
+def summary(rows: list[Row]) -> tsv.Figures:
+    """The geometric mean of the shapes that both servers have, and the shape with the highest ratio."""
+    worst = max(rows, key=lambda row: row.ratio)
+    ours, theirs = zip(*((row.ours_us, row.peer_us) for row in rows if row.peer_us), strict=True)
+    return {
+        "nokv": {"mean": statistics.geometric_mean(ours), "worst": worst.ours_us},
+        "valkey": {"mean": statistics.geometric_mean(theirs), "worst": worst.peer_us or 0},
+    }
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("nokv", metavar="NOKV", type=os.path.abspath, help="an optimized nokv")
     parser.add_argument("groups", metavar="GROUP", nargs="*", help="default: all of " + " ".join(GROUPS))
     parser.add_argument("--peer", metavar="PROGRAM", default="valkey-server", help="valkey-server or redis-server")
+    parser.add_argument("--tsv", metavar="FILE", type=Path, help="also write the mean and the worst shape, in µs")
     args = parser.parse_intermixed_args()
     groups = args.groups or list(GROUPS)
     if unknown := set(groups) - set(GROUPS):
@@ -190,7 +202,11 @@ def main() -> None:
         # A checkpoint moves the data from the memtable to tables, where most of a server's data lies.
         client.must("NOKV-CHECKPOINT", folder / "checkpoint")
 
-        report([measure(ours[key], peers.get(key), shape) for key in ours for shape in shapes_of(key[0])])
+        rows = [measure(ours[key], peers.get(key), shape) for key in ours for shape in shapes_of(key[0])]
+
+    report(rows)
+    if args.tsv:
+        tsv.save(args.tsv, summary(rows))
 
 
 if __name__ == "__main__":
