@@ -159,11 +159,13 @@ impl<D: Vfs> Archive<D> {
         let sizes = BTreeMap::from_iter(
             list(&self.fs, &self.pieces_dir())?.into_iter().map(|entry| (entry.name, entry.size)),
         );
+
         let plan = plan_of(&bases, &changes);
         let lacks =
             |name: ChangesName, what| missing(what, join(&self.shard_dir(name.shard()), &name.file()));
         let mut damage =
             Vec::from_iter(plan.after_losses().map(|at| lacks(changes[at].0, "find the change file before")));
+
         let ends = changes
             .chunk_by(|(a, _), (b, _)| a.history == b.history)
             .filter_map(|history| Some(history.last()?.0));
@@ -174,6 +176,8 @@ impl<D: Vfs> Archive<D> {
         });
         let (orphans, unfinished): (Vec<_>, Vec<_>) = baseless.partition(|end| end.has_base);
         damage.extend(orphans.iter().map(|end| lacks(*end, "find the base backup of")));
+
+        // A history without a base counts for the latest moment only if it began after that of the last base.
         let is_later =
             |end: &&ChangesName| bases.last().is_none_or(|base| base.history >> 32 < end.history >> 32);
         let mut catalog = Catalog {
@@ -188,6 +192,7 @@ impl<D: Vfs> Archive<D> {
             bases,
             changes,
         };
+
         let bases_to_read = if reads_bases { catalog.bases.clone() } else { Vec::new() };
         read_ahead(
             bases_to_read.into_iter().enumerate(),
@@ -223,12 +228,14 @@ impl<D: Vfs> Archive<D> {
         let changes = Vec::from_iter(
             catalog.changes.iter().copied().enumerate().filter(|(_, (name, _))| is_needed(name)),
         );
+
         let total = pieces
             .values()
             .map(|piece| piece.bytes)
             .chain(changes.iter().map(|(_, (_, bytes))| *bytes))
             .sum();
         let mut done = 0;
+
         read_ahead(
             pieces.iter(),
             |((database, name), _)| self.read_piece(*database, name).map(drop),
@@ -238,6 +245,7 @@ impl<D: Vfs> Archive<D> {
                 read.or_else(|error| catalog.note(error, piece.bases.iter().copied().map(Part::Base)))
             },
         )?;
+
         read_ahead(
             changes.into_iter(),
             |(_, (name, _))| self.read_changes(name).map(drop),

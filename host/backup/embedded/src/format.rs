@@ -288,6 +288,8 @@ impl<D: Vfs> Archive<D> {
         let path = join(dir, name);
         let bytes = read_file(&self.fs, &path, FILE_BYTES_MAX)?;
         let damaged = |what| Error::corrupt(&path, 0, what);
+
+        // An encrypted file would fail the checksum, and be reported as damaged.
         if is_encrypted(&bytes) {
             return Err(Error::Unsupported { what: ENCRYPTED.to_owned(), file: path });
         }
@@ -297,6 +299,8 @@ impl<D: Vfs> Archive<D> {
             checked.ok_or_else(|| damaged("the checksum does not match"))?.0.splitn(2, |byte| *byte == b'\n');
         let json = lines.next().unwrap_or_default();
         let packed = lines.next().unwrap_or_default();
+
+        // The format is checked first, so that the header of a later release is not reported as damaged.
         let envelope: Envelope<serde::de::IgnoredAny> =
             serde_json::from_slice(json).map_err(|_| damaged("the header is invalid"))?;
         if !(Format::First as u64..=Format::KeptValues as u64).contains(&envelope.format) {
@@ -308,6 +312,7 @@ impl<D: Vfs> Archive<D> {
         let envelope =
             serde_json::from_slice::<Envelope<H>>(json).ok().filter(|envelope| envelope.name == name);
         let header = envelope.ok_or_else(|| damaged("the header does not match the file's name"))?.header;
+
         // LZ4 expands by less than 256 times.
         let is_bounded =
             packed.first_chunk().is_some_and(|len| u32::from_le_bytes(*len) as usize / 256 <= packed.len());

@@ -90,6 +90,7 @@ impl Prune {
         let bases = archive.base_names()?;
         let mut plan = plan_of(&bases, &[]);
         let stage = if bases.is_empty() { Stage::Done } else { Stage::Choose };
+
         // A base from a clock that was ahead, or had stepped back, counts as old as the next one.
         let mut high_ms = 0;
         let misdated = Vec::from_iter((0..bases.len()).filter(|index| {
@@ -100,6 +101,7 @@ impl Prune {
         for index in misdated.into_iter().rev() {
             plan.bases[index].at = plan.bases.get(index + 1).map_or(now_ms, |next| next.at);
         }
+
         let cutoff_ms =
             trusted_now_ms(plan.bases.iter().map(|base| base.at), now_ms).saturating_sub(retention_ms);
         Ok(Self {
@@ -118,11 +120,13 @@ impl Prune {
 
     /// Returns whether more steps follow. After an error, start a new prune.
     pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>, users: &mut PieceUsers) -> Result<bool> {
+        // ORDER: a stage's files are removed before the next stage runs, so the sync follows the last base.
         if !self.doomed.is_empty() {
             let paths = self.doomed.split_off(self.doomed.len().saturating_sub(REMOVALS));
             at_once(&paths, |path| remove(&archive.fs, path))?;
             return Ok(true);
         }
+
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Choose => {
                 self.kept = self.plan.first_kept(self.cutoff_ms).unwrap_or(0);

@@ -155,6 +155,7 @@ fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, since: u64, ops: &[u8], until: u
     if since > applied && applied < until {
         return Err(invalid("it does not continue the files before it"));
     }
+
     for (before, op) in (since..until).zip(Ops::new(ops)) {
         let op = op.map_err(|_| invalid("an operation is invalid"))?;
         match op.kind {
@@ -164,6 +165,7 @@ fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, since: u64, ops: &[u8], until: u
                 batch.push(&Op { kind: Kind::Put, ..op })?
             }
             Kind::Pointer => {
+                // The renewal reads the key's value from the database, and the batch may hold that value.
                 if !batch.is_empty() {
                     db.apply(std::mem::take(&mut batch))?;
                 }
@@ -178,6 +180,7 @@ fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, since: u64, ops: &[u8], until: u
             db.apply(std::mem::replace(&mut batch, WriteBatch::with_capacity(2 * BATCH_BYTES)))?;
         }
     }
+
     if batch.is_empty() { Ok(()) } else { db.apply(batch).map(drop) }
 }
 
@@ -195,12 +198,14 @@ impl<D: Vfs> Archive<D> {
         if catalog.plan.route(at).is_none() {
             return Ok(None);
         }
+
         // Also check before locking, to leave no lock file among other people's files.
         check_target(fs, dir)?;
         create_dir(fs, dir)?;
         let _lock = lock(fs, dir)?;
         let staging = join(dir, STAGING_DIR);
         check_target(fs, dir)?;
+
         let options = Options {
             work_dir: staging.clone().into(),
             read_only: false,
@@ -209,11 +214,13 @@ impl<D: Vfs> Archive<D> {
             value_log_gc_interval: Duration::ZERO,
             ..options.clone()
         };
+
         catalog.plan.clone().try_routes(at, |route| {
             let name = catalog.bases[route.base];
             let part = Part::Base(route.base);
             let (base, manifest) = self.read_whole_base(name).map_err(of_part(part))?;
             prepare_target(fs, dir)?;
+
             let total = catalog.changes[route.changes.clone()]
                 .iter()
                 .fold(base.bytes(), |sum, (_, bytes)| sum.saturating_add(*bytes));
@@ -222,14 +229,17 @@ impl<D: Vfs> Archive<D> {
                 done += bytes;
                 progress(done, total);
             };
+
             self.download(&base, part, fs, &staging, advance)?;
             write_manifest(fs, &staging, &manifest)?;
+
             let db = Db::open_on(fs.clone(), options.clone())?;
             let first = db.published_seq().0;
             let host = self.replay(catalog, route, &base, at, &db, advance)?.unwrap_or(base.host);
             let seq = db.published_seq().0;
             db.close()?;
             drop(db);
+
             publish(fs, dir)?;
             Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
         })
@@ -244,6 +254,8 @@ impl<D: Vfs> Archive<D> {
         advance: &mut dyn FnMut(u64),
     ) -> Attempt<()> {
         create_parents(fs, dir, base.files.iter().map(|file| &file.path))?;
+
+        // Pieces are taken in order, so only one file is open at a time.
         let mut unfinished = None;
         let write_back = WriteBack::default();
         let pieces =
@@ -286,10 +298,14 @@ impl<D: Vfs> Archive<D> {
             |index: usize| self.read_changes(catalog.changes[index].0).map_err(of_part(Part::Changes(index)));
         let incomplete =
             || Error::corrupt(catalog.changes[last].0.file(), 0, "it lacks a moment that its name promises");
+
+        // The last file is read first, because its marks say at which seq the replay ends.
         let (header, _) = read(last)?;
         let mark = header.marks.iter().rfind(|mark| mark.ms <= at).ok_or_else(incomplete)?;
         // Writes to a family that is dropped by then have no effect.
         advance_families(db, header.families.get(mark.families).ok_or_else(incomplete)?)?;
+
+        // Each file names the id of its predecessor, because numbers alone can repeat in another branch.
         let mut writer = None;
         read_ahead(route.changes, read, |index, file| -> Attempt<()> {
             let (name, bytes) = catalog.changes[index];
@@ -309,6 +325,7 @@ impl<D: Vfs> Archive<D> {
                     "it continues a file of another server",
                 )));
             }
+
             advance(bytes);
             Ok(apply(db, name, header.since, &ops, mark.seq)?)
         })?;

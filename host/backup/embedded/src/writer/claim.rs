@@ -130,12 +130,14 @@ impl<V: Vfs> Claim<V> {
         keys: u32,
         standing: &Standing,
     ) -> Result<Outcome<D, V>> {
+        // A new request of the operator discards what was seen of other writers, and restarts the watch.
         if std::mem::replace(&mut self.requests, standing.requests) != standing.requests {
             self.is_requested = true;
             self.has_seen_writer = false;
             self.has_seen_successor = false;
             self.watch = None;
         }
+
         self.check_mounted(archive)?;
         let bases = archive.checked_base_names()?;
         self.holder = archive.holder()?;
@@ -338,18 +340,21 @@ impl<V: Vfs> Claim<V> {
         if self.holder.is_none() && bases.is_empty() && archive.count_changes_after(None)? == 0 {
             return Ok(LastWriter::Nobody);
         }
+
         let own = self.db.engine().database_id();
         let Some(holder) = &self.holder else {
             let is_related =
                 self.is_requested || archive.last_database(bases)?.is_none_or(|last| last == own);
             return Ok(if is_related { LastWriter::Copy } else { LastWriter::Stranger });
         };
+
         let shares_stream = self.shares_stream(standing);
         let writer = holder.databases.first().copied();
         if shares_stream && self.membership.partner != writer {
             self.membership.partner = writer;
             self.membership.save(&self.db);
         }
+
         let is_related = holder.databases.iter().any(|id| *id == own || Some(*id) == self.membership.partner);
         // A master's present id is its own: each copy of it draws another.
         let follows = holder.is_replica
@@ -359,6 +364,7 @@ impl<V: Vfs> Claim<V> {
         let is_partner = is_related
             && (shares_stream || writer != Some(own))
             && !(holder.is_replica && standing.is_replica);
+
         Ok(match () {
             () if follows && !standing.is_replica => LastWriter::Follower,
             () if self.is_requested && self.role(standing) != Role::Promoted => LastWriter::Copy,
@@ -458,12 +464,15 @@ impl<V: Vfs> Claim<V> {
             self.membership.tenure = random();
             self.membership.save(&self.db);
         }
+
+        // This database comes first, because `last_writer_of` takes the first id for the writer's.
         let mut databases = vec![self.db.engine().database_id()];
         for earlier in self.holder.iter().flat_map(|holder| &holder.databases).chain(&database) {
             if !databases.contains(earlier) && databases.len() < DATABASES_MAX {
                 databases.push(*earlier);
             }
         }
+
         Holder {
             awaits_lock: false,
             has_successor_lock: false,

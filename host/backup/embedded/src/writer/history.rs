@@ -247,6 +247,7 @@ impl History {
         if self.destination != target.destination {
             return Ok(Some("its address or its encryption keys have changed"));
         }
+
         let first = self.first_unsent();
         let end = self.list_end(&target.archive)?;
         let stored = || end.iter().map(|(name, _)| *name);
@@ -258,11 +259,13 @@ impl History {
         {
             return Ok(Some("its last files are missing"));
         }
+
         // The destination may have lost power too.
         match stored().next_back().map(|last| target.archive.read_changes(last)).transpose() {
             Err(error) if is_damage(&error) => return Ok(Some("its last file is damaged")),
             read => drop(read?),
         }
+
         for file in self.unsent.iter_mut().filter(|own| stored().all(|name| own.name != name)) {
             let ops = read_log_omitting(&target.db, file.header.since, file.until, &|seq, _| {
                 file.keeps_value(seq)
@@ -272,6 +275,7 @@ impl History {
             }
             file.encode(&ops);
         }
+
         self.is_behind = true;
         Ok(None)
     }
@@ -326,6 +330,7 @@ impl History {
         if self.unsent.is_empty() {
             self.build(target, timeline)?;
         }
+
         let mut files = Vec::new();
         for Unsent { name, bytes, .. } in &self.unsent {
             let dir = target.archive.shard_dir(name.shard());
@@ -340,6 +345,7 @@ impl History {
             }
         }
         target.write(&files)?;
+
         self.stored_ms = self.unsent.drain(..).map(|file| file.name.to_ms).fold(self.stored_ms, u64::max);
         // ORDER: step c. Until the upload is complete, a restart needs the log to build the files again.
         target.db.engine().retain_changes(Seq(self.seq), RETAINED_BYTES);
@@ -360,6 +366,7 @@ impl History {
             seq += ops.len() as u64;
             bodies.push(ops);
         }
+
         self.is_behind = seq < until || bodies.len() > 1;
         // The read stopped before `until` although the file had space, so the log lacks the next write.
         let is_cut = seq < until && bodies.len() == 1 && bodies[0].bytes() < FILE_BYTES;
@@ -376,6 +383,7 @@ impl History {
             // ORDER: no file reaches the destination before the database knows of it.
             self.save(&target.db, states);
         }
+
         self.cut = is_cut.then_some(LOG_LACKS_WRITES);
         debug_assert_eq!(self.unsent.len(), bodies.len(), "each body has a noted file (step a)");
         for (file, ops) in self.unsent.iter_mut().zip(bodies) {
@@ -389,10 +397,12 @@ impl History {
         // operations.
         let id = xxhash_rust::xxh3::xxh3_64_with_seed(ops.encoded(), self.writer ^ self.last_writer);
         let writers = (std::mem::replace(&mut self.last_writer, id), id);
+
         let (marks, families) = self.state.clone().into_iter().unzip();
         let mut header = Changes { since: self.seq, marks, families, writers, author: self.author.clone() };
         self.seq += ops.len() as u64;
         self.bytes_since_base += ops.bytes() as u64;
+
         let (from_ms, to_ms) = match self.unsent.last() {
             // It may arrive before its predecessor, so it promises nothing.
             Some(previous) => (previous.name.to_ms, previous.name.to_ms),
@@ -410,6 +420,8 @@ impl History {
                         families: header.families.len() - 1,
                     });
                 }
+
+                // The next file begins with this state, so its families are the first of that file's list.
                 self.state = header
                     .marks
                     .last()
@@ -418,6 +430,7 @@ impl History {
                 (self.stored_ms, self.complete_ms(states))
             }
         };
+
         let name = ChangesName {
             history: self.id,
             number: self.files,

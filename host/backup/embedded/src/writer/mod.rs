@@ -169,6 +169,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let bases = target.archive.base_names()?;
         let history = History::resume(&target, &timeline, &bases)?;
         let clock = ClockSteps::new(&target.db, timeline.0.lock().downtime_ms);
+
         Ok(Self {
             last_history: bases
                 .iter()
@@ -388,6 +389,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         {
             return self.check(base).inspect(|()| self.checked_ms = now).map(|()| true);
         }
+
         // ORDER: before a prune can take a misdated base for an old one.
         if let Some(base) = self.base()
             && self.job.is_none()
@@ -395,6 +397,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         {
             return Ok(true);
         }
+
         // A history that is ending stores its last changes first.
         let has_ended = self.history.as_ref().is_none_or(|history| history.end(&self.timeline).is_some());
         let may_retry = self
@@ -407,9 +410,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             && present(&self.target.db)?.is_some();
         // Without a base, new writes cannot be restored.
         let is_urgent = may_begin && self.base().is_none();
+
         let interval_ms = HOUR_MS.min(self.policy.retention_ms.unwrap_or(u64::MAX) / 2);
         let is_prune_due =
             self.pruned_ms.map_or(!self.is_base_due(now), |ms| now.abs_diff(ms) >= interval_ms);
+
         match self.job {
             // The base interrupts the prune, which stays due. After a failed base the prune continues,
             // because the base may need the space that it frees.
@@ -460,6 +465,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let db = self.target.db.clone();
         let timeline = self.timeline.clone();
         let stored = self.target.archive.piece_names()?;
+
         let gap = match &self.history {
             Some(history) => history.end(&timeline),
             None => self.restorable_ms.map(|_| self.suspension().unwrap_or(NO_POSITION)),
@@ -468,10 +474,13 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             tracing::warn!("the backup has a gap until its next base: {cause}");
             self.history = None;
         }
+
+        // ORDER: a new history retains the log before the pin, so that it has every write after its base.
         if self.history.is_none() {
             db.engine().retain_changes(db.published_seq(), RETAINED_BYTES);
             *timeline.0.lock() = States::default();
         }
+
         // A load that is under way at either sample, or at one between them, ends the timeline.
         timeline.0.lock().sample(&db);
         let pinned = pin(&db)?;
@@ -480,7 +489,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         if let Some(cause) = states.end {
             return Err(Error::Busy(cause));
         }
+
         let history = self.history.take().unwrap_or_else(|| {
+            // A new history has no moment before its base, and an earlier state may precede the pinned files.
             states.waiting = states.waiting.pop_back().into_iter().collect();
             for state in &mut states.waiting {
                 state.ms = unix_ms;
@@ -492,6 +503,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             history.save(&db, &mut states);
             history
         });
+
         self.covered_bytes = history.bytes_since_base;
         let name = BaseName { history: history.id, first_changes: history.files, unix_ms };
         let mut upload = Upload::new(name, &db, pinned, stored, self.known.as_ref());
@@ -517,11 +529,14 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let has_more = upload.step(&mut self.target)?;
         let now = self.target.db.engine().wall_ms();
         let name = upload.name;
+
         // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue
         // the history.
         if !has_more && self.store_changes(Some(name.unix_ms))? {
             return Ok(true);
         }
+
+        // With this record, a base after a restart need not read the files that are already stored.
         if !has_more || now.abs_diff(self.recorded_ms) >= RECORD_INTERVAL_MS {
             records::save(&self.target.db, STORED_FILES_FILE, &upload.known_files());
             if let Some(known) = &mut self.known {
@@ -529,6 +544,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             }
             self.recorded_ms = now;
         }
+
         let Some(history) = self
             .history
             .as_mut()
@@ -538,6 +554,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         };
         upload.finish(&mut self.target)?;
         tracing::info!(bytes = self.base_bytes, "a base backup is complete");
+
         history.base = Some(name);
         // Changes that were stored during the upload count towards the next base.
         history.bytes_since_base -= self.covered_bytes;

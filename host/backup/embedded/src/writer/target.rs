@@ -41,6 +41,7 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
         if !self.db.engine().has_room_for_copy(fs.free_space(root).unwrap_or(u64::MAX), bytes) {
             return Err(Error::io("write to", root, IoError::new(IoErrorKind::NoSpace)));
         }
+
         let mut rest = files;
         while !rest.is_empty() {
             let limit = self.window.files * FILE_BYTES;
@@ -49,6 +50,7 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
             };
             let count = (1..rest.len()).find(|count| size_of(&rest[..*count]) >= limit).unwrap_or(rest.len());
             let (round, later) = rest.split_at(count);
+
             let started_ns = self.db.engine().monotonic_ns();
             at_once(round, |(dir, name, bytes)| write_file(fs, dir, name, bytes))
                 .inspect_err(|_| self.window.note_failure())?;
@@ -57,6 +59,7 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
             self.window.note_round(is_full, (self.db.engine().monotonic_ns() - started_ns) / 1_000_000);
             rest = later;
         }
+
         self.written_bytes += bytes;
         Ok(())
     }

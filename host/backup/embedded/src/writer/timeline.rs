@@ -250,6 +250,7 @@ impl States {
         if !self.last.as_ref().is_some_and(is_same) {
             new = Some(present(db).map_err(|_| "the database cannot be read")?.ok_or(LOADING)?);
         }
+
         // ORDER: the time is read last, so that a restore never has a write from after its moment.
         let now = engine.wall_ms();
         let offset_ms = clock_offset_ms(db);
@@ -259,8 +260,11 @@ impl States {
         } else if self.waiting.len() >= STATES_MAX {
             return Err("the destination was absent for too long");
         }
+
         self.has_paused |= now > self.seen_ms + PAUSE_MS;
+        // Each sample gets a later time than the last, even within a millisecond or after a small step back.
         self.seen_ms = now.max(self.seen_ms + 1);
+
         if let Some((seq, families)) = new {
             let same = self.last.take().map(|last| last.families).filter(|last| **last == families);
             let state = State {
@@ -275,6 +279,7 @@ impl States {
             self.unsynced_ms.get_or_insert(state.ms);
             self.waiting.push_back(self.last.insert(state).clone());
         }
+
         if self.unsynced_ms.take_if(|ms| self.seen_ms >= *ms + UNSYNCED_MS_MAX).is_some() {
             self.change_notes(db, |file, end| file.sync().map(|()| end));
         }

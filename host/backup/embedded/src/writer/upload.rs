@@ -59,6 +59,7 @@ impl<V: Vfs> Upload<V> {
         stored: HashSet<String>,
         known: Option<&KnownFiles>,
     ) -> Self {
+        // A file's pieces are found by position, so it resumes at the first one that is not stored.
         let files = Vec::from_iter(pinned.files.iter().map(|file| {
             let pieces = known.and_then(|known| known.get(&identity(file))).into_iter().flatten();
             File {
@@ -67,6 +68,7 @@ impl<V: Vfs> Upload<V> {
                 pieces: pieces.take_while(|name| stored.contains(*name)).cloned().collect(),
             }
         }));
+
         Self {
             name,
             base: Base { database: db.engine().database_id(), files, host: host_of(db), previous_file: None },
@@ -88,6 +90,7 @@ impl<V: Vfs> Upload<V> {
 
     /// Step a. Returns whether more steps follow. A failed step can be repeated.
     pub(super) fn step<D: Vfs>(&mut self, target: &mut Target<D, V>) -> Result<bool> {
+        // The pieces of a failed write are still in `unsent`, and count towards the window.
         for _ in self.unsent.len()..target.window.files_max {
             if self.unsent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()
                 >= target.window.files * FILE_BYTES
@@ -100,6 +103,7 @@ impl<V: Vfs> Upload<V> {
                 self.add_piece(target)?;
             }
         }
+
         if !self.unsent.is_empty() {
             let dir = target.archive.pieces_dir();
             target.write(&Vec::from_iter(

@@ -37,6 +37,8 @@ impl Keys {
     pub(super) fn load(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let next = "pass a file that `age-keygen -o FILE` created";
+
+        // The errors below quote the name, which would print a key that was passed in its place.
         if name.contains("AGE-SECRET-KEY-") {
             return Err(LocationError::new(
                 "this is a key, not the name of a file",
@@ -44,11 +46,13 @@ impl Keys {
                 next,
             ));
         }
+
         let fail = |what: &str| LocationError::new(what, name.as_str(), next);
         let mut text = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut text))
             .map_err(|error| fail(&format!("cannot read the encryption key ({error})")))?;
+
         let invalid =
             || fail("the file must hold only secret age keys (AGE-SECRET-KEY-...), without a passphrase");
         // A pasted key often has spaces around it, which `age` refuses.
@@ -57,6 +61,7 @@ impl Keys {
         let file = IdentityFile::from_buffer(text.as_slice()).map_err(|_| invalid())?;
         let recipients = file.to_recipients().map_err(|_| invalid())?;
         let identities = file.into_identities().map_err(|_| invalid())?;
+
         if !(1..=KEYS_MAX).contains(&identities.len()) {
             return Err(fail(&format!("the file must hold 1 to {KEYS_MAX} keys")));
         }

@@ -47,6 +47,8 @@ impl Encrypted {
         if probes.is_empty() {
             probes = this.newest_files(&join(dir, "changes"), &[".feed"])?;
         }
+
+        // One file that decrypts proves the key; otherwise the refusal of the newest one is reported.
         let mut first = None;
         for path in probes {
             let file = this.inner.open(&path, OpenMode::Read).map_err(Refusal::Io);

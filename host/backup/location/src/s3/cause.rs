@@ -169,17 +169,22 @@ fn status_of(text: &str) -> Option<u16> {
 
 fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'static str) {
     let has = |part: &str| text.contains(part);
+
+    // The text goes before the status, which would make a full store seem transient or a denial.
     if FULL.into_iter().any(has) {
         return (NoSpace, SPACE);
     }
+
     let code = between(text, "<Code>", "</Code>");
     if code.is_some_and(|code| TRANSIENT_CODES.contains(&code)) {
         return (Other, TRANSIENT);
     }
+
     let is_denied = matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     if let Some(&(_, next)) = PERMANENT.iter().find(|(part, _)| has(part)) {
         return (if is_denied { PermissionDenied } else { InvalidInput }, next);
     }
+
     // The last two are `EAI_AGAIN` in glibc and in musl.
     let is_unknown_host = has("failed to lookup address") && !has("Temporary failure") && !has("Try again");
     match (error, status_of(text)) {

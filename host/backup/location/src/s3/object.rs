@@ -102,6 +102,7 @@ impl VfsFile for Object {
         let (size, State::Reading { e_tag, windows }) = &mut *self.state.lock() else {
             return Err(UNSUPPORTED);
         };
+
         let mut done = 0;
         while done < buf.len() && offset.saturating_add(done as u64) < *size {
             let at = offset + done as u64;
@@ -113,6 +114,7 @@ impl VfsFile for Object {
                     (at, self.read_window(at..at.saturating_add(WINDOW_BYTES).min(*size), e_tag.as_deref())?)
                 }
             };
+
             let rest = &bytes[(at - start) as usize..];
             let count = rest.len().min(buf.len() - done);
             if count == 0 {
@@ -120,6 +122,7 @@ impl VfsFile for Object {
             }
             buf[done..done + count].copy_from_slice(&rest[..count]);
             done += count;
+
             windows.push_front((start, bytes));
             windows.truncate(WINDOWS);
         }

@@ -157,6 +157,7 @@ impl Client {
     async fn read(&self, request: &HttpRequest) -> Answer {
         let connection = self.connection_to(request.uri()).await?;
         let activity = connection.activity();
+
         let second_copies = async {
             activity.silence(SILENCE).await;
             let mut doublings = 1;
@@ -174,6 +175,7 @@ impl Client {
                 doublings = DOUBLINGS_MAX.min(doublings + 1);
             }
         };
+
         tokio::select! {
             biased;
             answer = self.exchange(connection, request, READ_SILENCE_MAX) => answer,
