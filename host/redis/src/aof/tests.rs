@@ -59,6 +59,13 @@ fn a_file_that_is_cut_anywhere_gives_its_whole_commands_and_transactions() {
 }
 
 #[test]
+fn a_transaction_that_redis_left_open_ends_at_the_next_exec() {
+    let file = encoded(&["MULTI", "INCR a", "SELECT 0", "SET b 1", "MULTI", "INCR a", "EXEC", "INCR b"]);
+    let (mut bench, replayed) = replay(&[&file], &Config::default()).expect("a load");
+    assert_eq!((bench.run("MGET a b").as_str(), replayed.cut), ("[2 2]", None));
+}
+
+#[test]
 fn a_transaction_larger_than_a_run_is_applied_whole() {
     let push = format!("RPUSH list {}", "x".repeat(1000));
     let lines = [&["MULTI"][..], &[push.as_str(); 700], &["EXEC", "LPOP list"]].concat();
