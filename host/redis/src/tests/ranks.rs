@@ -61,3 +61,19 @@ fn a_name_that_a_collection_has_within_a_transaction_keeps_no_index() {
         }
     }
 }
+
+#[test]
+fn an_offset_that_is_small_for_its_set_builds_no_index_but_uses_one() {
+    let mut bench = Bench::new();
+    bench.run(&(0..5_000).fold("zadd z".to_owned(), |fill, n| format!("{fill} 0 m{n:04}")));
+    let by_score = "zrangebyscore z -inf +inf limit 300 1";
+    assert_eq!(bench.run(by_score), "[m0300]");
+    assert!(!bench.server.keys.has_ranks(0, b"z"));
+
+    bench.run("zrank z m2500");
+    let uses = bench.server.keys.rank_index_uses();
+    assert_eq!(bench.run("zrangebylex z - + limit 300 1"), "[m0300]");
+    assert_eq!(bench.server.keys.rank_index_uses(), uses, "an index by name has replaced that by score");
+    assert_eq!(bench.run(by_score), "[m0300]");
+    assert!(bench.server.keys.rank_index_uses() > uses);
+}

@@ -18,8 +18,10 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 const SCORE_BYTES: usize = 8;
 /// A range count scans up to this many members, and then switches to rank lookups.
 const COUNT_BY_WALK: u64 = 128;
-/// The largest offset into a range that is skipped by scanning. A larger one is found by rank.
+/// An offset into a range of up to so many members is always skipped by scanning.
 const SKIP_BY_WALK: u64 = 256;
+/// Building a rank index scans the whole set, so only an offset of one in so many members may cause that.
+const SKIP_SHARE_FOR_INDEX: u64 = 8;
 
 /// A member and its score.
 pub type Scored = (Vec<u8>, f64);
@@ -250,7 +252,9 @@ impl Members {
             Which::Names(min, max) => Span::of_names(of, min, max),
         };
 
-        if skip > SKIP_BY_WALK && span.lower < span.upper {
+        let is_rank_cheaper = skip > SKIP_BY_WALK
+            && (skip >= of.head.count / SKIP_SHARE_FOR_INDEX || keys.has_rank_index(of, span.table));
+        if is_rank_cheaper && span.lower < span.upper {
             span.skip(keys, of, skip, reverse)?;
             skip = 0;
         }

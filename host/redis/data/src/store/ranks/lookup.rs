@@ -61,6 +61,12 @@ impl Ranks {
 }
 
 impl Keyspace {
+    /// Returns whether the collection's index is that of `table`. A key has only one.
+    pub(crate) fn has_rank_index(&mut self, of: &Collection<'_>, table: Table) -> bool {
+        let index = self.ranks_and_txn().0.by_key.get(&(of.space(), of.key.to_vec()));
+        index.is_some_and(|index| index.table == table)
+    }
+
     /// Counts the collection's entries that sort before `part`, which need not exist.
     ///
     /// # Errors
