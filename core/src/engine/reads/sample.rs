@@ -25,6 +25,8 @@ use crate::vfs::Vfs;
 const SPARSE_SHARE: u64 = 4;
 /// The blocks that one draw may read.
 const BLOCKS_MAX: usize = 64;
+/// Weighing so many tables takes about as long as reading one row.
+const TABLES_PER_ROW: usize = 8;
 
 /// A key with the seq of its newest entry, and the number of keys that it was chosen from.
 #[derive(Default)]
@@ -132,7 +134,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
 
+        let mut weighed = 0;
         for table in view.tables.tables() {
+            weighed += 1;
             let props = &table.meta().props;
             let smallest = props.smallest.as_ref();
             let largest = props.largest.as_ref();
@@ -143,7 +147,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let share = if is_inside {
                 1.0
             } else {
-                table.share_of_blocks(&table.blocks_in_tier(lower, upper, tier)?)
+                match table.blocks_in_tier(lower, upper, tier) {
+                    Ok(blocks) => table.share_of_blocks(&blocks),
+                    // The draws that choose this table report its damage. The others need not fail.
+                    Err(error) if error.is_corrupt() => 1.0,
+                    Err(error) => return Err(error),
+                }
             };
             let entries = props.puts as f64 + props.pointers as f64 + props.deletes as f64;
             if rng.prefers((entries * share) as u64, &mut total) {
@@ -158,7 +167,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let after = run.checked_sub(1).and_then(|before| fences.get(before));
             rng.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
         }
-        spend_rows(mode.budget(), choice.among as usize)?;
+        spend_rows(mode.budget(), choice.among as usize + weighed / TABLES_PER_ROW)?;
 
         // A run can reach beyond the range, and a newer source can hide the entry.
         let Some((key, seq)) = choice.key.filter(|(key, _)| range.contains(&key.as_ref())) else {

@@ -139,6 +139,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
         if let Some(count) = hll.stored_count() {
             return Ok(Reply::count(count));
         }
+        call.keys.budget().spend(REGISTERS)?;
         let count = hll.count()?;
         // Cache the cardinality, unless the database rejects writes: the read must still succeed then.
         if call.keys.is_writable() {
@@ -167,7 +168,7 @@ fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
     let mut all = [0; REGISTERS];
     hll.merge_into(&mut all)?;
     let mut is_sparse = hll.is_sparse();
-    call.keys.budget().spend(from.len() * REGISTERS)?;
+    call.keys.budget().spend((1 + from.len()) * REGISTERS)?;
     for key in from {
         if let Some(value) = call.read_string(key)? {
             let source = Hll::from_bytes(value.into_vec())?;
