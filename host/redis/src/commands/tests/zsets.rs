@@ -68,6 +68,8 @@ fn invalid_sorted_set_commands_change_nothing() {
          :1
          > zincrby z -inf a
          -ERR resulting score is not a number (NaN)
+         > zadd z 0x+1 hex
+         -ERR value is not a valid float
          > zadd z 0x10 hex 0x1.8p1 part
          :2
          > zrange z 0 -1 withscores

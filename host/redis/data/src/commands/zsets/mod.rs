@@ -147,7 +147,12 @@ fn hexadecimal(text: &str) -> Option<f64> {
     if whole.len() + part.len() == 0 || whole.len() + part.len() > 13 {
         return None;
     }
-    let bits = u64::from_str_radix(&[whole, part].concat(), 16).ok()?;
+    let digits = [whole, part].concat();
+    // The parser below would accept a sign.
+    if digits.starts_with('+') {
+        return None;
+    }
+    let bits = u64::from_str_radix(&digits, 16).ok()?;
     let number = bits as f64 * 2f64.powi(power - 4 * part.len() as i32);
     Some(if is_negative { -number } else { number })
 }
