@@ -1,6 +1,6 @@
 //! `INFO` fields about the process, memory and files.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use nokv_db::internal::PROCESS_MEMORY;
 
@@ -30,7 +30,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     }
 
     line(out, format_args!("redis_mode:standalone"));
-    let system = &*SYSTEM;
+    let system = system();
     line(out, format_args!("os:{system} {}", std::env::consts::ARCH));
     line(out, format_args!("arch_bits:{}", usize::BITS));
     if cfg!(target_os = "linux") {
@@ -86,11 +86,17 @@ fn read_proc(file: &str) -> Option<String> {
     if cfg!(unix) { std::fs::read_to_string(file).ok() } else { None }
 }
 
+/// Returns what `read` has found before, or calls it. A failure is not kept: descriptors may be free again.
+fn read_once<T>(kept: &OnceLock<T>, read: impl FnOnce() -> Option<T>) -> Option<&T> {
+    kept.get().or_else(|| read().map(|value| kept.get_or_init(|| value)))
+}
+
 /// The name and release of the operating system.
-static SYSTEM: LazyLock<String> = LazyLock::new(|| match read_proc("/proc/sys/kernel/osrelease") {
-    Some(release) => format!("Linux {}", release.trim()),
-    None => std::env::consts::OS.to_owned(),
-});
+fn system() -> &'static str {
+    static SYSTEM: OnceLock<String> = OnceLock::new();
+    let read = || Some(format!("Linux {}", read_proc("/proc/sys/kernel/osrelease")?.trim()));
+    read_once(&SYSTEM, read).map_or(std::env::consts::OS, String::as_str)
+}
 
 /// The path of the running program.
 static PROGRAM: LazyLock<String> = LazyLock::new(|| {
@@ -98,8 +104,10 @@ static PROGRAM: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The total memory of the system. As in Redis, it is read once.
-static SYSTEM_MEMORY_BYTES: LazyLock<Option<u64>> =
-    LazyLock::new(|| bytes_in(&read_proc("/proc/meminfo")?, "MemTotal:"));
+fn system_memory_bytes() -> Option<u64> {
+    static BYTES: OnceLock<u64> = OnceLock::new();
+    read_once(&BYTES, || bytes_in(&read_proc("/proc/meminfo")?, "MemTotal:")).copied()
+}
 
 /// Reads a `name value` line of a `/proc` file, converting KiB to bytes.
 fn bytes_in(text: &str, name: &str) -> Option<u64> {
@@ -153,7 +161,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     figure("used_memory_rss", rss);
     figure("used_memory_rss_peak", bytes_in(&status, "VmHWM:"));
     figure("used_memory_peak", Some(seen.peak));
-    figure("total_system_memory", *SYSTEM_MEMORY_BYTES);
+    figure("total_system_memory", system_memory_bytes());
     figure("used_memory_lua", Some(vm as u64));
     figure("maxmemory", shown("maxmemory", call).parse().ok());
 
