@@ -152,6 +152,7 @@ pub fn node_count(dir: &Path, nodes: Option<u64>) -> io::Result<u64> {
     let on_disk = (1..).take_while(|id| dir.join(format!("node-{id}")).is_dir()).count();
     let there = if before.is_empty() && !on_disk.is_multiple_of(2) { on_disk } else { before.len() };
     Ok(match (nodes, there as u64) {
+        (Some(0), 0) => return Err(wrong("a cluster needs at least one node".to_owned())),
         (Some(nodes), 0) if nodes.is_multiple_of(2) => {
             return Err(wrong(format!(
                 "{nodes} nodes tolerate no more failures than {}: use an odd number",

@@ -132,16 +132,15 @@ impl RegionCache {
 
     pub(crate) fn learn_stores(&mut self, stores: &[StoreInfo]) {
         for store in stores.iter().filter(|store| !store.address.is_empty()) {
+            if self.stores.get(&store.id).is_none_or(|cached| **cached != *store.address) {
+                if self.stores.len() >= STORES_MAX {
+                    (self.stores, self.zones, self.excluded_until) = Default::default();
+                }
+                self.stores.insert(store.id, Arc::from(&*store.address));
+            }
             if !store.zone.is_empty() {
                 self.zones.insert(store.id, store.zone.clone());
             }
-            if self.stores.get(&store.id).is_some_and(|cached| **cached == *store.address) {
-                continue;
-            }
-            if self.stores.len() >= STORES_MAX {
-                (self.stores, self.zones, self.excluded_until) = Default::default();
-            }
-            self.stores.insert(store.id, Arc::from(&*store.address));
         }
     }
 
