@@ -43,7 +43,8 @@ class Pair:
             folder.mkdir()
             text = re.sub(r"0\.0\.0\.0|db1\.example\.com", host, shared).replace("/var/lib/nokv", str(folder / "db"))
             (folder / "redis.conf").write_text(f"{text}{role}\n")
-            Process(servers, [servers.nokv, "redis", folder / "redis.conf"], folder / "log").find("(redis-cli)")
+            command = [servers.nokv, "redis", "--config", folder / "redis.conf"]
+            Process(servers, command, folder / "log").find("(redis-cli)")
 
         self.sentinels = [free_port() for _ in range(3)]
         text = from_manual("```text\n(sentinel .*?)```").replace("db1.example.com", self.hosts[0])
@@ -73,7 +74,9 @@ class Pair:
                 peers = client.must("SENTINEL", "SENTINELS", "mymaster")
                 replicas = client.must("SENTINEL", "REPLICAS", "mymaster")
             is_linked = any(b"ok" in replica and b"slave" in replica for replica in replicas)
-            if len(peers) < 2 or not is_linked or self.master(number) != master:
+            # A peer that was just found has the flags `sentinel,disconnected`, and cannot vote yet.
+            voters = [peer for peer in peers if b"sentinel" in peer]
+            if len(voters) < 2 or not is_linked or self.master(number) != master:
                 return False
         return True
 
@@ -130,7 +133,12 @@ def main() -> None:
         print("the pair with Sentinel: NOT run (set NOKV_TEST_SERVERS; see .ci/servers)", file=sys.stderr)
         sys.exit(3)
     with Servers(args.nokv) as servers:
-        run(Pair(servers, valkey), args.switches)
+        try:
+            run(Pair(servers, valkey), args.switches)
+        except Failure:
+            for log in sorted(servers.folder.glob("*/log")):
+                print(f"\n{log}:", *log.read_text().splitlines()[-25:], sep="\n", file=sys.stderr)
+            raise
 
 
 if __name__ == "__main__":
