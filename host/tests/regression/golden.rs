@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use nokv::redis::store::backend::Backend;
+use nokv::redis::store::backend::{Backend, Table};
 use nokv::redis::store::embedded::Embedded;
 use nokv::{CfId, Db, Options};
-use nokv_core::formats::redis::{FAMILY_KEYS, Head};
+use nokv_core::formats::redis::{FAMILY_KEYS, Head, SYSTEM_LOCAL_WRITES};
 use serde_json::{Value as Json, json};
 
 use crate::fixture::{Nodes, Server, files, ok, start_alone};
@@ -206,6 +206,32 @@ fn a_stopped_master_continues_from_its_replication_position() {
     let psync = std::fs::read_to_string(dir.path().join("psync.txt")).expect("a file");
     assert_eq!(server.connect().ask(&psync), "+CONTINUE");
     compare(&server, &dir.path().join("second.txt"));
+}
+
+#[test]
+fn change_files_that_name_their_author_restore_both_moments() {
+    restore_both_moments("v0_8/redis");
+}
+
+#[test]
+fn a_stopped_master_serves_its_kept_backlog_and_its_chunked_string() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("v0_8/redis", dir.path());
+    let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
+    let psync = std::fs::read_to_string(dir.path().join("psync.txt")).expect("a file");
+    assert_eq!(server.connect().ask(&psync), "+CONTINUE");
+    let chunks = server.connect().ask("CONFIG GET nokv-chunk-all-databases");
+    assert_eq!(chunks, "[nokv-chunk-all-databases yes]");
+    compare(&server, &dir.path().join("second.txt"));
+}
+
+#[test]
+fn a_stopped_replica_has_the_record_of_its_local_writes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("v0_8/redis", dir.path());
+    let db = Db::open(Options::new(dir.path().join("replica"))).expect("a database");
+    let backend = Embedded::new(db).expect("the families");
+    assert!(backend.get(Table::System, SYSTEM_LOCAL_WRITES).expect("a read").is_some());
 }
 
 fn restore_both_moments(archive: &str) {
