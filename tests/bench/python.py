@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the CPU time of `nokv.Db` with that of rocksdict, lmdb and diskcache. docs/python.md has the method."""
+"""Compares the CPU time of `nokv.Db` with that of rocksdict, lmdb and diskcache. README.md has the method."""
 
 import argparse
 import os

@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod compat;
+mod figures;
 mod links;
 mod parity;
 mod stacks;
