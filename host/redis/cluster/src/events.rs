@@ -116,6 +116,8 @@ struct Shared<N: Net> {
     layout: Arc<Layout>,
     outbox: Mutex<Outbox>,
     member_info: Mutex<Bytes>,
+    /// The last member info for which the bus has answered.
+    confirmed_info: Mutex<Bytes>,
     member_info_changed: Notify,
     reach: Mutex<Reach>,
     releases: Mutex<Releases>,
@@ -141,6 +143,7 @@ impl<N: Net> EventBus<N> {
             layout,
             outbox,
             member_info,
+            confirmed_info: Mutex::default(),
             member_info_changed,
             releases,
             reach: Mutex::default(),
@@ -174,11 +177,13 @@ impl<N: Net> EventBus<N> {
         self.shared.start_posting(outbox);
     }
 
-    /// Waits briefly until the queued events are sent.
+    /// Waits briefly until the bus has the queued events and the last member info.
     pub(crate) async fn drain(&self) {
-        let net = self.shared.cluster.net();
+        let Shared { cluster, outbox, member_info, confirmed_info, .. } = &*self.shared;
+        let is_pending = || outbox.lock().is_posting || *member_info.lock() != *confirmed_info.lock();
+        let net = cluster.net();
         let end_ms = net.now_ms() + DRAIN_MS;
-        while self.shared.outbox.lock().is_posting && net.now_ms() < end_ms {
+        while is_pending() && net.now_ms() < end_ms {
             net.sleep(5).await;
         }
     }
@@ -305,7 +310,8 @@ impl<N: Net> Shared<N> {
         let mut asks_at_ms = 0;
 
         while !self.answers.is_closed() {
-            let member = Some(self.member(self.member_info.lock().clone()));
+            let card = self.member_info.lock().clone();
+            let member = Some(self.member(card.clone()));
             let listening = pin!(self.cluster.listen(Listen { member, ..inbox.position.clone() }));
             // A change of the member info ends the wait, so that the next request announces it at once.
             let Either::Left((answer, _)) =
@@ -320,6 +326,7 @@ impl<N: Net> Shared<N> {
                 self.cluster.net().sleep(PAUSE_MS).await;
                 continue;
             };
+            *self.confirmed_info.lock() = card;
 
             let now_ms = self.cluster.net().now_ms();
             {

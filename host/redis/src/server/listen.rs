@@ -424,6 +424,8 @@ impl Bound {
         let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
+        // Publishes that a gateway has no address any more.
+        shared.server.borrow_mut().state.notify_remote(super::remote::Event::RequestEnded);
 
         // Only the gateway that has sent a deletion learns of it, and can publish the key's event.
         let in_flight_until = Instant::now() + IN_FLIGHT_TIMEOUT;

@@ -424,6 +424,8 @@ impl State {
         let host = if announced.host.is_empty() { host } else { &announced.host };
         let port = if announced.port == 0 { self.tcp_port } else { announced.port };
         let tls_port = if announced.tls_port == 0 { self.config.tls.port } else { announced.tls_port };
+        // A gateway that stops withdraws its address, so that its peers send clients elsewhere at once.
+        let (port, tls_port) = if self.shutdown { (0, 0) } else { (port, tls_port) };
         let blocks = own.blocks || !self.common.waiting.is_empty();
 
         let has_changed = own.run_id != self.run_id
@@ -467,5 +469,25 @@ impl Server {
             remote.tick(self);
             self.serve_overdue();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Class;
+    use crate::testing::Bench;
+
+    #[test]
+    fn a_server_that_stops_withdraws_its_ports() {
+        let mut bench = Bench::new();
+        let state = &mut bench.server.state;
+        state.tcp_port = 6380;
+        state.config.announced.tls_port = 6381;
+        assert!(state.update_own_peer("host", Class::default()));
+        assert_eq!((state.remote_status.own.port, state.remote_status.own.tls_port), (6380, 6381));
+
+        state.shutdown = true;
+        assert!(state.update_own_peer("host", Class::default()));
+        assert_eq!((state.remote_status.own.port, state.remote_status.own.tls_port), (0, 0));
     }
 }
