@@ -76,6 +76,9 @@ impl<I: MemIndex> CommitQueue<I> {
     }
 }
 
+/// A shorter wait, as for the next log segment of a new database, is not logged as throttling.
+const ORDINARY_WAIT_NS: u64 = 100_000_000;
+
 /// Waits for background work until `poll` succeeds.
 #[inline]
 pub(super) fn wait_for_space<V: Vfs, I: MemIndex>(
@@ -86,9 +89,13 @@ pub(super) fn wait_for_space<V: Vfs, I: MemIndex>(
     // The epoch must be read before any poll that is followed by a wait. Most writers never wait, so it is
     // read only after the first poll has failed.
     let mut epoch = None;
+    let mut waits_since_ns = None;
     while poll().is_err() {
         if let Some(epoch) = epoch {
-            target.signals.note_throttle(target.engine.monotonic_ns());
+            let now_ns = target.engine.monotonic_ns();
+            if now_ns.saturating_sub(*waits_since_ns.get_or_insert(now_ns)) >= ORDINARY_WAIT_NS {
+                target.signals.note_throttle(now_ns);
+            }
             target.wait_for_work(epoch, deadline)?;
         }
         epoch = Some(target.signals.epoch());
