@@ -1,5 +1,5 @@
 // ioredis in Redis Cluster mode: node ioredis_cluster.js HOST PORT DOOMED_PORT
-// The two ports are servers of one cluster. The script shuts the second one down.
+// The two ports are gateways of one cluster. The second is the older one, so it is the master. The script shuts it down.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { promisify } from 'node:util';

@@ -1,6 +1,6 @@
 """redis-py in Redis Cluster mode: python redis_py_cluster.py HOST PORT OTHER_PORT PROTOCOL
 
-The two ports are servers of one cluster.
+The two ports are gateways of one cluster, the older one first.
 """
 import sys
 
@@ -22,8 +22,9 @@ def connect(at):
 
 r, other = connect(port), connect(other_port)
 r.flushall()
-same([node.port for node in r.get_primaries()], [port])
-same([node.port for node in r.get_replicas()], [other_port])
+for client in r, other:
+    same([node.port for node in client.get_primaries()], [port])
+    same([node.port for node in client.get_replicas()], [other_port])
 same(r.cluster_info()["cluster_state"], "ok")
 same(len(r.cluster_nodes()), 2)
 same(len(r.cluster_shards()), 2)
