@@ -165,7 +165,8 @@ fn growing_and_shrinking_behind_gateways_spreads_leaders_with_few_copies() {
 fn clean_stops_under_load_leave_one_event_for_each_key_that_several_gateways_wrote() {
     const STOPS: u64 = 6;
     const KEYS_PER_STOP: u64 = 10;
-    for seed in 1..=2 {
+    let seeds = std::env::var("NOKV_STOP_SEEDS").map_or(2, |count| count.parse().expect("a number"));
+    for seed in 1..=seeds {
         let mut rng = Rng::new(seed);
         let mut shop = Shop::open();
         // The subscriber has a gateway of its own, which is never stopped.
