@@ -62,6 +62,8 @@ impl State {
                 // Not in the open transaction, which may yet fail.
                 position::forget(keys.txn().backend())?;
                 self.config.replicated.master = None;
+                // Otherwise its next link could ask for a full sync, even that of a `FAILOVER`.
+                self.resync.lacks_space = false;
                 if !self.replication.is_anchored || self.resync.lineage.has_local_writes {
                     self.reset_backlog(false);
                 }
@@ -217,5 +219,23 @@ impl Server {
             position::store(self.keys.txn().backend(), place)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Role;
+    use crate::server::exec::Server;
+    use crate::testing::Bench;
+
+    #[test]
+    fn a_promotion_forgets_that_the_replica_lacked_space() {
+        let mut bench = Bench::new();
+        let Server { state, keys, .. } = &mut bench.server;
+        state.set_role(keys, Role::Replica(("master".to_owned(), 6379))).expect("a role");
+        state.resync.lacks_space = true;
+
+        state.set_role(keys, Role::Master).expect("a role");
+        assert!(!state.resync.lacks_space);
     }
 }

@@ -5,7 +5,7 @@
 //! 2. Once the faults end, all catch up.
 //!
 //! The seed fixes the events, but not the schedule of the threads. `NOKV_REPLICA_SEEDS` sets the number of
-//! seeds.
+//! seeds, and `NOKV_REPLICA_FIRST` the first one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -267,7 +267,8 @@ impl Drop for World {
 #[test]
 fn servers_at_one_position_have_equal_data_and_all_catch_up() {
     let seeds = std::env::var("NOKV_REPLICA_SEEDS").map_or(sampled(3, 12), |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
+    let first = std::env::var("NOKV_REPLICA_FIRST").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + seeds {
         let mut world = World::new(seed);
         world.unite();
         (0..EVENTS).for_each(|_| world.step());
