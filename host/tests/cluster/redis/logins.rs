@@ -127,8 +127,8 @@ struct Site {
     file: BTreeMap<&'static str, Line>,
     requirepass: u64,
     accounts: BTreeMap<&'static str, Account>,
-    /// What `CONFIG REWRITE` writes at each server.
-    last_requirepass: [u64; 2],
+    /// The password that a standalone server was given since its start. `CONFIG REWRITE` stores only that.
+    changed_requirepass: Option<u64>,
 }
 
 impl Site {
@@ -140,7 +140,7 @@ impl Site {
             file: BTreeMap::from([("ann", Line::with(0))]),
             requirepass: 0,
             accounts: USERS.map(|name| (name, Account::default())).into(),
-            last_requirepass: [0; 2],
+            changed_requirepass: None,
         };
         site.write_aclfile();
         site.write_conf();
@@ -174,7 +174,7 @@ impl Site {
         };
         let conf = self.path("redis.conf").display().to_string();
         self.servers.insert(at, Server::with_settings(flag, &store, &["--config", &conf]));
-        self.last_requirepass[at] = self.requirepass;
+        self.changed_requirepass = None;
         for (name, account) in &mut self.accounts {
             let by_requirepass = (*name == "default").then(|| Line::with(self.requirepass));
             // A standalone server remembers nothing but its files.
@@ -263,12 +263,12 @@ impl Site {
                     false,
                 );
                 if self.world.is_none() {
-                    self.last_requirepass[at] = password;
+                    self.changed_requirepass = Some(password);
                 }
                 format!("CONFIG SET requirepass p{password}")
             }
             16 => {
-                self.requirepass = self.last_requirepass[at];
+                self.requirepass = self.changed_requirepass.unwrap_or(self.requirepass);
                 "CONFIG REWRITE".to_owned()
             }
             17 => self.save(at),

@@ -69,7 +69,8 @@ impl Deployment {
 fn native_methods() -> Vec<String> {
     let mut methods = Vec::new();
     for package in ["nokv.v1", "pb"] {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto/proto").join(package.replace('.', "/"));
+        let dir =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/proto/proto").join(package.replace('.', "/"));
         for file in fs::read_dir(dir).expect("a directory") {
             let text = fs::read_to_string(file.expect("an entry").path()).expect("a file");
             let mut service = "";
