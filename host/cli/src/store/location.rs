@@ -3,8 +3,10 @@
 use std::path::Path;
 
 use nokv_db::Error;
+#[cfg(feature = "cluster")]
+pub(crate) use nokv_location::KEY_HINT;
 use nokv_location::LocationError;
-pub(crate) use nokv_location::{KEY_HINT, Location, is_url};
+pub(crate) use nokv_location::{Location, is_url};
 
 use super::{Failure, Result};
 
