@@ -29,7 +29,7 @@ fn cover_all_keys(collected: &[CollectedRegion]) -> bool {
     false
 }
 
-/// Whoever drives an erasure. It supplies the client, the deadline and the wording of errors.
+/// The caller of an erasure, which supplies the client, the deadline and the error messages.
 pub trait Eraser {
     /// Why the erasure has stopped.
     type Error;
