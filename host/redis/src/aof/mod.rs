@@ -10,6 +10,7 @@
 //! 3. Any other damage, or a command that cannot be applied, fails the load.
 
 pub mod commands;
+mod extent;
 pub mod manifest;
 mod replay;
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::commands::{Commands, Next, unreadable};
+use super::extent::{Boundary, Extent};
 use crate::config::{Config, LOADED, SKIP_UNSUPPORTED};
 use crate::fail::{Answer, Fail};
 use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check_with, is_magic};
@@ -105,22 +106,44 @@ impl<'p> Replay<'p> {
     /// # Errors
     /// As [`Replay::files`].
     pub fn file(&mut self, open: &dyn Fn() -> Answer<Box<dyn BufRead>>, is_last: bool) -> Outcome<()> {
+        let (has_dump, extent) = self.check(open()?)?;
+        if let Some(within) = extent.cut {
+            if !is_last || !self.allows_cut {
+                let why = if is_last { "aof-load-truncated is no" } else { "another file follows" };
+                let what = format!("the file ends within {within}, and {why}");
+                return Err(Trouble::File { offset: extent.end, what: what.into() });
+            }
+            let bytes = extent.file_bytes - extent.end;
+            self.replayed.cut = Some(format!(
+                "the append-only file ends within {within}: its last {bytes} bytes are left out, as Redis does"
+            ));
+        }
+
         let mut input = open()?;
+        let offset = if has_dump { self.dump(&mut input)? } else { 0 };
+        self.commands(Commands::new(&mut input, offset), extent.end)?;
+        self.bytes_before += extent.file_bytes;
+        Ok(())
+    }
+
+    /// Reads a file without storing anything. Returns whether it starts with a dump, and its extent.
+    fn check(&self, mut input: Box<dyn BufRead>) -> Outcome<(bool, Extent)> {
         let mut start = Vec::new();
         (&mut input).take(MAGIC_BYTES_MAX).read_to_end(&mut start).map_err(|error| unreadable(0, &error))?;
         let has_dump = is_magic(&start);
-        let mut input = Cursor::new(start).chain(input);
+        // Its limit counts the bytes that are read.
+        let mut input = Cursor::new(start).chain(input).take(u64::MAX);
 
-        let mut offset = 0;
         if has_dump {
             // The loader leaves out the keys of unsupported types, so they are refused or listed first.
             let skips = self.server.state.config.skips_unsupported();
-            check_with(open()?, &mut |record| {
+            check_with(&mut input, &mut |record| {
                 check_stop(self.progress).and_then(|()| check_supported(record, skips))
             })?;
-            offset = self.dump(&mut input)?;
         }
-        self.commands(Commands::new(&mut input, offset), is_last)
+        let offset = u64::MAX - input.limit();
+        let extent = Extent::find(Commands::new(&mut input, offset), &|| check_stop(self.progress))?;
+        Ok((has_dump, extent))
     }
 
     /// Loads the dump that a file starts with, and returns its length.
@@ -137,58 +160,42 @@ impl<'p> Replay<'p> {
         Ok(replayed.loaded.bytes)
     }
 
-    fn commands(&mut self, mut commands: Commands<'_>, is_last: bool) -> Outcome<()> {
+    /// Applies the commands before the offset `end`, without the boundaries of their transactions.
+    fn commands(&mut self, mut commands: Commands<'_>, end: u64) -> Outcome<()> {
         // As in Redis, each file starts in database 0.
         let mut master = Master::of_file(&mut self.server);
         let mut run = Vec::new();
-        let mut next = Next::Command;
-        let mut whole_until = commands.offset();
-
-        while next == Next::Command {
-            let run_offset = commands.offset();
-            let wanted = run.len() + RUN_BYTES;
-            while next == Next::Command && run.len() < wanted {
-                next = commands.next_into(&mut run)?;
-                if next == Next::Command {
-                    self.replayed.commands += 1;
-                    whole_until = commands.offset();
+        while commands.offset() < end {
+            let offset = commands.offset();
+            run.clear();
+            while commands.offset() < end && run.len() < RUN_BYTES {
+                let start = run.len();
+                if commands.next_into(&mut run)? != Next::Command {
+                    let what = "the file became shorter while it was read".into();
+                    return Err(Trouble::File { offset: commands.offset(), what });
+                }
+                self.replayed.commands += 1;
+                if Boundary::of(&run[start..]).is_some() {
+                    run.truncate(start);
                 }
             }
 
-            self.apply(&mut master, &mut run)
-                .map_err(|what| Trouble::File { offset: run_offset, what: what.into() })?;
+            self.apply(&mut master, &run).map_err(|what| Trouble::File { offset, what: what.into() })?;
             advance(self.progress, self.bytes_before + commands.offset(), &mut self.logged)?;
         }
-        self.bytes_before += commands.offset();
-
-        // What remains of the run is an open transaction, of which nothing is stored.
-        let end = match (run.is_empty(), next) {
-            (true, Next::End) => return Ok(()),
-            (true, _) => "a command",
-            (false, _) => "a transaction",
-        };
-        if !is_last || !self.allows_cut {
-            let why = if is_last { "aof-load-truncated is no" } else { "another file follows" };
-            let what = format!("the file ends within {end}, and {why}");
-            return Err(Trouble::File { offset: whole_until, what: what.into() });
-        }
-        self.replayed.cut =
-            Some(format!("the append-only file ends within {end}, which is left out, as Redis does"));
         Ok(())
     }
 
-    /// Applies the commands in `run`, and removes those that it has applied.
-    fn apply(&mut self, master: &mut Master, run: &mut Vec<u8>) -> Result<(), String> {
-        let mut taken = 0;
-        loop {
+    fn apply(&mut self, master: &mut Master, mut run: &[u8]) -> Result<(), String> {
+        while !run.is_empty() {
             self.server.keys.txn().backend().wait_for_write_pace();
-            let applied = master.apply(&mut self.server, &run[taken..])?;
-            taken += applied.taken;
-            if !applied.is_more {
-                run.drain(..taken);
-                return Ok(());
+            let applied = master.apply(&mut self.server, run)?;
+            run = &run[applied.taken..];
+            if !applied.is_more && !run.is_empty() {
+                return Err("a transaction begins with a renamed MULTI, which no server logs".to_owned());
             }
         }
+        Ok(())
     }
 
     /// Ends the load. Returns the keyspace, which is not synced yet, and a summary.

@@ -66,11 +66,36 @@ fn a_transaction_that_redis_left_open_ends_at_the_next_exec() {
 }
 
 #[test]
-fn a_transaction_larger_than_a_run_is_applied_whole() {
-    let push = format!("RPUSH list {}", "x".repeat(1000));
-    let lines = [&["MULTI"][..], &[push.as_str(); 700], &["EXEC", "LPOP list"]].concat();
-    let (mut bench, _) = replay(&[&encoded(&lines)], &Config::default()).expect("a load");
-    assert_eq!(bench.run("LLEN list"), ":699");
+fn a_transaction_larger_than_a_batch_is_applied_whole() {
+    let value = "x".repeat(1 << 20);
+    let mut file = encoded(&["MULTI"]);
+    for nth in 0..70 {
+        push_command(&mut file, &["SET", &nth.to_string(), &value].map(str::as_bytes));
+    }
+    file.extend(encoded(&["EXEC", "DEL 0"]));
+    let (mut bench, _) = replay(&[&file], &Config::default()).expect("a load");
+    assert_eq!([bench.run("DBSIZE"), bench.run("STRLEN 69")], [":69", ":1048576"]);
+}
+
+#[test]
+fn the_warning_counts_all_bytes_behind_a_transaction_that_stays_open() {
+    let open = encoded(&[&["multi"][..], &["SET b exec"; 20_000]].concat());
+    let file = [DUMP, &encoded(&["SET a multi"]), &open].concat();
+    let (mut bench, replayed) = replay(&[&file], &Config::default()).expect("a load");
+    assert_eq!(bench.run("MGET a b"), "[multi nil]");
+    let warning = replayed.cut.expect("a warning");
+    assert!(warning.contains(&format!("a transaction: its last {} bytes", open.len())), "{warning}");
+}
+
+#[test]
+fn a_file_that_shrinks_during_the_load_is_refused() {
+    let file = encoded(&["MULTI", "SET a 1", "EXEC"]);
+    let len = std::cell::Cell::new(file.len());
+    let open = || Ok(Box::new(std::io::Cursor::new(file[..len.replace(20)].to_vec())) as Box<dyn BufRead>);
+    let progress = Progress::default();
+    let mut replay = Replay::new(keyspace(&MemFs::new()), &Config::default(), &progress).expect("a server");
+    let error = replay.file(&open, true).expect_err("a refusal").to_string();
+    assert!(error.contains("became shorter"), "{error}");
 }
 
 #[test]
@@ -79,12 +104,16 @@ fn damage_and_other_cuts_fail_the_load() {
     let cut = &whole[..whole.len() - 1];
     let mut strict = Config::default();
     crate::conf_file::read("aof-load-truncated no", &mut strict).expect("a setting");
+    let mut renamed = Config::default();
+    crate::conf_file::read("rename-command multi begin", &mut renamed).expect("a setting");
     for (files, config, why) in [
         (&[cut, &whole][..], &Config::default(), "another file follows"),
         (&[cut], &strict, "aof-load-truncated is no"),
         (&[&[&whole[..], &[0; 9]].concat()], &Config::default(), "no command: the file is damaged"),
         (&[b"SET a 1\r\n"], &Config::default(), "no command"),
         (&[b"*1\r\n$4\r\nPINGxx"], &Config::default(), "no command"),
+        (&[&encoded(&["MULTI", "SET a 1", "DISCARD", "SET b 1"])], &Config::default(), "DISCARD"),
+        (&[&encoded(&["BEGIN", "SET a 1", "EXEC"])], &renamed, "renamed MULTI"),
         (&[&encoded(&["NOSUCH a"])], &Config::default(), "NOSUCH"),
         (&[&encoded(&["ARSET a 0 x"])], &Config::default(), "type array"),
     ] {

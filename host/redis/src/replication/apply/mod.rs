@@ -245,12 +245,6 @@ impl Master {
             return Ok(());
         }
 
-        // Redis repairs a file that ends within a command by cutting off only that command. Its transaction
-        // stays open, and Redis's next load runs it, with all that follows, at the next `EXEC`.
-        if self.is_file && is(name, "multi") && self.client.borrow().queue.is_some() {
-            return Ok(());
-        }
-
         let skips = server.state.config.skips_unsupported();
         if skips && let Some(replacement) = self.skipper.replacement(args) {
             return self.run(server, &replacement, bytes);

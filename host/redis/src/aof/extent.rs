@@ -1,0 +1,80 @@
+//! Finds where the whole commands and transactions of an append-only file end, before any is applied.
+//!
+//! A load has no readers, and starts again after a crash. So its transactions need not be atomic, only
+//! complete. Knowing their end in advance, it applies one of any size in bounded memory.
+
+use super::commands::{Commands, Next};
+use crate::fail::Answer;
+use crate::rdb::file::{Outcome, Trouble};
+
+/// A command that begins or ends a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Boundary {
+    Multi,
+    Exec,
+    Discard,
+}
+
+impl Boundary {
+    /// Classifies one encoded command.
+    pub(super) fn of(command: &[u8]) -> Option<Self> {
+        // The count and the length come before the name, and no argument may follow it.
+        let name = command.splitn(3, |byte| *byte == b'\n').nth(2)?.strip_suffix(b"\r\n")?;
+        [("multi", Self::Multi), ("exec", Self::Exec), ("discard", Self::Discard)]
+            .into_iter()
+            .find_map(|(known, boundary)| name.eq_ignore_ascii_case(known.as_bytes()).then_some(boundary))
+    }
+}
+
+/// The part of a file that is to be applied.
+#[derive(Debug)]
+pub(super) struct Extent {
+    /// The offset behind the last whole command outside a transaction, or the last whole transaction.
+    pub(super) end: u64,
+    pub(super) file_bytes: u64,
+    /// What the file ends within, if it is truncated.
+    pub(super) cut: Option<&'static str>,
+}
+
+impl Extent {
+    /// Reads `commands` to their end, unless `may_go_on` fails.
+    ///
+    /// # Errors
+    /// The file is unreadable or damaged.
+    pub(super) fn find(mut commands: Commands<'_>, may_go_on: &dyn Fn() -> Answer<()>) -> Outcome<Self> {
+        let mut command = Vec::new();
+        let mut end = commands.offset();
+        let mut is_in_transaction = false;
+        let last = loop {
+            may_go_on()?;
+            command.clear();
+            let offset = commands.offset();
+            let next = commands.next_into(&mut command)?;
+            if next != Next::Command {
+                break next;
+            }
+
+            match Boundary::of(&command) {
+                // This may repeat. Redis repairs a file that ends within a command by cutting off only that
+                // command. Its transaction stays open, and Redis's next load runs it, with all that follows,
+                // at the next `EXEC`.
+                Some(Boundary::Multi) => is_in_transaction = true,
+                Some(Boundary::Exec) => is_in_transaction = false,
+                Some(Boundary::Discard) => {
+                    return Err(Trouble::File { offset, what: "no server logs the command DISCARD".into() });
+                }
+                None => {}
+            }
+            if !is_in_transaction {
+                end = commands.offset();
+            }
+        };
+
+        let cut = if is_in_transaction {
+            Some("a transaction")
+        } else {
+            (last == Next::Cut).then_some("a command")
+        };
+        Ok(Self { end, file_bytes: commands.offset(), cut })
+    }
+}
