@@ -12,10 +12,9 @@ use serde_json::json;
 use super::client::store::{REFUSED_TIMEOUT, next_step, wait_for_listener};
 use super::client::waiting::Waiting;
 use super::operate::overview::Overview;
-use super::subcommands::{ClusterCommand, DeadlineArgs, LeaveArgs, RemoveArgs, SplitArgs};
+use super::subcommands::{ClusterCommand, DeadlineArgs, MoveArgs, SplitArgs};
 use crate::args::bytes_of;
 use crate::output;
-use crate::output::progress::{Progress, Unit};
 use crate::output::units::whole_seconds;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
@@ -25,6 +24,7 @@ mod changes;
 mod data;
 mod erase;
 mod follower_reports;
+mod membership;
 pub(crate) mod overview;
 mod recover;
 mod removal;
@@ -34,11 +34,6 @@ mod status;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for a membership change to reach all peers of a region. Until then, some may still depend on the
-/// removed store.
-const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// Minimum interval between progress notes.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An admin client for a cluster, with the deadline of the command.
 struct Admin {
@@ -168,62 +163,11 @@ impl<B: Backend> Session<'_, B> {
             ClusterCommand::Erase(args) => self.erase(&open(&DeadlineArgs { timeout: args.timeout })?),
             ClusterCommand::Data(command) => self.copy_data(addresses, command),
             ClusterCommand::Split(args) => self.split(&open(&args.deadline)?, args),
-            ClusterCommand::Move(args) => {
-                let &super::subcommands::MoveArgs { region, from, to, .. } = args;
-                let admin = open(&args.deadline)?;
-                admin.require_region(region)?;
-                admin.wait(admin.client.cluster().move_replica(region, from, to))?;
-                let text = format!("region {region} has its replica on node {to} now, not on node {from}");
-                self.done(text, json!({"region": region, "from": from, "to": to}))
-            }
-            ClusterCommand::Lead(args) => {
-                let region = args.region;
-                let store = args.store;
-                let admin = open(&args.deadline)?;
-                admin.require_region(args.region)?;
-                admin.wait(admin.client.cluster().move_leader(region, store))?;
-                let text = format!("node {store} leads region {region}");
-                self.done(text, json!({"region": region, "leader": store}))
-            }
-            ClusterCommand::Drain(args) => {
-                let admin = open(&args.deadline)?;
-                let mut overview = admin.overview_with(args.store)?;
-                // A node that was added just now counts from its first heartbeat.
-                for _ in 0..if args.wait { 25 } else { 0 } {
-                    if overview.stuck(args.store).is_none() {
-                        break;
-                    }
-                    std::thread::sleep(std::time::Duration::from_millis(200));
-                    overview = admin.overview_with(args.store)?;
-                }
-                if let Some(region) = overview.stuck(args.store) {
-                    let what = format!("no other node can take the replicas of node {}", args.store);
-                    let next = settings::make_drainable(overview, args.store);
-                    return Err(Failure::new(what, format!("region {region}"), next));
-                }
-                self.leave(&admin, args, StoreState::Leaving)
-            }
-            ClusterCommand::Remove(RemoveArgs { leave: args, force }) => {
-                let admin = open(&args.deadline)?;
-                let overview = admin.overview_with(args.store)?;
-                if !*force {
-                    removal::check(&admin.survey(&admin.surveyor())?, args.store)?;
-                }
-                if overview.stuck(args.store).is_some() {
-                    self.note(
-                        "no other node can take its replicas: regions are under-replicated until you add a node with \
-                         nokv serve --join",
-                    )?;
-                }
-                self.leave(&admin, args, StoreState::Gone)
-            }
-            ClusterCommand::Add(args) => {
-                let admin = open(&args.deadline)?;
-                admin.overview_with(args.store)?;
-                admin.set_store(args.store, StoreState::Good)?;
-                let text = format!("node {} takes replicas again", args.store);
-                self.done(text, json!({"store": args.store, "state": "good"}))
-            }
+            ClusterCommand::Move(args) => self.move_replica(&open(&args.deadline)?, args),
+            ClusterCommand::Lead(args) => self.move_leader(&open(&args.deadline)?, args.region, args.store),
+            ClusterCommand::Drain(args) => self.drain(&open(&args.deadline)?, args),
+            ClusterCommand::Remove(args) => self.remove(&open(&args.leave.deadline)?, args),
+            ClusterCommand::Add(args) => self.readmit(&open(&args.deadline)?, args.store),
         }
     }
 
@@ -268,53 +212,17 @@ impl<B: Backend> Session<'_, B> {
         self.done(format!("region {region} is part of its left neighbour now"), json!({ "region": region }))
     }
 
-    /// Marks a store as draining or removed, and reports how many replicas it still has.
-    fn leave(&mut self, admin: &Admin, args: &LeaveArgs, state: StoreState) -> Result<()> {
-        let store = args.store;
-        admin.set_store(store, state)?;
-        let name = if state == StoreState::Gone { "gone" } else { "leaving" };
-        let mut left = admin.overview()?.regions_on(store);
+    fn move_replica(&mut self, admin: &Admin, args: &MoveArgs) -> Result<()> {
+        let &MoveArgs { region, from, to, .. } = args;
+        admin.require_region(region)?;
+        admin.wait(admin.client.cluster().move_replica(region, from, to))?;
+        let text = format!("region {region} has its replica on node {to} now, not on node {from}");
+        self.done(text, json!({"region": region, "from": from, "to": to}))
+    }
 
-        if args.wait {
-            let total = left;
-            let progress = Progress::on_stderr("replicas", Unit::Steps);
-            let mut reported = (left, None::<Instant>);
-            let mut empty_since = None::<Instant>;
-            loop {
-                empty_since = (left == Some(0)).then(|| empty_since.unwrap_or_else(Instant::now));
-                if empty_since.is_some_and(|since| since.elapsed() >= SETTLED_AFTER) {
-                    break;
-                }
-                if Instant::now() >= admin.until {
-                    let left = left.map_or_else(|| "some".to_owned(), |left| left.to_string());
-                    return Err(admin.timed_out(&format!("node {store} still has {left} replicas")));
-                }
-
-                if let (Some(left), Some(total)) = (left, total) {
-                    progress.at(total.saturating_sub(left) as u64, Some(total as u64));
-                }
-                if left.is_some()
-                    && reported.0 != left
-                    && reported.1.is_none_or(|at: Instant| at.elapsed() >= REPORT_INTERVAL)
-                {
-                    reported = (left, Some(Instant::now()));
-                    let left = output::plural(left.unwrap_or(0) as u64, "replica");
-                    self.note(&format!("node {store} has {left} left"))?;
-                }
-
-                std::thread::sleep(POLL_INTERVAL);
-                left = admin.overview()?.regions_on(store);
-            }
-        }
-
-        let text = match left {
-            Some(0) => format!("node {store} has no replicas: it can be decommissioned"),
-            Some(left) => {
-                let left = output::plural(left as u64, "replica");
-                format!("node {store} is {name} and has {left} left: nokv cluster stores shows the progress")
-            }
-            None => format!("node {store} is {name}: nokv cluster stores shows the progress"),
-        };
-        self.done(text, json!({"store": store, "state": name, "replicas": left}))
+    fn move_leader(&mut self, admin: &Admin, region: u64, store: u64) -> Result<()> {
+        admin.require_region(region)?;
+        admin.wait(admin.client.cluster().move_leader(region, store))?;
+        self.done(format!("node {store} leads region {region}"), json!({"region": region, "leader": store}))
     }
 }
