@@ -1,13 +1,14 @@
 //! Directories and backups that releases wrote open with all their content. Their READMEs say how they were
 //! made.
 
+use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
-use nokv::redis::store::backend::{Backend, Table};
+use nokv::redis::store::backend::Backend;
 use nokv::redis::store::embedded::Embedded;
 use nokv::{CfId, Db, Options};
-use nokv_core::formats::redis::{FAMILY_KEYS, Head, SYSTEM_LOCAL_WRITES};
+use nokv_core::formats::redis::{FAMILY_KEYS, Head};
 use serde_json::{Value as Json, json};
 
 use crate::fixture::{Nodes, Server, files, ok, start_alone};
@@ -217,21 +218,46 @@ fn change_files_that_name_their_author_restore_both_moments() {
 fn a_stopped_master_serves_its_kept_backlog_and_its_chunked_string() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack("v0_8/redis", dir.path());
-    let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
     let psync = std::fs::read_to_string(dir.path().join("psync.txt")).expect("a file");
-    assert_eq!(server.connect().ask(&psync), "+CONTINUE");
+    let offset: usize = psync.rsplit(' ').next().and_then(|word| word.parse().ok()).expect("an offset");
+    // The file has the stream from its beginning, between a header of 56 bytes and a checksum of 4.
+    let backlog = std::fs::read(dir.path().join("db/replica.backlog")).expect("a file");
+    let expected = [b"+CONTINUE\r\n", &backlog[56 + offset - 1..backlog.len() - 4]].concat();
+
+    let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
+    let mut replica = server.connect();
+    replica.send(&psync);
+    let mut served = vec![0; expected.len()];
+    replica.stream().read_exact(&mut served).expect("the stream");
+    assert_eq!(served, expected);
+
     let chunks = server.connect().ask("CONFIG GET nokv-chunk-all-databases");
     assert_eq!(chunks, "[nokv-chunk-all-databases yes]");
     compare(&server, &dir.path().join("second.txt"));
 }
 
 #[test]
-fn a_stopped_replica_has_the_record_of_its_local_writes() {
+fn a_promoted_replica_with_a_record_of_local_writes_continues_no_stream() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack("v0_8/redis", dir.path());
-    let db = Db::open(Options::new(dir.path().join("replica"))).expect("a database");
-    let backend = Embedded::new(db).expect("the families");
-    assert!(backend.get(Table::System, SYSTEM_LOCAL_WRITES).expect("a read").is_some());
+    let workdir = dir.path().join("replica");
+    let server = Server::with_settings(
+        "--workdir",
+        workdir.to_str().expect("UTF-8"),
+        &["--replicaof", "127.0.0.1", "0"],
+    );
+    let mut redis = server.connect();
+
+    // It stands at the requested position, so only the record can make it refuse.
+    let psync = std::fs::read_to_string(dir.path().join("psync.txt")).expect("a file");
+    let [_, id, offset] = psync.split(' ').collect::<Vec<_>>()[..] else { panic!("{psync}") };
+    let info = redis.ask("INFO replication");
+    assert!(info.contains(&format!("master_replid:{id}\r")), "{info}");
+    assert!(info.contains(&format!("first_byte_offset:{offset}\r")), "{info}");
+
+    assert_eq!(redis.ask("REPLICAOF NO ONE"), "+OK");
+    let reply = redis.ask(&psync);
+    assert!(reply.starts_with("+FULLRESYNC"), "{reply}");
 }
 
 fn restore_both_moments(archive: &str) {
