@@ -127,7 +127,8 @@ struct Site {
     file: BTreeMap<&'static str, Line>,
     requirepass: u64,
     accounts: BTreeMap<&'static str, Account>,
-    /// The password that a standalone server was given since its start. `CONFIG REWRITE` stores only that.
+    /// The password that a standalone server was given since its start or the last `CONFIG REWRITE`, which
+    /// stores only that.
     changed_requirepass: Option<u64>,
 }
 
@@ -268,7 +269,7 @@ impl Site {
                 format!("CONFIG SET requirepass p{password}")
             }
             16 => {
-                self.requirepass = self.changed_requirepass.unwrap_or(self.requirepass);
+                self.requirepass = self.changed_requirepass.take().unwrap_or(self.requirepass);
                 "CONFIG REWRITE".to_owned()
             }
             17 => self.save(at),
