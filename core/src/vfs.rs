@@ -377,6 +377,7 @@ pub trait VfsFile: Send + Sync + 'static {
 }
 
 /// Whether `file` supports [`VfsFile::start_read`], so that its reads can overlap. It starts no read.
+#[cfg(target_has_atomic = "ptr")]
 #[inline]
 pub(crate) fn can_overlap_reads<F: VfsFile + ?Sized>(file: &F) -> bool {
     file.start_read(0, 0)
