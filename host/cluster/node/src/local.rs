@@ -414,3 +414,19 @@ fn describe(node: &Process) -> Json {
 fn create_private_dir(dir: &Path) -> io::Result<()> {
     std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(dir)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_cluster_needs_an_odd_number_of_nodes() {
+        let count = |nodes| node_count(Path::new("missing"), nodes).map_err(|error| error.to_string());
+        assert_eq!([count(None), count(Some(1)), count(Some(5))], [Ok(NODES), Ok(1), Ok(5)]);
+        assert_eq!(count(Some(0)), Err("a cluster needs at least one node".to_owned()));
+        assert_eq!(
+            count(Some(4)),
+            Err("4 nodes tolerate no more failures than 3: use an odd number".to_owned())
+        );
+    }
+}

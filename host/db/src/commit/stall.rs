@@ -169,3 +169,39 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         stall = target.engine.stall();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    use nokv_core::clock::ManualClock;
+
+    use super::*;
+    use crate::{Db, Options};
+
+    /// Whether throttling is logged if a writer finds no space three times, `step_ms` apart.
+    fn is_logged(step_ms: u64) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(ManualClock::new(1_000));
+        let options =
+            Options { clock: Some(clock.clone()), background_threads: false, ..Options::new(dir.path()) };
+        let db = Db::open(options).unwrap();
+        let target = db.target();
+
+        let polls = Cell::new(0);
+        let poll = || {
+            polls.set(polls.get() + 1);
+            clock.advance_ms(step_ms);
+            target.signals.bump();
+            if polls.get() > 3 { Ok(()) } else { Err(WOULD_WAIT) }
+        };
+        wait_for_space(&target, None, poll).unwrap();
+        !target.signals.should_log_failure("throttle", target.engine.monotonic_ns())
+    }
+
+    #[test]
+    fn only_a_long_wait_for_space_is_logged_as_throttling() {
+        assert_eq!([is_logged(99), is_logged(100)], [false, true]);
+    }
+}

@@ -324,4 +324,12 @@ mod tests {
         assert_eq!(shown(2_020, 20), "mem_fragmentation_ratio:1.10\r\nmem_fragmentation_bytes:2048000\r\n");
         assert!(shown(980_000, 480_000).starts_with("mem_fragmentation_ratio:2.00\r\n"));
     }
+
+    #[test]
+    fn a_failed_read_is_tried_again_and_a_value_is_kept() {
+        let kept = OnceLock::new();
+        assert_eq!(read_once(&kept, || None), None);
+        assert_eq!(read_once(&kept, || Some(1)), Some(&1));
+        assert_eq!(read_once(&kept, || Some(2)), Some(&1));
+    }
 }

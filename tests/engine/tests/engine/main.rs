@@ -49,6 +49,7 @@ mod panics;
 mod parent_sync;
 mod priority;
 mod quiet_merge;
+mod random_keys;
 mod read_modes;
 mod read_only;
 mod reference_api;

@@ -333,4 +333,18 @@ mod tests {
         assert!(!region_cache.learn(Region { peers: Vec::new(), ..region(1, 1, "a", "m") }, 0));
         assert_eq!(region_cache.regions(), 0);
     }
+
+    #[test]
+    fn the_store_that_overflows_the_cache_keeps_its_zone() {
+        let mut region_cache = RegionCache::default();
+        let store =
+            |id| StoreInfo { id, address: "host:1".into(), zone: "east".into(), ..StoreInfo::default() };
+        region_cache.learn_stores(&(10..).take(STORES_MAX).map(store).collect::<Vec<_>>());
+        region_cache.learn_stores(&[store(1)]);
+        region_cache.learn(region(1, 1, "a", ""), 11);
+
+        let route = region_cache.find(b"k").expect("just learned");
+        assert_eq!(region_cache.stores().len(), 1);
+        assert_eq!(region_cache.readers(&route, &ReadFrom::Zone("east".into()), 0), [(1, "host:1".into())]);
+    }
 }

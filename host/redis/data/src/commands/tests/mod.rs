@@ -3,6 +3,7 @@
 use nokv_vfs_mem::MemFs;
 
 use super::*;
+use crate::budget::Budget;
 use crate::cursors::Cursors;
 use crate::encodings::Encodings;
 use crate::eviction::Eviction;
@@ -10,6 +11,7 @@ use crate::resp::reply::Protocol;
 use crate::store::effects::{Listeners, Notice};
 use crate::store::keyspace::Keyspace;
 use crate::testing::keyspace;
+use crate::types::hll::REGISTERS;
 
 mod picks;
 mod resumed_scans;
@@ -104,4 +106,21 @@ fn publish_is_recorded_as_an_effect() {
     assert_eq!(run(keys, "publish c m", false).0, ":2");
     let message = Notice::Message { to: Listeners::Channels, channel: b"c".to_vec(), message: b"m".to_vec() };
     assert_eq!(keys.effects().notices, [message]);
+}
+
+#[test]
+fn hyperloglog_commands_are_charged_for_each_pass_over_the_registers() {
+    const EFFORT: usize = 1 << 30;
+    let keys = &mut open();
+    run(keys, "pfadd a x", false);
+    run(keys, "pfadd b y", false);
+    // The second count finds the estimate that the first has stored.
+    for (command, passes) in
+        [("pfcount a", 1), ("pfcount a", 0), ("pfcount a b", 3), ("pfmerge t", 1), ("pfmerge t a b", 3)]
+    {
+        keys.set_budget(Budget::new(1 << 20, None).with_effort_max(EFFORT));
+        assert!(!run(keys, command, false).0.starts_with('-'), "{command}");
+        let spent = EFFORT - keys.budget().effort_left().expect("a limit");
+        assert_eq!(spent / REGISTERS, passes, "{command}");
+    }
 }
