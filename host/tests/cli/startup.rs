@@ -275,6 +275,14 @@ fn an_import_of_append_only_files_replaces_only_their_keys() {
 }
 
 #[test]
+fn an_import_of_a_directory_of_redis_says_which_files_to_name() {
+    let dir = with_files(&[("d/dump.rdb", DUMP)]);
+    let (is_done, said) = run(dir.path(), "import --workdir db d");
+    assert!(!is_done && said.contains("name dump.rdb or appendonlydir"), "{said}");
+    assert!(!dir.path().join("db").exists());
+}
+
+#[test]
 fn a_second_dump_is_refused_unless_it_is_to_be_skipped() {
     let dir = with_files(&[("d/dump.rdb", &[DUMP, DUMP].concat())]);
     for line in ["import --workdir db d/dump.rdb", "redis --dir d --port 0"] {

@@ -47,6 +47,10 @@ impl Source {
                 "check the name and the permissions of the file",
             )
         };
+        if path.is_dir() {
+            let next = "name one file; of the directory of a Redis server, name dump.rdb or appendonlydir";
+            return Err(Failure::new("the input is a directory", name, next));
+        }
         let file = File::open(path).map_err(unreadable)?;
         let metadata = file.metadata().map_err(unreadable)?;
         let total = metadata.is_file().then_some(metadata.len());
