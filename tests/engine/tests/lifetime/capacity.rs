@@ -80,6 +80,29 @@ fn a_disk_that_live_data_has_filled_opens_deletes_and_takes_writes_again() {
 }
 
 #[test]
+fn values_that_are_written_beside_a_probe_count_against_the_free_space() {
+    let fs = FaultFs::new(disk(64 * MIB));
+    let handle = open(Host::Bare, AnyFs::new(fs.clone()), "db");
+    let Handle::Bare(engine) = &handle else { unreachable!() };
+
+    // Each call on the reserve file stands for a pause of its thread, in which a writer goes on.
+    let charges = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let (engine, noted) = (Arc::downgrade(engine), charges.clone());
+    fs.observe(move |_, path| {
+        let Some(engine) = engine.upgrade().filter(|_| path == RESERVE) else { return };
+        let mut batch = WriteBatch::new();
+        batch.put(CfId::DEFAULT, b"beside", &[7; PAGE_BYTES as usize]).unwrap();
+        let spare_bytes = engine.spare_bytes();
+        drop(engine.prepare(&batch).unwrap());
+        noted.lock().unwrap().push(spare_bytes - engine.spare_bytes());
+    });
+    (0..200).for_each(|n| put(&handle, n).and(handle.maintain()).unwrap());
+
+    let charges = charges.lock().unwrap();
+    assert!(charges.len() > 10 && charges.iter().all(|bytes| *bytes >= PAGE_BYTES), "{charges:?}");
+}
+
+#[test]
 fn a_disk_that_another_program_has_filled_opens_deletes_and_collects() {
     for (name, port) in PORTS {
         for is_killed in [false, true] {

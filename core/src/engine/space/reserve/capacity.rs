@@ -44,6 +44,8 @@ pub(in crate::engine::space) struct Capacity {
     pub reserve_bytes: u64,
     /// The size of the other files at the last measurement.
     pub occupied_bytes: u64,
+    /// The free space at that moment; [`u64::MAX`] if nothing was known.
+    observed_free_bytes: u64,
     report: Report,
     /// The size of the whole disk, with the files of other programs, if the file system says.
     pub disk_bytes: Option<u64>,
@@ -57,14 +59,16 @@ impl Capacity {
             record,
             reserve_bytes,
             occupied_bytes: 0,
+            observed_free_bytes: u64::MAX,
             report: Report::Unchanged(report),
             disk_bytes: None,
             largest_share: 0,
         }
     }
 
-    /// Takes note of a report, and of the size of the database's files without the reserve file.
-    pub fn observe(&mut self, report: u64, occupied_bytes: u64) {
+    /// Takes note of a report, and of the size of the database's files without the reserve file. Returns the
+    /// free space.
+    pub fn observe(&mut self, report: u64, occupied_bytes: u64) -> u64 {
         self.occupied_bytes = occupied_bytes;
         if matches!(self.report, Report::Unchanged(value) | Report::Stuck(value) if value != report) {
             self.report = Report::Moving;
@@ -76,6 +80,17 @@ impl Capacity {
         // What exists has fitted.
         self.record.proven_bytes = self.record.proven_bytes.max(total_bytes);
         self.record.limit_bytes = self.record.limit_bytes.map(|limit| limit.max(total_bytes));
+
+        self.observed_free_bytes = self.free_bytes(report, occupied_bytes);
+        self.observed_free_bytes
+    }
+
+    /// The free space without a new report: the last observed one, less what the files have grown since.
+    pub const fn free_bytes_since_observed(&self, occupied_bytes: u64) -> u64 {
+        match self.observed_free_bytes {
+            u64::MAX => u64::MAX,
+            free_bytes => free_bytes.saturating_add(self.occupied_bytes).saturating_sub(occupied_bytes),
+        }
     }
 
     /// The free space by the report; `None` if the report says nothing.
@@ -177,6 +192,16 @@ mod tests {
         assert_eq!((capacity.is_report_untested(), capacity.free_bytes(0, MIB)), (false, u64::MAX));
         capacity.observe(5 * MIB, MIB);
         assert_eq!(capacity.free_bytes(0, MIB), 0);
+    }
+
+    #[test]
+    fn without_a_new_report_the_free_space_follows_the_files() {
+        let mut capacity = opened(u64::MAX);
+        capacity.observe(u64::MAX, 10 * MIB);
+        assert_eq!(capacity.free_bytes_since_observed(20 * MIB), u64::MAX);
+        capacity.observe(5 * MIB, 10 * MIB);
+        let free_bytes = [8, 12, 20].map(|mib| capacity.free_bytes_since_observed(mib * MIB));
+        assert_eq!(free_bytes, [7 * MIB, 3 * MIB, 0]);
     }
 
     #[test]

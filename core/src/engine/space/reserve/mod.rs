@@ -175,11 +175,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         let mut capacity = self.space.reserve.capacity.lock();
         let free_bytes = if self.was_resized_since(stamp) {
-            // The report counts a probe as used.
-            self.space.last_free_bytes()
+            // The report counts a probe as used. Writers go on beside it, and must still stop at the reserve.
+            capacity.free_bytes_since_observed(occupied_bytes)
         } else {
-            capacity.observe(report, occupied_bytes);
-            capacity.free_bytes(report, occupied_bytes)
+            capacity.observe(report, occupied_bytes)
         };
         Reading { capacity: *capacity, report, occupied_bytes, free_bytes }
     }
