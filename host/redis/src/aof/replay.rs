@@ -32,6 +32,21 @@ pub struct Replayed {
     pub cut: Option<String>,
 }
 
+/// Commands that are applied together.
+#[derive(Default)]
+struct Run {
+    bytes: Vec<u8>,
+    /// For each command, its start in `bytes` and its offset in the file.
+    starts: Vec<(usize, u64)>,
+}
+
+impl Run {
+    /// The offset in the file of the command that contains the byte `at`.
+    fn offset_of(&self, at: u64) -> u64 {
+        self.starts.iter().rfind(|(start, _)| *start as u64 <= at).map_or(0, |(_, offset)| *offset)
+    }
+}
+
 /// A load of append-only files.
 pub struct Replay<'p> {
     server: Server,
@@ -164,38 +179,47 @@ impl<'p> Replay<'p> {
     fn commands(&mut self, mut commands: Commands<'_>, end: u64) -> Outcome<()> {
         // As in Redis, each file starts in database 0.
         let mut master = Master::of_file(&mut self.server);
-        let mut run = Vec::new();
+        let mut run = Run::default();
         while commands.offset() < end {
-            let offset = commands.offset();
-            run.clear();
-            while commands.offset() < end && run.len() < RUN_BYTES {
-                let start = run.len();
-                if commands.next_into(&mut run)? != Next::Command {
+            run.bytes.clear();
+            run.starts.clear();
+            while commands.offset() < end && run.bytes.len() < RUN_BYTES {
+                let start = run.bytes.len();
+                let offset = commands.offset();
+                if commands.next_into(&mut run.bytes)? != Next::Command {
                     let what = "the file became shorter while it was read".into();
-                    return Err(Trouble::File { offset: commands.offset(), what });
+                    return Err(Trouble::File { offset, what });
                 }
                 self.replayed.commands += 1;
-                if Boundary::of(&run[start..]).is_some() {
-                    run.truncate(start);
+                if Boundary::of(&run.bytes[start..]).is_some() {
+                    run.bytes.truncate(start);
+                } else {
+                    run.starts.push((start, offset));
                 }
             }
 
-            self.apply(&mut master, &run).map_err(|what| Trouble::File { offset, what: what.into() })?;
+            self.apply(&mut master, &run)?;
             advance(self.progress, self.bytes_before + commands.offset(), &mut self.logged)?;
         }
         Ok(())
     }
 
-    fn apply(&mut self, master: &mut Master, mut run: &[u8]) -> Result<(), String> {
-        while !run.is_empty() {
+    fn apply(&mut self, master: &mut Master, run: &Run) -> Outcome<()> {
+        let offset_before = self.server.state.replication.offset;
+        let mut rest = &run.bytes[..];
+        let what = loop {
             self.server.keys.txn().backend().wait_for_write_pace();
-            let applied = master.apply(&mut self.server, run)?;
-            run = &run[applied.taken..];
-            if !applied.is_more && !run.is_empty() {
-                return Err("a transaction begins with a renamed MULTI, which no server logs".to_owned());
+            match master.apply(&mut self.server, rest) {
+                Ok(applied) if applied.taken == rest.len() => return Ok(()),
+                Ok(applied) if applied.is_more => rest = &rest[applied.taken..],
+                Ok(_) => break "a transaction begins with a renamed MULTI, which no server logs".to_owned(),
+                Err(what) => break what,
             }
-        }
-        Ok(())
+        };
+
+        // The replication offset also counts what the failed call has applied.
+        let applied_bytes = self.server.state.replication.offset.saturating_sub(offset_before);
+        Err(Trouble::File { offset: run.offset_of(applied_bytes), what: what.into() })
     }
 
     /// Ends the load. Returns the keyspace, which is not synced yet, and a summary.

@@ -88,6 +88,17 @@ fn the_warning_counts_all_bytes_behind_a_transaction_that_stays_open() {
 }
 
 #[test]
+fn a_command_that_fails_is_refused_with_its_offset_and_the_way_around() {
+    let before =
+        encoded(&[&["MULTI", "#TS:1"][..], &["SET k 1"; 20_000], &["EXEC", "MULTI", "SET a 1"]].concat());
+    let file = [DUMP, &before, &encoded(&["RPUSH k x", "SET b 1", "EXEC"])].concat();
+    let error = replay(&[&file], &Config::default()).err().expect("a refusal");
+    for part in ["WRONGTYPE", "migrate by its dump", &format!("at byte {}", DUMP.len() + before.len())] {
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
 fn a_file_that_shrinks_during_the_load_is_refused() {
     let file = encoded(&["MULTI", "SET a 1", "EXEC"]);
     let len = std::cell::Cell::new(file.len());

@@ -277,7 +277,10 @@ impl Master {
     /// full sync.
     fn reject(&self, server: &mut Server, command: &str, fail: &Fail) -> String {
         if self.is_file {
-            return format!("cannot apply {command}: {}", fail.line());
+            // A transaction that a crash left open can meet its client's retry. Redis ignores such errors.
+            let next =
+                if fail.is_of_command() { "; if Redis loads these files, migrate by its dump" } else { "" };
+            return format!("cannot apply {command}: {}{next}", fail.line());
         }
         server.state.resync.lacks_space = matches!(fail, Fail::Store(error) if error.is_no_space());
         let replication = &mut server.state.replication;
