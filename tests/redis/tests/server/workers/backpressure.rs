@@ -1,6 +1,7 @@
 //! Writers wait for a stalled store, and readers do not.
 
 use nokv_db::Options;
+use nokv_db::core::engine::Stall;
 use nokv_db::internal::WritePace;
 use nokv_vfs_mem::Op;
 
@@ -21,10 +22,17 @@ fn with_small_memtables(conf: &str) -> Server {
 fn a_write_stall_parks_every_kind_of_writer_and_no_reader() {
     let server = with_small_memtables("enable-debug-command yes");
     server.store(&["SET hot 0", "DEBUG SET-ACTIVE-EXPIRE 0", "SET gone x PX 1"]);
+
+    // A probe of the disk also stops writers, but only for a moment. Its file must exist before creations are
+    // held, so that the stall that lasts is the flush's.
+    let filler = format!("SET filler {}", "x".repeat(3000));
+    server.store_cold(&[filler.as_str(); 200]);
     server.close(&[Op::Create]);
-    while server.db.write_pace() != WritePace::Stopped {
-        server.store(&[&format!("SET filler {}", "x".repeat(3000))]);
+    while server.db.engine().stall() != Stall::Stop {
+        server.store(&[&filler]);
     }
+    assert_eq!(server.db.write_pace(), WritePace::Stopped);
+
     let writes = [
         "INCR hot",
         "INCR hot\r\nINCR hot",
