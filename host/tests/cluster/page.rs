@@ -28,11 +28,13 @@ fn a_cluster_reports_its_nodes_and_region_leaders() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Supervisor::start_with(dir.path(), &["--metrics-addr", "0"], 5);
     let at = address(&cluster.greeting[4]);
-    // It greets before its first leaders are there.
+    // It greets before its first leaders are there, and two of its three nodes make it writable.
     let vars = until("the cluster is healthy", || {
         let (status, vars) = get(&at, "/debug/vars");
         assert_eq!(status, 200);
-        (vars["NoKV.Redis"].is_object() && vars["NoKV.Health"]["writable"] == true).then_some(vars)
+        let are_all_up = vars["NoKV.Cluster"]["nodes"].as_array()?.iter().all(|node| node["is_up"] == true);
+        let is_serving = vars["NoKV.Redis"].is_object() && vars["NoKV.Health"]["writable"] == true;
+        (are_all_up && is_serving).then_some(vars)
     });
     assert!(vars["NoKV.Stats"]["redis"].is_object() && vars["NoKV.Redis"]["slow"].is_array());
     let (nodes, regions) = (&vars["NoKV.Cluster"]["nodes"], &vars["NoKV.Cluster"]["regions"]);
