@@ -42,6 +42,16 @@ impl<V: Vfs> TableInfo for Arc<Table<V>> {
 /// The tables of the tree.
 pub type Tables<V> = TableVersion<Arc<Table<V>>>;
 
+impl<V: Vfs> Tables<V> {
+    /// Whether a table of the current version is also in an older one that is still read, or in a cursor.
+    /// The other readers of the current version show only after the next change.
+    pub(crate) fn is_held_elsewhere(table: &Arc<Table<V>>) -> bool {
+        // A version lists a table with range deletes twice.
+        let own_references = if table.meta().props.range_deletes > 0 { 2 } else { 1 };
+        Arc::strong_count(table) > own_references
+    }
+}
+
 /// One consistent set of sources.
 pub struct View<V: Vfs, I> {
     /// Number of the view; a later view has a higher one.

@@ -68,7 +68,10 @@ pub fn pick<T: TableInfo>(
     opts: &PickOptions,
 ) -> Choice {
     let picker = Picker { splits: false, ..Picker::new(version, busy, opts).heated(&pressure.heat) };
-    let reclaim = || picker.reclaim(pressure, opts.dead_percent, &Garbage::guess(version, pressure.now_ms));
+    let reclaim = || {
+        let garbage = Garbage::guess(version, pressure.now_ms);
+        picker.reclaim(pressure, opts.dead_percent, &garbage, &|_| true)
+    };
     picker
         .most_urgent(pressure)
         .or_else(reclaim)

@@ -28,12 +28,13 @@ const SEEK_BYTES: u64 = 256;
 const EXTRA_SEEKS_MIN: u64 = 16 << 10;
 
 impl<'a, T: TableInfo> Picker<'a, T> {
-    /// Picks a compaction whose dead bytes are at least `percent` of its cost.
+    /// Picks a compaction whose dead bytes are at least `percent` of its cost, and that `may_run`.
     pub(crate) fn reclaim(
         &self,
         pressure: &Pressure,
         percent: u64,
         garbage: &dyn Fn(&T) -> Garbage,
+        may_run: &dyn Fn(&Choice) -> bool,
     ) -> Option<Choice> {
         let garbage =
             |table: &T| if self.is_settled(table, pressure) { garbage(table) } else { Garbage::default() };
@@ -73,10 +74,10 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
             let reason = if found.expired > found.total() / 2 { Reason::Expired } else { Reason::Dead };
             // If taking the table down does not pay, a rewrite in place may still pay for its own garbage.
-            self.push_down_or_rewrite(&source, reason).filter(is_worthwhile).or_else(|| {
+            self.push_down_or_rewrite(&source, reason).filter(is_worthwhile).filter(may_run).or_else(|| {
                 let set = LevelSet { level: source.level, ingest: false };
-                (is_sorted && pays(found.own(), self.cost(&[meta], set)))
-                    .then(|| self.rewrite(set, meta, reason))?
+                let is_worth_rewriting = is_sorted && pays(found.own(), self.cost(&[meta], set));
+                is_worth_rewriting.then(|| self.rewrite(set, meta, reason))?.filter(may_run)
             })
         })
     }

@@ -45,7 +45,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let coming = if counts_flushes { sealed } else { 0 };
 
         // Without space for the compaction, only deletes can help. The reserve then limits the other writes.
-        let is_level0_full = level0 + coming >= options.level0_stop_tables && !self.space.has_merge_run_out();
+        let is_level0_full =
+            level0 + coming >= options.level0_stop_tables && !self.space.lacks_room_for_merges();
         if (sealed >= options.sealed_memtables_max && active_full) || is_level0_full {
             return Stall::Stop;
         }

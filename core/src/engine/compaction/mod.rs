@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
-        if self.space.has_merge_run_out() {
+        if self.space.lacks_room_for_merges() {
             self.measure_space();
         }
         let mut install = self.install.lock();
@@ -101,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Picks the next compaction, survey or other task for the tree. The caller holds `install`.
     fn pick_compaction(&self, view: &View<V, I>, busy: &BusySet) -> Option<(Choice, Task)> {
-        let has_run_out = self.space.has_merge_run_out();
+        let lacks_room = self.space.lacks_room_for_merges();
         let pressure = self.pressure(view);
         let stamp = self.review_stamp();
 
@@ -115,12 +115,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
         let options = crate::compact::PickOptions { l0_tables, ..self.pick_options() };
         let picker = Picker::new(&view.tables, busy, &options).heated(&pressure.heat);
-        let picker = if has_run_out { picker.within(self.output_bytes_max()) } else { picker };
-        let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
+        let picker = if lacks_room { picker.within(self.output_bytes_max()) } else { picker };
+        let fits = |choice: &Choice| {
+            self.surely_fits(&view.tables, choice) && !self.waits_for_readers(&view.tables, choice)
+        };
         // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has
         // failed.
         let mut urgent = picker.urgent(&pressure).find(fits);
-        if urgent.is_none() && !has_run_out {
+        if urgent.is_none() && !lacks_room {
             urgent = picker.most_urgent(&pressure);
         }
 

@@ -33,6 +33,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the disk has space for the merge, and no read has failed. Nothing needs this merge yet, so it
     /// must not be retried again and again, or stop the writes by running into known corruption.
     fn is_merge_likely_to_succeed(&self) -> bool {
-        self.is_disk_roomy() && !self.space.has_merge_run_out() && self.directory.read_faults.is_empty()
+        self.is_disk_roomy() && !self.space.lacks_room_for_merges() && self.directory.read_faults.is_empty()
     }
 }

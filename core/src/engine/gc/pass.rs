@@ -45,7 +45,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// that GC frees.
     fn gc_plan(&self) -> GcPlan {
         let is_urgent =
-            self.lacks_spare_space() || self.space.has_merge_run_out() || self.space.slowdown() > 0.0;
+            self.lacks_spare_space() || self.space.lacks_room_for_merges() || self.space.slowdown() > 0.0;
         GcPlan::new(
             &self.options.gc,
             if is_urgent { GcLoad { score: 0, backlog: 0 } } else { self.gc_load() },

@@ -131,6 +131,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = self.merge_tables(&[input], level_set, &mut relocator, is_cancelled);
         let moved_bytes = relocator.moved_bytes;
         drop(relocator);
+        // ORDER: before the claim is released, so that the next step is chosen for the real free space.
+        self.measure_space();
         self.release_claim(token);
         result?;
         job.report.moved_bytes += moved_bytes;

@@ -161,7 +161,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 estimates.of(table)
             }
         };
-        let choice = picker.reclaim(pressure, self.gain_percent().saturating_mul(factor), &garbage)?;
+        let may_run = |choice: &Choice| !self.waits_for_readers(tables, choice);
+        let choice =
+            picker.reclaim(pressure, self.gain_percent().saturating_mul(factor), &garbage, &may_run)?;
         let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));
         let unknown = inputs.find(|source| estimates.needs_survey(source.table));
         Some((choice, unknown.map_or(Task::Compact, |source| Task::Survey(source.table.meta().id))))

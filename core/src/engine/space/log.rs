@@ -68,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline]
     pub(in crate::engine) fn level0_crowds_disk(&self) -> bool {
         self.is_disk_small()
-            && !self.space.has_merge_run_out()
+            && !self.space.lacks_room_for_merges()
             && !self.health.is_out_of_space()
             && self.view.load().tables.levels()[0].file_bytes() >= self.space_share()
     }

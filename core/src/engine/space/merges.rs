@@ -9,6 +9,10 @@ use crate::read::view::Tables;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
+/// On a disk that readers have filled, they may keep this fraction of a compaction's inputs. Otherwise one
+/// small table could block the merge that frees the rest.
+const HELD_SHARE_MAX: u64 = 4;
+
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The size at which a compaction ends an output.
     pub(in crate::engine) fn table_bytes(&self) -> u64 {
@@ -49,6 +53,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && (busy.running() > 0 || self.retired.has_removable() || self.schedule.removing.is_set())
     }
 
+    /// Whether a compaction must wait until readers have let go of its inputs. Before that it cannot delete
+    /// them, and would only take the reserve.
+    pub(in crate::engine) fn waits_for_readers(&self, tables: &Tables<V>, choice: &Choice) -> bool {
+        let Choice::Merge { inputs, .. } = choice else { return false };
+        if !self.space.is_filled_by_readers() {
+            return false;
+        }
+        let sources = || inputs.iter().filter_map(|input| tables.find(input.id));
+        let held = sources().filter(|source| Tables::is_held_elsewhere(source.table));
+        let held_bytes: u64 = held.map(|source| source.table.meta().file_bytes).sum();
+        let input_bytes: u64 = sources().map(|source| source.table.meta().file_bytes).sum();
+        held_bytes > input_bytes / HELD_SHARE_MAX
+    }
+
     /// Whether a table of this size could not be rewritten on a full volume.
     pub(in crate::engine) fn is_oversized(&self, bytes: u64) -> bool {
         bytes / 2 > self.space.plan().file_bytes_max
@@ -61,6 +79,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && !to.ingest
             && let Some(bytes) = tables.find(*id).map(|source| source.table.meta().file_bytes)
             && self.is_oversized(bytes)
+            && !self.space.is_filled_by_readers()
             && bytes < self.space.last_free_bytes() / 2
         {
             let inputs = Vec::from([Input { level: from.level, ingest: from.ingest, id: *id }]);
@@ -69,8 +88,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         choice
     }
 
+    /// Records that a merge has fitted. Its inputs may not be deleted for a while, so the next choice needs a
+    /// new plan.
     pub(in crate::engine) fn note_merge_fitted(&self) {
         self.space.retry_from_bytes.store(0, Ordering::Relaxed);
+        self.measure_space();
     }
 
     /// Records that a merge has run out of space. From now on only merges that surely fit are tried, until

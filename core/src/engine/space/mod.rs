@@ -139,9 +139,16 @@ impl Space {
         self.slowdown.load(Ordering::Relaxed) as f64 * 0.001
     }
 
+    /// Whether only the merges that surely fit are tried. Writers then do not wait for level 0.
     #[inline]
-    pub(super) fn has_merge_run_out(&self) -> bool {
-        self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed)
+    pub(super) fn lacks_room_for_merges(&self) -> bool {
+        self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed) || self.is_filled_by_readers()
+    }
+
+    /// [`Plan::is_filled_by_readers`]. It takes no lock while there is spare space.
+    #[inline]
+    fn is_filled_by_readers(&self) -> bool {
+        self.spare_bytes() == 0 && self.plan().is_filled_by_readers()
     }
 
     pub(super) fn note_live_values(&self, bytes: u64) {

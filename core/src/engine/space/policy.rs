@@ -270,6 +270,11 @@ impl Plan {
         unmoved_bytes.saturating_add(self.beside_sweep_bytes) <= self.free_bytes
     }
 
+    /// Whether readers keep much of what could be deleted, and the next step would take the reserve.
+    pub fn is_filled_by_readers(&self) -> bool {
+        self.is_much_held && self.spare_bytes == 0 && self.left_after(self.step_bytes).is_none()
+    }
+
     /// What a copy of `bytes` needs beside the reserve. Writers go on meanwhile, and get as much again, up to
     /// a second reserve.
     pub fn bytes_for_copy(&self, bytes: u64) -> u64 {

@@ -8,6 +8,7 @@ mod archive_job;
 mod capacity;
 mod hosts;
 mod life;
+mod obsolete_files;
 mod pace;
 mod reclaiming;
 mod shared_disk;
