@@ -427,7 +427,8 @@ fn look_beside_a_writer(writes_per_look: u64) {
 fn inspecting_an_open_database_changes_no_file() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().to_str().expect("text");
-    let db = Db::open(Options::new(dir.path())).expect("a database");
+    // A background thread would make the reserve file in the first pause.
+    let db = Db::open(Options { background_threads: false, ..Options::new(dir.path()) }).expect("a database");
     db.set(b"k", b"v").expect("a write");
     let files = || -> BTreeMap<_, _> {
         let entries =

@@ -16,6 +16,8 @@ const LARGE: usize = 8 << 10;
 
 fn options() -> Options {
     Options {
+        // A background thread would merge level 0 in any pause of the workload.
+        background_threads: false,
         mem_table_bytes: 4 << 20,
         wal_segment_bytes: 1 << 20,
         level0_compaction_tables: 100,

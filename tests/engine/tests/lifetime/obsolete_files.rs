@@ -14,6 +14,14 @@ const OPEN_BYTES: u64 = 1 << 20;
 /// So many writes fill the disk several times.
 const WRITES_MAX: u64 = 20_000;
 
+fn values_in_tables() -> Options {
+    Options { background_threads: false, ..Options::new("db") }
+}
+
+fn separated_values() -> Options {
+    Options { value_threshold_bytes: 1024, ..values_in_tables() }
+}
+
 struct Overwrites {
     fs: MemFs,
     db: TestDb,
@@ -21,10 +29,10 @@ struct Overwrites {
 }
 
 impl Overwrites {
-    fn after(writes: u64) -> Self {
+    fn after(writes: u64, options: Options) -> Self {
         let fs = MemFs::new();
         fs.set_capacity(DISK_BYTES);
-        let db = open_db(fs.clone(), Options { background_threads: false, ..Options::new("db") }).unwrap();
+        let db = open_db(fs.clone(), options).unwrap();
         let mut overwrites = Self { fs, db, writes: 0 };
         overwrites.write_many(writes).unwrap();
         overwrites
@@ -72,7 +80,7 @@ fn schedules() -> impl Iterator<Item = (u64, u64)> {
 #[test]
 fn writers_wait_and_no_step_runs_out_of_space_while_a_removal_is_slow() {
     for (start, burst) in schedules() {
-        let mut overwrites = Overwrites::after(start);
+        let mut overwrites = Overwrites::after(start, values_in_tables());
         let removal = loop {
             match overwrites.db.engine().next_work(false) {
                 Some(Work::RemoveRetired) => break Work::RemoveRetired,
@@ -91,8 +99,9 @@ fn writers_wait_and_no_step_runs_out_of_space_while_a_removal_is_slow() {
 
 #[test]
 fn no_step_runs_out_of_space_while_iterators_keep_two_generations_of_tables() {
-    for (start, burst) in schedules() {
-        let mut overwrites = Overwrites::after(start);
+    let with_options = |schedule| [(schedule, values_in_tables()), (schedule, separated_values())];
+    for ((start, burst), options) in schedules().flat_map(with_options) {
+        let mut overwrites = Overwrites::after(start, options);
         let db = overwrites.db.clone();
         let first = db.iter(Default::default()).unwrap();
         overwrites.write_many(KEYS / 2).unwrap();
@@ -108,7 +117,7 @@ fn no_step_runs_out_of_space_while_iterators_keep_two_generations_of_tables() {
 
 #[test]
 fn deletes_of_newer_data_make_room_while_an_iterator_keeps_the_older_tables() {
-    let mut overwrites = Overwrites::after(KEYS);
+    let mut overwrites = Overwrites::after(KEYS, values_in_tables());
     let db = overwrites.db.clone();
     db.compact().unwrap();
     let _iterator = db.iter(Default::default()).unwrap();
