@@ -8,6 +8,7 @@ pub mod elements;
 pub mod geo;
 pub mod hash;
 pub mod hll;
+mod join;
 pub mod json;
 pub mod list;
 pub mod random;

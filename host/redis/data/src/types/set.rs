@@ -4,13 +4,10 @@
 use nokv_core::formats::redis::{Head, Kind};
 
 use super::elements::{check_name, walk};
+use super::join::{STEPS_OF_A_LOOK, Walk};
 use crate::commands::args::parse_integer;
 use crate::fail::Answer;
-use crate::store::backend::Cursor;
 use crate::store::keyspace::{Collection, Keyspace, part_of};
-
-/// Approximate cost of a point lookup, in cursor steps.
-const STEPS_OF_A_LOOK: u64 = 8;
 
 /// Returns whether `member` is in the set.
 ///
@@ -98,10 +95,12 @@ pub fn combine(
     let looks = first.head.count.saturating_mul(others.len() as u64);
     if how == Combine::Union {
         keys.budget().expect_rows(total)?;
+        union(keys, &there, &mut each)
     } else if looks.saturating_mul(STEPS_OF_A_LOOK) <= total {
-        return by_lookups(keys, how, first, others, &mut each);
+        by_lookups(keys, how, first, others, &mut each)
+    } else {
+        side_by_side(keys, how, first, others, &mut each)
     }
-    side_by_side(keys, how, &there, &mut each)
 }
 
 /// Walks the first set and looks each member up in the others.
@@ -127,67 +126,57 @@ fn by_lookups(
     Ok(())
 }
 
-/// Merge-joins all sets.
+/// Merge-joins the first set with the others, for an intersection or a difference.
 fn side_by_side(
     keys: &mut Keyspace,
     how: Combine,
+    first: &Collection<'_>,
+    others: &[&Collection<'_>],
+    each: &mut impl FnMut(&mut Keyspace, &[u8]) -> Answer<bool>,
+) -> Answer<()> {
+    let mut leader = Walk::new(keys, Some(first))?;
+    let mut walks = open_walks(keys, others)?;
+    'members: while let Some(member) = leader.member() {
+        for walk in &mut walks {
+            match (how, walk.seek(keys, member)?) {
+                (Combine::Inter, false) => leader.catch_up_with(keys, walk)?,
+                (Combine::Diff, true) => leader.advance()?,
+                _ => continue,
+            }
+            continue 'members;
+        }
+        if !each(keys, member)? {
+            break;
+        }
+        // A difference may name thousands of small sets.
+        walks.retain(|walk| !walk.is_exhausted());
+        leader.advance()?;
+    }
+    Ok(())
+}
+
+fn union(
+    keys: &mut Keyspace,
     sets: &[&Collection<'_>],
     each: &mut impl FnMut(&mut Keyspace, &[u8]) -> Answer<bool>,
 ) -> Answer<()> {
-    // The cursors that are not exhausted, each with the index of its set.
-    let mut standing: Vec<(usize, Box<dyn Cursor>)> = Vec::with_capacity(sets.len());
-    for (at, set) in sets.iter().enumerate() {
-        let mut cursor = walk(keys, set, &[])?;
-        if cursor.advance()? {
-            standing.push((at, cursor));
-        }
-    }
-
+    let mut walks = open_walks(keys, sets)?;
     let mut least = Vec::new();
-    loop {
-        match standing.iter().map(|(_, cursor)| part_of(cursor.key())).min() {
-            None => return Ok(()),
-            Some(member) => {
-                least.clear();
-                least.extend_from_slice(member);
-            }
+    while let Some(member) = walks.iter().filter_map(Walk::member).min() {
+        member.clone_into(&mut least);
+        for walk in walks.iter_mut().filter(|walk| walk.member() == Some(&least)) {
+            walk.advance()?;
         }
-
-        let mut having = 0;
-        let mut first_has = false;
-        let mut at = 0;
-        while let Some((set, cursor)) = standing.get_mut(at) {
-            if part_of(cursor.key()) != least {
-                at += 1;
-                continue;
-            }
-            having += 1;
-            first_has |= *set == 0;
-            if cursor.advance()? {
-                at += 1;
-            } else {
-                standing.swap_remove(at);
-            }
-        }
-
-        let is_in = match how {
-            Combine::Inter => having == sets.len(),
-            Combine::Union => true,
-            Combine::Diff => first_has && having == 1,
-        };
-        if is_in && !each(keys, &least)? {
-            return Ok(());
-        }
-
-        let is_over = match how {
-            Combine::Inter => standing.len() < sets.len(),
-            Combine::Union => standing.is_empty(),
-            Combine::Diff => standing.iter().all(|(set, _)| *set != 0),
-        };
-        if is_over {
-            return Ok(());
+        walks.retain(|walk| !walk.is_exhausted());
+        if !each(keys, &least)? {
+            break;
         }
     }
+    Ok(())
+}
+
+fn open_walks<'a, 'k>(keys: &mut Keyspace, sets: &[&'a Collection<'k>]) -> Answer<Vec<Walk<'a, 'k>>> {
+    sets.iter().map(|set| Walk::new(keys, Some(set))).collect()
 }
 
 /// Overwrites `key` with the result of a set operation. Returns the number of members.

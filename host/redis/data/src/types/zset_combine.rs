@@ -5,13 +5,11 @@
 
 use nokv_core::formats::redis::Kind;
 
+use super::join::{STEPS_OF_A_LOOK, Walk};
 use super::zset::decode;
 use crate::fail::Answer;
-use crate::store::backend::{Cursor, Stored};
-use crate::store::keyspace::{Collection, Keyspace, part_of};
-
-/// Approximate cost of a point lookup, in cursor steps.
-const STEPS_OF_A_LOOK: u64 = 8;
+use crate::store::backend::Stored;
+use crate::store::keyspace::{Collection, Keyspace};
 
 /// A set operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +69,7 @@ pub struct Source<'k> {
     pub weight: f64,
 }
 
-impl Source<'_> {
+impl<'k> Source<'k> {
     fn count(&self) -> u64 {
         self.set.as_ref().map_or(0, |set| set.head.count)
     }
@@ -83,57 +81,24 @@ impl Source<'_> {
         Ok(score * self.weight)
     }
 
+    fn walk(&self, keys: &mut Keyspace) -> Answer<Walk<'_, 'k>> {
+        Walk::new(keys, self.set.as_ref())
+    }
+
+    /// The weighted score of the member that `walk` is on.
+    fn score_at(&self, walk: &Walk<'_, '_>) -> Answer<Option<f64>> {
+        walk.entry()?.map(|stored| self.score(&stored)).transpose()
+    }
+
+    /// As [`Source::score_of`], by advancing `walk`.
+    fn seek_score(&self, keys: &mut Keyspace, walk: &mut Walk<'_, '_>, member: &[u8]) -> Answer<Option<f64>> {
+        if walk.seek(keys, member)? { self.score_at(walk) } else { Ok(None) }
+    }
+
     fn score_of(&self, keys: &mut Keyspace, member: &[u8]) -> Answer<Option<f64>> {
         let Some(set) = &self.set else { return Ok(None) };
         let stored = keys.get_element(set, member)?;
         stored.map(|stored| self.score(&stored)).transpose()
-    }
-}
-
-/// A cursor over an input, always positioned on a member until it is exhausted.
-struct Walk {
-    cursor: Option<Box<dyn Cursor>>,
-}
-
-impl Walk {
-    fn new(keys: &mut Keyspace, source: &Source<'_>) -> Answer<Self> {
-        let Some(set) = &source.set else { return Ok(Self { cursor: None }) };
-        let cursor = super::elements::walk(keys, set, &[])?;
-        let mut walk = Self { cursor: Some(cursor) };
-        walk.advance()?;
-        Ok(walk)
-    }
-
-    fn advance(&mut self) -> Answer<()> {
-        if let Some(cursor) = &mut self.cursor
-            && !cursor.advance()?
-        {
-            self.cursor = None;
-        }
-        Ok(())
-    }
-
-    fn member(&self) -> Option<&[u8]> {
-        self.cursor.as_ref().map(|cursor| part_of(cursor.key()))
-    }
-
-    /// If the cursor is on `member`, returns its score and advances.
-    fn take(&mut self, source: &Source<'_>, member: &[u8]) -> Answer<Option<f64>> {
-        let Some(cursor) = &self.cursor else { return Ok(None) };
-        if part_of(cursor.key()) != member {
-            return Ok(None);
-        }
-        let score = source.score(&cursor.entry()?)?;
-        self.advance()?;
-        Ok(Some(score))
-    }
-
-    /// Advances to the first member that is not below `member`.
-    fn seek(&mut self, member: &[u8]) -> Answer<()> {
-        while self.member().is_some_and(|at| at < member) {
-            self.advance()?;
-        }
-        Ok(())
     }
 }
 
@@ -165,40 +130,40 @@ pub fn combine(
     }
 
     let by_lookups = first.count().saturating_mul(STEPS_OF_A_LOOK) < largest;
-    let mut leader = Walk::new(keys, first)?;
-    let mut walks = Vec::new();
-    if !by_lookups {
-        for other in others {
-            walks.push(Walk::new(keys, other)?);
-        }
-    }
+    let mut leader = first.walk(keys)?;
+    let mut walks = if by_lookups { Vec::new() } else { open_walks(keys, others)? };
 
-    while let Some(member) = leader.member() {
-        let member = member.to_vec();
-        let mut score = number(leader.take(first, &member)?.unwrap_or_default());
-        let mut is_in = true;
+    'members: while let Some(member) = leader.member() {
+        let mut score = number(first.score_at(&leader)?.unwrap_or_default());
         for (at, other) in others.iter().enumerate() {
             let found = match walks.get_mut(at) {
-                Some(walk) => {
-                    walk.seek(&member)?;
-                    walk.take(other, &member)?
-                }
-                None => other.score_of(keys, &member)?,
+                Some(walk) => other.seek_score(keys, walk, member)?,
+                None => other.score_of(keys, member)?,
             };
-            is_in = found.is_some() == (how == Combine::Inter);
-            if !is_in {
-                break;
-            }
-            if let Some(found) = found {
-                score = aggregate.of(score, found);
+            match (how, found, walks.get(at)) {
+                (Combine::Inter, Some(found), _) => score = aggregate.of(score, found),
+                (Combine::Diff, None, _) => {}
+                (Combine::Inter, None, Some(walk)) => {
+                    leader.catch_up_with(keys, walk)?;
+                    continue 'members;
+                }
+                _ => {
+                    leader.advance()?;
+                    continue 'members;
+                }
             }
         }
 
-        if is_in && !each(keys, &member, score)? {
-            return Ok(());
+        if !each(keys, member, score)? {
+            break;
         }
+        leader.advance()?;
     }
     Ok(())
+}
+
+fn open_walks<'a, 'k>(keys: &mut Keyspace, sources: &'a [Source<'k>]) -> Answer<Vec<Walk<'a, 'k>>> {
+    sources.iter().map(|source| source.walk(keys)).collect()
 }
 
 fn union(
@@ -207,16 +172,15 @@ fn union(
     sources: &[Source<'_>],
     each: &mut impl FnMut(&mut Keyspace, &[u8], f64) -> Answer<bool>,
 ) -> Answer<()> {
-    let mut walks = Vec::with_capacity(sources.len());
-    for source in sources {
-        walks.push(Walk::new(keys, source)?);
-    }
-
+    let mut walks = open_walks(keys, sources)?;
     while let Some(member) = walks.iter().filter_map(Walk::member).min() {
         let member = member.to_vec();
         let mut score: Option<f64> = None;
         for (walk, source) in walks.iter_mut().zip(sources) {
-            if let Some(found) = walk.take(source, &member)? {
+            if walk.member() == Some(&member)
+                && let Some(found) = source.score_at(walk)?
+            {
+                walk.advance()?;
                 let found = number(found);
                 score = Some(score.map_or(found, |score| aggregate.of(score, found)));
             }

@@ -1,4 +1,7 @@
+use std::collections::BTreeSet;
+
 use nokv_core::formats::redis::{Head, Kind};
+use nokv_testkit::Rng;
 
 use crate::resp::reply::Protocol;
 use crate::testing::Bench;
@@ -210,4 +213,62 @@ fn sinter_and_sdiff_handle_unequal_sizes() {
     assert_eq!(bench.run("sintercard 2 all third"), ":100");
     assert_eq!(bench.run("sdiffstore rest all third"), ":200");
     assert_eq!(bench.run("sinterstore rest rest third"), ":0");
+}
+
+/// Runs of members with gaps between them, each of 1 to 512 numbers.
+fn clustered_members(rng: &mut Rng) -> BTreeSet<String> {
+    let mut members = BTreeSet::new();
+    let mut start = 0;
+    while start < 1500 {
+        let [gap, run] = [(); 2].map(|()| 1 << rng.below(10));
+        start += gap;
+        members.extend((start..start + run).map(|n| format!("m{n:04}")));
+        start += run;
+    }
+    members
+}
+
+#[test]
+fn joins_of_sets_with_long_gaps_match_a_model() {
+    let listed = |members: &BTreeSet<String>| Vec::from_iter(members.iter().cloned()).join(" ");
+    for seed in 0..12 {
+        let mut rng = Rng::new(seed);
+        let mut bench = Bench::new();
+        let [a, b, c] = ["a", "b", "c"].map(|key| {
+            let members = clustered_members(&mut rng);
+            bench.run(&format!("sadd {key} {}", listed(&members)));
+            members
+        });
+
+        // Scores of 0 leave a sorted result in byte order too.
+        let expected = [
+            ("sinter a b", &a & &b),
+            ("sinter c a b a", &(&a & &b) & &c),
+            ("zinter 3 a b c weights 0 0 0", &(&a & &b) & &c),
+            ("sdiff a b c", &(&a - &b) - &c),
+            ("zdiff 3 b c a", &(&b - &c) - &a),
+            ("sunion a b c", &(&a | &b) | &c),
+            ("zunion 2 a c weights 0 0", &a | &c),
+        ];
+        for (command, members) in expected {
+            assert_eq!(bench.run(command), format!("[{}]", listed(&members)), "seed {seed}: {command}");
+        }
+
+        // In the transaction, the cursors run over pending writes. Each member's number is its score.
+        let scored: String = b.iter().map(|member| format!(" {} {member}", &member[1..])).collect();
+        let sums = (&a & &b).into_iter().map(|member| {
+            let score = member[1..].parse::<u64>().expect("a number") + 1;
+            format!("{member} {score}")
+        });
+        for command in ["multi", &format!("zadd scored{scored}"), "zinter 2 a scored withscores"] {
+            bench.run(command);
+        }
+        let replies = format!("[:{} [{}]]", b.len(), Vec::from_iter(sums).join(" "));
+        assert_eq!(bench.run("exec"), replies, "seed {seed}");
+
+        bench.run("sinterstore a a b");
+        bench.run("zinterstore c 2 c b weights 0 0");
+        assert_eq!(bench.run("sunion a a"), format!("[{}]", listed(&(&a & &b))), "seed {seed}");
+        assert_eq!(bench.run("zrange c 0 -1"), format!("[{}]", listed(&(&c & &b))), "seed {seed}");
+    }
 }

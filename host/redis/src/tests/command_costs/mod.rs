@@ -93,3 +93,29 @@ fn metadata_and_expiry_of_8_mib_cost_as_much_as_of_one_byte() {
         assert!(large[0] <= 3 * small[0] && large[1] <= 3 * small[1], "{command}: {small:?} and {large:?}");
     }
 }
+
+#[test]
+fn joins_skip_the_ranges_that_cannot_match() {
+    let mut store = Embedded::open();
+    let members = |prefix: &str, score: &str| -> String {
+        (0..10_000).map(|n| format!(" {score} {prefix}{n}{}", "x".repeat(40))).collect()
+    };
+    // Only `shared` is in both, and it follows all members of `low` and precedes all of `high`.
+    for (key, prefix) in [("low", "a"), ("high", "z")] {
+        store.run(&format!("SADD {key} shared{}", members(prefix, "")));
+        store.run(&format!("ZADD z{key} 0 shared{}", members(prefix, "1")));
+    }
+    store.flush();
+
+    for command in [
+        "SINTERCARD 2 low high",
+        "SINTERCARD 2 high low",
+        "ZINTERCARD 2 zlow zhigh",
+        "ZINTERCARD 2 zhigh low",
+    ] {
+        let before = store.bytes()[0];
+        assert_eq!(store.bench.run(command), ":1", "{command}");
+        let read_bytes = store.bytes()[0] - before;
+        assert!(read_bytes <= Embedded::CONSTANT[0], "{command} read {read_bytes} bytes");
+    }
+}

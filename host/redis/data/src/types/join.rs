@@ -1,0 +1,99 @@
+//! One input of a merge join. Sets and sorted sets both store their members in byte order.
+
+use std::cmp::Ordering;
+
+use super::elements::walk;
+use crate::fail::Answer;
+use crate::store::backend::{Cursor, Stored};
+use crate::store::keyspace::{Collection, Keyspace, part_of};
+
+/// Approximate cost of a point lookup, in cursor steps.
+pub(super) const STEPS_OF_A_LOOK: u64 = 8;
+/// After skipping this many members in a row, a walk opens a new cursor at its target. The number doubles
+/// each time, which bounds the cost of gaps that are only a little longer.
+const FIRST_SKIPS_MAX: u64 = 64;
+/// The same on a cluster, where a new cursor drops a fetched page of up to this many rows.
+const FIRST_SHARED_SKIPS_MAX: u64 = 4096;
+
+/// A cursor that is on a member until it is exhausted.
+pub(super) struct Walk<'a, 'k> {
+    /// `None` once it is exhausted.
+    open: Option<(&'a Collection<'k>, Box<dyn Cursor>)>,
+    skips_max: u64,
+}
+
+impl<'a, 'k> Walk<'a, 'k> {
+    /// Starts at the first member. `None` counts as an empty set.
+    pub(super) fn new(keys: &mut Keyspace, of: Option<&'a Collection<'k>>) -> Answer<Self> {
+        let skips_max = match of {
+            // A new cursor would sort all its members again.
+            Some(of) if of.is_packed() => u64::MAX,
+            _ if keys.is_shared() => FIRST_SHARED_SKIPS_MAX,
+            _ => FIRST_SKIPS_MAX,
+        };
+        let mut walk = Self { open: None, skips_max };
+        if let Some(of) = of {
+            walk.open_at(keys, of, &[])?;
+        }
+        Ok(walk)
+    }
+
+    /// Like a lookup, a later cursor may see newer rows. Their writer has also changed the collection's head,
+    /// so the command then conflicts.
+    fn open_at(&mut self, keys: &mut Keyspace, of: &'a Collection<'k>, member: &[u8]) -> Answer<()> {
+        // The budget covers one cursor at a time.
+        self.open = None;
+        self.open = Some((of, walk(keys, of, member)?));
+        self.advance()
+    }
+
+    pub(super) fn member(&self) -> Option<&[u8]> {
+        self.open.as_ref().map(|(_, cursor)| part_of(cursor.key()))
+    }
+
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.open.is_none()
+    }
+
+    /// Reads the row of the current member.
+    pub(super) fn entry(&self) -> Answer<Option<Stored>> {
+        Ok(self.open.as_ref().map(|(_, cursor)| cursor.entry()).transpose()?)
+    }
+
+    pub(super) fn advance(&mut self) -> Answer<()> {
+        if let Some((_, cursor)) = &mut self.open
+            && !cursor.advance()?
+        {
+            self.open = None;
+        }
+        Ok(())
+    }
+
+    /// Advances to the first member that is not below `member`, and returns whether it is `member`.
+    pub(super) fn seek(&mut self, keys: &mut Keyspace, member: &[u8]) -> Answer<bool> {
+        let mut skips = 0;
+        while let Some((of, cursor)) = &self.open {
+            match part_of(cursor.key()).cmp(member) {
+                Ordering::Less if skips < self.skips_max => {
+                    skips += 1;
+                    self.advance()?;
+                }
+                Ordering::Less => {
+                    self.skips_max = self.skips_max.saturating_mul(2);
+                    self.open_at(keys, of, member)?;
+                }
+                order => return Ok(order.is_eq()),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Skips the members that `other` has passed, which are in no intersection with it.
+    pub(super) fn catch_up_with(&mut self, keys: &mut Keyspace, other: &Self) -> Answer<()> {
+        match other.member() {
+            Some(member) => drop(self.seek(keys, member)?),
+            None => self.open = None,
+        }
+        Ok(())
+    }
+}
