@@ -84,6 +84,24 @@ class Pair:
         with Client(self.sentinels[0]) as client:
             return bool(client.call(*from_manual("`(SENTINEL FAILOVER .*?)`").split()) == Status(b"OK"))
 
+    def unpauses(self) -> int:
+        """How many `CLIENT UNPAUSE` the servers have run together."""
+        stats = (self.info(host).get("cmdstat_client|unpause", "calls=0") for host in self.hosts)
+        return sum(int(stat.split(",")[0].removeprefix("calls=")) for stat in stats)
+
+    def are_both_unpaused(self, unpauses_before: int) -> bool:
+        # Sentinel closes all connections in the transaction that ends the pause.
+        with contextlib.suppress(ConnectionError):
+            return self.unpauses() == unpauses_before + 2
+        return False
+
+    def finish_switch(self) -> None:
+        """Does what docs/reference/replication.md advises if Sentinel has dropped its last commands."""
+        for host in self.hosts:
+            with self.connect(host) as client:
+                client.must("CLIENT", "UNPAUSE")
+                client.must("CONFIG", "REWRITE")
+
 
 def write(pair: Pair, acknowledged: list[int], stop: threading.Event) -> None:
     number = 0
@@ -95,12 +113,24 @@ def write(pair: Pair, acknowledged: list[int], stop: threading.Event) -> None:
                 acknowledged.append(number)
 
 
-def switch(pair: Pair, acknowledged: list[int]) -> None:
+def switch(pair: Pair, acknowledged: list[int]) -> bool:
+    """Returns whether Sentinel has finished the switch by itself."""
     (new,) = set(pair.hosts) - {pair.master()}
+    unpauses = pair.unpauses()
     wait_for(pair.request_switch, "Sentinel to accept the switch")
+    wait_for(lambda: pair.master() == new, "Sentinel to name the new master")
+
+    # If Sentinel's timer fires right after it has seen the new master, it closes its connections with unsent commands.
+    with contextlib.suppress(Failure):
+        wait_for(lambda: pair.are_both_unpaused(unpauses), "Sentinel to end the pause", 5)
+    is_finished = pair.are_both_unpaused(unpauses)
+    if not is_finished:
+        pair.finish_switch()
+
     wait_for(lambda: pair.is_settled(new), "the switch")
     before = len(acknowledged)
     wait_for(lambda: len(acknowledged) > before + 100, "writes at the new master")
+    return is_finished
 
 
 def run(pair: Pair, switches: int) -> None:
@@ -110,8 +140,7 @@ def run(pair: Pair, switches: int) -> None:
     writer = threading.Thread(target=write, args=(pair, acknowledged, stop), daemon=True)
     writer.start()
     start = time.monotonic()
-    for _ in range(switches):
-        switch(pair, acknowledged)
+    unfinished = sum(not switch(pair, acknowledged) for _ in range(switches))
     stop.set()
     writer.join()
 
@@ -121,6 +150,10 @@ def run(pair: Pair, switches: int) -> None:
     print(f"{switches} switches in {time.monotonic() - start:.0f} s: {len(lost)} of {len(acknowledged)} writes lost")
     if lost or full_syncs:
         raise Failure(f"{len(lost)} lost writes, and {full_syncs} full syncs after the first")
+    print(f"Sentinel left {unfinished} switches unfinished")
+    # Its race is rare, so more than that points to a server.
+    if unfinished > max(1, switches // 10):
+        raise Failure(f"{unfinished} switches needed CLIENT UNPAUSE")
 
 
 def main() -> None:
