@@ -18,11 +18,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lints, api, tests]
+        part: [lints, docs, tests]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
-      # The API check reads the rustdoc JSON of this release.
+      # A newer toolchain can bring new warnings, which fail the gate.
       RUSTUP_TOOLCHAIN: 1.95.0
       CARGO_INCREMENTAL: 0
     steps:
