@@ -22,6 +22,8 @@ mod compat;
 #[doc(hidden)]
 pub mod cursors;
 pub mod encodings;
+#[doc(hidden)]
+pub mod envelope;
 pub mod eviction;
 #[doc(hidden)]
 pub mod fail;

@@ -316,6 +316,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
             if let Some(text) = conf_file::with_role(&text, &config) {
                 conf_file::replace(file, &text).map_err(fail)?;
                 call.state.config.note_rewritten(&config, true);
+                call.state.note_rewritten_role();
             }
             return Err(Fail::text(format!("ERR Rewriting config file: {what}")));
         }
@@ -323,6 +324,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
 
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
     call.state.config.note_rewritten(&config, false);
+    call.state.note_rewritten_role();
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }

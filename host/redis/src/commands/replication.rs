@@ -164,13 +164,18 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Ok);
     }
 
-    if call.state.resync.failover.is_some() {
+    // In doubt, the operator or Sentinel may know more than this server.
+    let is_in_doubt = call.state.is_switch_in_doubt();
+    if call.state.resync.failover.is_some() && !is_in_doubt {
         return Err(Fail::of("ERR REPLICAOF not allowed while failing over."));
     }
 
     if is_no_one {
-        if call.state.is_replica() {
+        if is_in_doubt {
+            call.state.abort_failover(call.keys, "REPLICAOF NO ONE")?;
+        } else if call.state.is_replica() {
             call.state.promote_on_request(call.keys)?;
+            call.state.update_stored_role();
             call.state.warn_of_sentinels(call.client);
         }
         return Ok(Reply::Ok);
@@ -185,9 +190,11 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         call.change(Change::Follow(master, &mut is_followed))?;
         return Ok(if is_followed { already } else { Reply::Ok });
     }
-    if call.state.config.replicated.master.as_ref() == Some(&master) {
+    if call.state.config.replicated.master.as_ref() == Some(&master) && !is_in_doubt {
         return Ok(already);
     }
     call.state.set_role(call.keys, Role::Replica(master))?;
+    call.state.end_failover();
+    call.state.update_stored_role();
     Ok(Reply::Ok)
 }

@@ -157,6 +157,11 @@ impl Config {
         sources.store(self);
     }
 
+    /// Returns whether a flag gave the role at the start.
+    pub(crate) fn has_role_flag(&self) -> bool {
+        Sources::of(self).line(ROLE, Source::Flag).is_some()
+    }
+
     /// Returns whether a line of settings or `CONFIG SET` gave the setting `name` its value.
     #[doc(hidden)]
     pub fn is_chosen(&self, name: &str) -> bool {

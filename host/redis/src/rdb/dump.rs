@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES, chunked};
+use nokv_redis_data::rdb::producers;
 
 use super::file::{MAGIC, MAGIC_VALKEY, OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY_MS, OP_FUNCTION};
 use super::writer::{push_length, push_string, type_of};
@@ -176,6 +177,10 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             }
             out.push(&[dialect::type_byte(of)])?;
             write_key(source, *space, cursor.key(), &stored, &mut out).map_err(named)?;
+            if stored.kind == Kind::Stream as u8 {
+                write_producers(source, (db as u8, *space), cursor.key(), &stored, &mut out)
+                    .map_err(named)?;
+            }
             keys += 1;
         }
     }
@@ -230,6 +235,25 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
 fn kind_of(stored: &Stored) -> Answer<Kind> {
     chunked::type_of(stored.kind, &stored.value)
         .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))
+}
+
+/// Writes the aux fields that follow a stream.
+fn write_producers(
+    source: &Source,
+    (db, space): (u8, u8),
+    key: &[u8],
+    stored: &Stored,
+    out: &mut Out<'_>,
+) -> Answer<()> {
+    let prefix = &redis::collection_prefix(space, Head::decode(&stored.value)?.collection)[..];
+    let mut scan = |from: &[u8], to: &[u8]| {
+        source.view.scan(Table::Elements, &[prefix, from].concat(), Some(&[prefix, to].concat()))
+    };
+    producers::write(db, key, &mut scan, &mut |value| {
+        out.push(&[OP_ABOUT])?;
+        out.string(producers::AUX_NAME)?;
+        out.string(value)
+    })
 }
 
 /// Writes a key and its value.

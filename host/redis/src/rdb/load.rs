@@ -9,6 +9,7 @@ use std::io::Read;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_redis_data::rdb::producers;
 
 use super::dump::ABOUT_STREAM_DB;
 use super::file::{FileReader, Key, Outcome, Record, Trouble};
@@ -85,7 +86,15 @@ pub fn load_from(
 ) -> Outcome<()> {
     // To keep expired keys, load at time 0, when nothing has expired.
     let at = if expired == Expired::Kept { 0 } else { now };
-    let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
+    let mut loader = Loader {
+        keys,
+        now: at,
+        expired,
+        pending: 0,
+        has_other_writes: false,
+        is_key_left_out: false,
+        loaded,
+    };
     let result = loader.all(&mut input, from, look);
     let committed = match &result {
         // Do not commit after these errors: the batch may end in the middle of a key, or may be committed
@@ -111,8 +120,10 @@ struct Loader<'l> {
     expired: Expired,
     /// The number of keys in the open transaction.
     pending: u64,
-    /// The open transaction contains function libraries.
-    has_libraries: bool,
+    /// The open transaction contains function libraries or idempotent producers.
+    has_other_writes: bool,
+    /// The last key was not stored, so the database may have another one of its name.
+    is_key_left_out: bool,
     loaded: &'l mut Loaded,
 }
 
@@ -141,12 +152,16 @@ impl Loader<'_> {
                     // Only a replica uses this field, and it has validated the value before the load.
                     self.loaded.stream_db = stream_db(&value).unwrap_or(0);
                 }
+                Record::About(name, value) if name == producers::AUX_NAME && !self.is_key_left_out => {
+                    producers::Rows::decode(&value)?.store(self.keys)?;
+                    self.has_other_writes = true;
+                }
                 Record::About(..) => {}
                 Record::Module => self.loaded.modules += 1,
                 Record::Function(code) => {
                     let (name, _) = of_library(&code)?;
                     self.keys.txn().set(Table::System, &row_of(&name), code);
-                    self.has_libraries = true;
+                    self.has_other_writes = true;
                     self.loaded.functions += 1;
                 }
                 Record::Key(key) => self.key(&mut reader, &key)?,
@@ -163,7 +178,7 @@ impl Loader<'_> {
     }
 
     fn commit(&mut self) -> Outcome<()> {
-        if self.pending == 0 && !std::mem::take(&mut self.has_libraries) {
+        if self.pending == 0 && !std::mem::take(&mut self.has_other_writes) {
             return Ok(());
         }
         match self.keys.commit() {
@@ -180,6 +195,7 @@ impl Loader<'_> {
 
     fn key<R: Read>(&mut self, reader: &mut FileReader<R>, key: &Key) -> Outcome<()> {
         let is_over = key.expires_at != 0 && key.expires_at <= self.now && self.expired == Expired::LeftOut;
+        self.is_key_left_out = is_over || key.kind.is_none();
         let kind = match key.kind {
             Some(kind) if !is_over => kind,
             kind => {

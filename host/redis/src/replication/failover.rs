@@ -6,11 +6,12 @@
 //! c. become its replica, and send PSYNC id offset FAILOVER        failover-in-progress
 //! d. it becomes a master, and continues the stream; end the pause no-failover
 //! ```
-//! From c on, the replica may have been promoted. So the server takes writes again by itself only if it knows
-//! that this has not happened. Otherwise it keeps asking, until `FAILOVER ABORT`.
+//! From c on, the replica may have been promoted: see [`super::handover`]. Both servers keep their new roles
+//! over a restart: see [`super::stored_role`].
 
 use std::time::{Duration, Instant};
 
+use super::handover::{self, Handover};
 use super::replicas::{Replica, Stage, push_command};
 use super::role::Role;
 use crate::commands::Call;
@@ -21,17 +22,21 @@ use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::keyspace::Keyspace;
 
-/// The reply to `PSYNC ... FAILOVER` of a server that is a master already.
-pub(super) const IS_MASTER: &str = "ERR PSYNC FAILOVER can't be sent to a master.";
-
-type Address = (String, u16);
+pub(super) type Address = (String, u16);
 
 pub(crate) enum Failover {
-    WaitingForSync(Options),
-    InProgress {
-        /// An earlier connection has asked the replica to take over, and got no reply.
-        is_in_doubt: bool,
-    },
+    WaitingForSync(Options, Option<Probe>),
+    InProgress(Handover),
+}
+
+/// Two `REPLCONF GETACK` at the end of the stream. Without them, a replica acknowledges only once a second.
+/// Redis answers each with the offset before it, so only its answer to the second one differs from what it
+/// says when it has neither.
+#[derive(Clone, Copy)]
+pub(crate) struct Probe {
+    /// The offset between the two.
+    middle: u64,
+    end: u64,
 }
 
 #[derive(Default)]
@@ -73,18 +78,6 @@ impl Options {
     }
 }
 
-impl Replica {
-    /// Returns the replica's address, or `None` for a client that only reads the stream.
-    fn server_address(&self) -> Option<Address> {
-        let host = self.address.clone()?;
-        (self.reads_stream() && self.port != 0).then_some((host, self.port))
-    }
-
-    pub(super) fn is_at(&self, (host, port): &Address) -> bool {
-        self.server_address().is_some_and(|own| own.0.eq_ignore_ascii_case(host) && own.1 == *port)
-    }
-}
-
 /// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`.
 pub(crate) fn failover(call: &mut Call<'_>) -> Answer<Reply> {
     let state = &mut *call.state;
@@ -95,31 +88,19 @@ pub(crate) fn failover(call: &mut Call<'_>) -> Answer<Reply> {
         if state.resync.failover.is_none() {
             return Err(Fail::of("ERR No failover in progress."));
         }
+        if state.is_switch_in_doubt() {
+            return Ok(handover::abort_in_doubt(call));
+        }
         state.abort_failover(call.keys, "FAILOVER ABORT")?;
         return Ok(Reply::Ok);
     }
 
     let options = Options::parse(&call.args[1..])?;
     state.check_failover(&options)?;
-    state.resync.failover = Some(Failover::WaitingForSync(options));
+    state.resync.failover = Some(Failover::WaitingForSync(options, None));
     state.pause_writes();
-
-    // Without this, a replica acknowledges only once a second.
-    let mut getack = Vec::new();
-    push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
-    state.push_stream(&getack);
+    state.jobs.done.notify_one();
     Ok(Reply::Ok)
-}
-
-/// The replica's side of step d. `id` is the replication id of the master that asks.
-pub(super) fn take_over(call: &mut Call<'_>, id: &[u8]) -> Answer<()> {
-    if !call.state.is_replica() {
-        return Err(Fail::of(IS_MASTER));
-    }
-    if id != call.state.replication.id.as_bytes() || !call.state.has_whole_copy() {
-        return Err(Fail::of("ERR PSYNC FAILOVER replid must match my replid."));
-    }
-    call.state.promote_on_request(call.keys)
 }
 
 impl State {
@@ -150,76 +131,125 @@ impl State {
     pub(crate) const fn failover_state(&self) -> &'static str {
         match self.resync.failover {
             None => "no-failover",
-            Some(Failover::WaitingForSync(_)) => "waiting-for-sync",
-            Some(Failover::InProgress { .. }) => "failover-in-progress",
+            Some(Failover::WaitingForSync(..)) => "waiting-for-sync",
+            Some(Failover::InProgress(_)) => "failover-in-progress",
         }
     }
 
+    /// Returns whether a failover holds the writes of clients back.
+    pub(crate) fn pauses_for_failover(&self) -> bool {
+        self.resync.failover.is_some() && !self.handover().is_some_and(|handover| handover.is_resumed)
+    }
+
     /// Stays a master, or becomes one again.
-    fn abort_failover(&mut self, keys: &mut Keyspace, why: &str) -> Answer<()> {
-        if self.is_replica() {
+    pub(crate) fn abort_failover(&mut self, keys: &mut Keyspace, why: &str) -> Answer<()> {
+        if let Some(next_id) = self.handover().map(|handover| handover.ids.next.clone()) {
             self.set_role(keys, Role::Master)?;
+            // The target may have this id already.
+            self.replication.id = next_id;
         }
         tracing::warn!("the failover is aborted, and this server takes writes again: {why}");
         self.end_failover();
         Ok(())
     }
 
-    /// Ends the pause, unless `CLIENT PAUSE` has asked for a longer one.
-    pub(super) fn end_failover(&mut self) {
-        if self.resync.failover.take().is_some() {
-            self.end_pause_if_due();
+    /// Ends a failover with the present role. The pause ends too, unless `CLIENT PAUSE` has asked for a longer
+    /// one.
+    pub(crate) fn end_failover(&mut self) {
+        if self.resync.failover.take().is_none() {
+            return;
         }
+        // ORDER: before any write, which a restart as a replica would lose.
+        self.update_stored_role();
+
+        let aborting = self.clients.values().filter(|client| client.borrow().is_blocked_in("failover"));
+        for client in aborting.cloned().collect::<Vec<_>>() {
+            let reply = if self.is_replica() {
+                Reply::Error("ERR The failover cannot be aborted: the other server is the master now.".into())
+            } else {
+                Reply::Ok
+            };
+            self.stop_waiting(&client, Some(reply));
+        }
+        self.end_pause_if_due();
     }
 
-    /// Returns `Some` if the next `PSYNC` must ask for the takeover, and notes that it may happen from now
-    /// on. The flag says whether it was already in doubt.
-    pub(super) fn ask_for_takeover(&mut self) -> Option<bool> {
-        match &mut self.resync.failover {
-            Some(Failover::InProgress { is_in_doubt }) => Some(std::mem::replace(is_in_doubt, true)),
-            _ => None,
+    /// Returns the probe at the end of the stream. Sends a new one if anything has followed `last`.
+    fn probe_replicas(&mut self, last: Option<Probe>) -> Probe {
+        if let Some(probe) = last.filter(|probe| probe.end == self.replication.offset) {
+            return probe;
         }
+        let mut getack = Vec::new();
+        push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
+        let middle = self.replication.offset + getack.len() as u64;
+        self.push_stream(&getack.repeat(2));
+
+        let probe = Probe { middle, end: self.replication.offset };
+        if let Some(Failover::WaitingForSync(_, last)) = &mut self.resync.failover {
+            *last = Some(probe);
+        }
+        probe
     }
 }
 
 impl Server {
-    /// Takes step c once it is due.
+    /// Takes the next step of a failover once it is due.
     pub(crate) fn advance_failover(&mut self) {
-        let Some(Failover::WaitingForSync(options)) = &self.state.resync.failover else { return };
         // A script that began before the pause has yet to commit.
         if self.is_busy() || self.state.is_committing() {
             return;
         }
+        match &self.state.resync.failover {
+            Some(Failover::WaitingForSync(_, last)) => {
+                let probe = self.state.probe_replicas(*last);
+                self.hand_over_if_due(probe);
+            }
+            Some(Failover::InProgress(handover)) if handover.is_revoked() => {
+                self.give_up_failover("FAILOVER ABORT, which the replica has confirmed");
+            }
+            _ => {}
+        }
+    }
 
+    fn hand_over_if_due(&mut self, probe: Probe) {
+        let Some(Failover::WaitingForSync(options, _)) = &self.state.resync.failover else { return };
         let is_ready = |replica: &&Replica| {
             replica.stage == Stage::Online
-                && replica.acked == self.state.replication.offset
+                && replica.acked >= probe.middle
                 && options.target.as_ref().is_none_or(|target| replica.is_at(target))
         };
         let ready =
             self.state.replication.replicas.values().filter(is_ready).find_map(Replica::server_address);
         let is_late = options.deadline.is_some_and(|deadline| deadline <= Instant::now());
-        let target = match ready {
-            Some(target) => target,
-            None if !is_late => return,
-            None => match options.target.clone().filter(|_| options.is_forced) {
-                Some(target) => target,
-                None => return self.give_up_failover("no replica has caught up within its timeout"),
-            },
-        };
-
-        tracing::info!(host = target.0, port = target.1, "this master hands its role over");
-        match self.state.set_role(&mut self.keys, Role::Replica(target)) {
-            Ok(()) => self.state.resync.failover = Some(Failover::InProgress { is_in_doubt: false }),
-            Err(fail) => self.give_up_failover(&fail.line()),
+        let forced = options.target.clone().filter(|_| is_late && options.is_forced);
+        match (ready, forced) {
+            (Some(target), _) => self.hand_over(target, false),
+            (None, Some(target)) => self.hand_over(target, true),
+            (None, None) if is_late => self.give_up_failover("no replica has caught up within its timeout"),
+            (None, None) => {}
         }
     }
 
-    /// Handles a failure of the link to the replica. Aborts the failover, unless the replica may have taken
-    /// over.
-    pub(super) fn note_failed_handover(&mut self, error: &str) {
-        if matches!(self.state.resync.failover, Some(Failover::InProgress { is_in_doubt: false })) {
-            self.give_up_failover(error);
+    /// Step c.
+    fn hand_over(&mut self, target: Address, is_forced: bool) {
+        tracing::info!(host = target.0, port = target.1, "this master hands its role over");
+        for client in self.state.clients.values() {
+            let mut client = client.borrow_mut();
+            client.expects_master |=
+                client.is_in_flight() || client.blocked.is_some() || client.queue.is_some();
+        }
+        if let Err(fail) = self.state.set_role(&mut self.keys, Role::Replica(target)) {
+            return self.give_up_failover(&fail.line());
+        }
+        let handover = Handover::new(self.state.replication.id.clone(), is_forced);
+        self.state.resync.failover = Some(Failover::InProgress(handover));
+
+        // ORDER: before the request, which the link sends only after this returns.
+        self.state.store_switched_role(None);
+        if !self.are_writes_stopped()
+            && let Err(error) = self.store_position()
+        {
+            tracing::warn!(%error, "the replication position was not stored: a crash may cost a full sync");
         }
     }
 

@@ -14,7 +14,7 @@ use nokv_db::internal::{WritePace, within_budget};
 use tokio::io::AsyncReadExt;
 
 use super::apply::{Applied, Master};
-use super::failover::IS_MASTER;
+use super::handover::psync;
 use super::pause::Pause;
 use super::read_ahead::ReadAhead;
 use super::receive::full_sync;
@@ -245,38 +245,6 @@ pub async fn handshake(
         _ => return Err(format!("{REFUSED}{}", said.trim_start_matches('-'))),
     }
     Ok((wire, None))
-}
-
-/// Sends `PSYNC`, and returns the reply. During a failover, it also asks the other server to take over.
-async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str) -> Followed<String> {
-    let request: [&[u8]; 4] = [b"PSYNC", id.as_bytes(), from.as_bytes(), b"FAILOVER"];
-    let takeover = shared.server.borrow_mut().state.ask_for_takeover();
-    let Some(was_in_doubt) = takeover else { return wire.call(&request[..3]).await };
-
-    let mut said = wire.call(&request).await?;
-    let was_master = said.strip_prefix('-') == Some(IS_MASTER);
-    if was_master {
-        said = wire.call(&request[..3]).await?;
-    }
-
-    // A promotion draws a new id. Releases up to 0.7 ignore the request, and answer as a replica with ours. A
-    // server that was a master before may be a stranger, unless it can continue our stream.
-    let has_taken_over = match said.split_whitespace().collect::<Vec<_>>()[..] {
-        ["+CONTINUE", new_id] => new_id != id,
-        ["+FULLRESYNC", new_id, _] => new_id != id && !was_master,
-        _ => false,
-    };
-    let server = &mut *shared.server.borrow_mut();
-    if has_taken_over {
-        server.state.end_failover();
-        return Ok(said);
-    }
-
-    let error = format!("the replica has not taken over: it answers {}", said.trim_start_matches(['-', '+']));
-    if !was_in_doubt {
-        server.give_up_failover(&error);
-    }
-    Err(error)
 }
 
 /// An offset awaiting a sync, and the seq that must be durable for it.

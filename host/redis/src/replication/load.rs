@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::redis::{Followed, SPACES, SYSTEM_MASTER};
+use nokv_redis_data::rdb::producers;
 
 use super::apply::place;
 use super::follow::SYNC_FILE;
@@ -35,7 +36,7 @@ use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 
 /// Rejects snapshot records that this server could store but not use: a function library that does not load,
-/// or a `repl-stream-db` above 15.
+/// a `repl-stream-db` above 15, or damaged idempotent producers.
 fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     match record {
         Record::Function(code) => libraries.load(code, false).map(drop).map_err(|fail| {
@@ -46,6 +47,7 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
         Record::About(name, db) if name == ABOUT_STREAM_DB && stream_db(db).is_none() => {
             Err(Fail::of("ERR the master writes to a database above 15: this server has databases 0 to 15"))
         }
+        Record::About(name, value) if name == producers::AUX_NAME => producers::Rows::decode(value).map(drop),
         _ => Ok(()),
     }
 }

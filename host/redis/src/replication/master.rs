@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::dump::{self, Framing};
 use super::feed::drop_outrun;
-use super::new_id;
 use super::replicas::{Feed, Replica, Stage, Waiting, push_command};
+use super::{handover, new_id};
 use crate::commands::Call;
 use crate::commands::args::{integer, is, parse_integer};
 use crate::fail::{Answer, Fail};
@@ -68,6 +68,7 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
         call.state.serve_acked(false, before.0..=acked);
         call.state.serve_acked(true, before.1..=synced);
         if call.state.resync.failover.is_some() {
+            call.state.note_handover_ack(id);
             call.state.jobs.done.notify_one();
         }
         return Ok(Reply::None);
@@ -110,16 +111,15 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     if wants_stream && call.keys.is_shared() {
         return Err(NO_REPLICAS);
     }
-    // Before that, the replica that the failover waits for may have to reconnect.
-    if matches!(call.state.resync.failover, Some(super::failover::Failover::InProgress { .. })) {
-        return Err(Fail::of("NOMASTERLINK Can't SYNC while failing over"));
+    if let Some(reply) = handover::answer_sync(call)? {
+        return Ok(reply);
     }
 
     if let [_, name, _, word, ..] = call.args
         && is(word, "failover")
         && wants_stream
     {
-        super::failover::take_over(call, name)?;
+        handover::take_over(call, name)?;
     }
 
     // This check follows the takeover, which makes a replica a master.
@@ -134,15 +134,26 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         && wants_stream
     {
         if let Some(offset) = continued_offset(call.state, name, from) {
-            return Ok(partial_sync(call, id, offset));
+            let history = call.state.replication.id.clone();
+            return Ok(partial_sync(call, id, offset, &history));
         }
         call.state.resync.syncs.partial_refused += u64::from(*name != b"?");
     }
-    full_sync(call, id, wants_stream)
+
+    start_dump(call, id, wants_stream)?;
+    if call.args.len() == 1 {
+        return Ok(Reply::None);
+    }
+    Ok(full_resync(&call.state.replication.id, call.state.replication.offset))
+}
+
+/// The reply to `PSYNC` that precedes a dump.
+pub(super) fn full_resync(history: &str, offset: u64) -> Reply {
+    Reply::Status(format!("FULLRESYNC {history} {offset}").into())
 }
 
 /// Returns the offset of a partial resync, if one is possible.
-fn continued_offset(state: &State, name: &[u8], from: &[u8]) -> Option<u64> {
+pub(super) fn continued_offset(state: &State, name: &[u8], from: &[u8]) -> Option<u64> {
     let replication = &state.replication;
     let offset = parse_integer(from).and_then(|from| u64::try_from(from).ok())?.checked_sub(1)?;
     let is_known = replication.id.as_bytes() == name
@@ -150,7 +161,8 @@ fn continued_offset(state: &State, name: &[u8], from: &[u8]) -> Option<u64> {
     (is_known && (state.backlog_start()?..=replication.offset).contains(&offset)).then_some(offset)
 }
 
-fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
+/// Continues the stream of client `id` from `offset`, under the replication id `history`.
+pub(super) fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64, history: &str) -> Reply {
     let state = &mut *call.state;
     let mut client = call.client.borrow_mut();
     client.feed = Some(Box::default());
@@ -165,13 +177,14 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
     state.resync.retention.note_return(&replica.name());
     state.resync.syncs.partial += 1;
     if replica.knows_names {
-        Reply::Status(format!("CONTINUE {}", state.replication.id).into())
+        Reply::Status(format!("CONTINUE {history}").into())
     } else {
         Reply::Status("CONTINUE".into())
     }
 }
 
-fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> {
+/// Begins a full sync to client `id`.
+pub(super) fn start_dump(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<()> {
     let now = call.keys.now();
     let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
     source.is_for_replica = wants_stream;
@@ -211,11 +224,7 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
         state.resync.syncs.note_full(format!("to {}", replica.name()));
     }
     tracing::info!(client = id, peer = client.peer, "a replica gets a dump");
-
-    if call.args.len() == 1 {
-        return Ok(Reply::None);
-    }
-    Ok(Reply::Status(format!("FULLRESYNC {} {}", state.replication.id, state.replication.offset).into()))
+    Ok(())
 }
 
 /// `WAIT replicas timeout`.

@@ -3,6 +3,8 @@
 //! ```text
 //! role      changes of the role and of the id; the stored position
 //! failover  a planned switch of the roles
+//!   handover     its request to take over, and what ends a doubt about the outcome
+//!   stored_role  the file that carries the new role over a restart
 //! follow    a replica's connection to its master: handshake, full or partial sync, command stream
 //!   wire        TCP or TLS
 //!   receive     stores the dump of a full sync
@@ -31,6 +33,9 @@ pub mod effects;
 pub(crate) mod failover;
 mod feed;
 pub mod follow;
+mod handover;
+#[cfg(test)]
+mod idempotence_tests;
 pub(crate) mod kept;
 pub mod load;
 pub(crate) mod load_hints;
@@ -45,6 +50,7 @@ pub(crate) mod role;
 mod room;
 mod sentinels;
 mod spill;
+pub(crate) mod stored_role;
 pub(crate) mod temporary;
 pub mod unsupported;
 mod wire;
@@ -136,6 +142,7 @@ pub(crate) struct Resync {
     expects_smaller_copy: bool,
     pub(crate) lineage: role::Lineage,
     pub(crate) retention: retention::Retention,
+    stored_role: stored_role::StoredRole,
     pub(crate) syncs: report::Syncs,
 }
 
@@ -202,13 +209,25 @@ impl State {
     /// The error for client writes, if they are refused now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         if self.is_replica() {
-            let is_read_only = self.config.replicated.is_read_only || self.is_gateway();
+            let is_read_only =
+                self.config.replicated.is_read_only || self.is_gateway() || self.resync.failover.is_some();
             is_read_only.then_some(READ_ONLY)
         } else if self.has_replicas() {
             None
         } else {
             Some(TOO_FEW)
         }
+    }
+
+    /// As [`State::denies_writes`], but a write that was meant for the master never becomes a replica's local
+    /// write.
+    pub(crate) fn denies_writes_of(&self, client: &Client) -> Option<&'static str> {
+        if client.expects_master && self.is_replica() { Some(READ_ONLY) } else { self.denies_writes() }
+    }
+
+    /// Notes that a pause holds a request of `client` back.
+    pub(crate) fn note_postponed(&self, client: &mut Client) {
+        client.expects_master |= !self.is_replica() || self.resync.failover.is_some();
     }
 
     /// Checks a command against the loading state, the replica role and `min-replicas-to-write`.
@@ -238,7 +257,7 @@ impl State {
         let writes = flags.clone().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.clone().any(|flags| !flags.has(Flags::STALE));
 
-        let why = match self.denies_writes() {
+        let why = match self.denies_writes_of(&client) {
             _ if needs_data && self.loading.is_some() => LOADING,
             _ if client.is_master => return Ok(()),
             Some(why) if writes => why,
@@ -265,19 +284,20 @@ impl State {
         if !command.flags.has(Flags::STALE) && self.is_stale() {
             return Err(Fail::of("ERR Can not execute the command on a stale replica"));
         }
-        match self.denies_writes() {
+        match self.denies_writes_of(client) {
             Some(why) if command.flags.has(Flags::WRITE) && !has_written => Err(Fail::of(why)),
             _ => Ok(()),
         }
     }
 
-    /// Unblocks all clients when the server becomes a replica, since only the master writes from then on.
+    /// Unblocks the clients when the server becomes a replica, since only the master writes from then on.
     #[doc(hidden)]
     pub fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
         let clients: Vec<_> = self.clients.values().cloned().collect();
-        for client in clients.iter().filter(|client| client.borrow().blocked.is_some()) {
+        let needs_master = |client: &Client| client.blocked.is_some() && !client.is_blocked_in("shutdown");
+        for client in clients.iter().filter(|client| needs_master(&client.borrow())) {
             self.stop_waiting(client, Some(Reply::Error(moved.into())));
         }
     }

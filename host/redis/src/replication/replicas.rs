@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
+use super::failover::Address;
 pub use super::feed::Feed;
 use super::report::Lag;
 use super::role::UNSTORED_BYTES_MAX;
@@ -96,12 +97,32 @@ impl Replica {
 
     /// Ends the handshake.
     pub(super) fn attach(&mut self, client: &Client, stage: Stage, cursor: u64) {
-        let host = |at: SocketAddr| at.ip().to_canonical().to_string();
-        self.address.get_or_insert_with(|| client.peer.parse().map_or_else(|_| client.peer.clone(), host));
+        self.address = Some(self.host(client));
         self.stage = stage;
         self.cursor = cursor;
         self.heard = Instant::now();
         self.drained = Instant::now();
+    }
+
+    /// The announced host, or else the source of its connection.
+    fn host(&self, client: &Client) -> String {
+        let host = |at: SocketAddr| at.ip().to_canonical().to_string();
+        self.address.clone().unwrap_or_else(|| client.peer.parse().map_or_else(|_| client.peer.clone(), host))
+    }
+
+    /// Returns whether the handshake on the connection of `client` gives this address.
+    pub(super) fn announces(&self, client: &Client, (host, port): &Address) -> bool {
+        !self.is_rdb_only && self.port == *port && self.host(client).eq_ignore_ascii_case(host)
+    }
+
+    /// Returns the replica's address, or `None` for a client that only reads the stream.
+    pub(super) fn server_address(&self) -> Option<Address> {
+        let host = self.address.clone()?;
+        (self.reads_stream() && self.port != 0).then_some((host, self.port))
+    }
+
+    pub(super) fn is_at(&self, (host, port): &Address) -> bool {
+        self.server_address().is_some_and(|own| own.0.eq_ignore_ascii_case(host) && own.1 == *port)
     }
 
     /// Identifies a replica across its connections.

@@ -32,6 +32,7 @@ use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
+use crate::replication::stored_role::StoredRole;
 use crate::replication::temporary::remove_leftovers;
 use crate::replication::{follow, kept, load};
 use crate::store::backend::Backend;
@@ -305,6 +306,12 @@ impl Bound {
         connector: Option<Box<dyn remote::Connector>>,
         stop: oneshot::Receiver<()>,
     ) -> Result<(), ServeError> {
+        // ORDER: what is loaded depends on the role.
+        let stored_role = if backend.is_shared() {
+            StoredRole::default()
+        } else {
+            StoredRole::recall(&mut self.config, start::is_new(&*backend)?)?
+        };
         let to_load = start::wanted_by(&*backend, &self.config)?;
         let mut keys = open_keyspace(&backend, &mut self.config)?;
         if backend.wants_synced_writes() {
@@ -345,6 +352,7 @@ impl Bound {
         if !backend.is_shared() {
             remove_leftovers(&state.config.dir, to_load.as_deref());
             state.resync.retention.backend = Some(backend.clone());
+            state.resume_role(stored_role);
             state.recall_master(&mut keys)?;
             kept::remove(&state.config.dir);
         }

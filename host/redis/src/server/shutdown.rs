@@ -3,6 +3,7 @@
 //! ```text
 //! a. pause writes
 //! b. wait until the replicas have them all      not with NOW; at most shutdown-timeout
+//!    and until a failover has ended              not with NOW; at most SWITCH_GRACE longer
 //! c. write a dump                               only with SAVE
 //! ```
 //! If c fails without `FORCE`, the command fails and the server goes on. After a signal it ends with an error
@@ -17,6 +18,8 @@ use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+/// The time for a handover that becomes possible only at the end of `shutdown-timeout`.
+const SWITCH_GRACE: Duration = Duration::from_secs(2);
 
 /// A shutdown in progress. Writes stay paused while it exists.
 #[derive(Default)]
@@ -25,6 +28,8 @@ pub(super) struct Stopping {
     clients: Vec<u64>,
     /// The deadline of step b, until that step ends.
     replicas_until: Option<Instant>,
+    /// The deadline for a failover.
+    switch_until: Option<Instant>,
     saves: bool,
     is_save_scheduled: bool,
     is_forced: bool,
@@ -61,7 +66,13 @@ impl State {
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
         let saves =
             has("save") || (!has("nosave") && self.stopping.as_ref().is_some_and(|stopping| stopping.saves));
-        !saves && (has("now") || self.replicas().next().is_none() || self.slow_script().is_some())
+        let is_alone = self.replicas().next().is_none() && self.resync.failover.is_none();
+        !saves && (has("now") || is_alone || self.slow_script().is_some())
+    }
+
+    /// Returns whether a shutdown has begun.
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.stopping.is_some() || self.shutdown
     }
 
     fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
@@ -69,6 +80,7 @@ impl State {
         self.pause_writes();
         let stopping = self.stopping.get_or_insert_default();
         stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
+        stopping.switch_until = stopping.replicas_until.map(|until| until + SWITCH_GRACE);
         stopping.saves = has("save") || (stopping.saves && !has("nosave"));
         stopping.is_forced |= has("force");
         stopping
@@ -97,6 +109,14 @@ impl State {
             || self.replicas_shown().iter().any(|replica| replica.offset < self.replication.offset);
         let cannot_save = self.loading.is_some() || self.slow_script().is_some();
         let Some(stopping) = &mut self.stopping else { return };
+        if self.resync.failover.is_some() {
+            if stopping.switch_until.is_some_and(|until| Instant::now() < until) {
+                return;
+            }
+            if stopping.switch_until.take().is_some() {
+                tracing::warn!("shutdown-timeout has passed, and the failover has not ended");
+            }
+        }
         if is_behind && stopping.replicas_until.is_some_and(|until| Instant::now() < until) {
             return;
         }

@@ -415,7 +415,7 @@ impl State {
 
     /// The pause of a shutdown or a failover, which remains when that of `CLIENT PAUSE` ends.
     pub(crate) fn own_pause(&self) -> Option<Pause> {
-        let is_needed = self.stopping.is_some() || self.resync.failover.is_some();
+        let is_needed = self.stopping.is_some() || self.pauses_for_failover();
         is_needed.then(|| Pause { until: Instant::now(), is_for_all: false })
     }
 

@@ -9,6 +9,7 @@ mod counters;
 mod eviction;
 mod keyspace;
 mod ranks;
+mod reads;
 mod rebuild;
 mod repair;
 mod sizes;

@@ -36,6 +36,7 @@ pub mod hash_expiry;
 mod lzf;
 pub mod module;
 mod packed;
+pub mod producers;
 pub mod reader;
 pub mod stream;
 mod stream_writer;

@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
+use nokv_redis_data::envelope;
 pub use nokv_redis_executor::replication::strict::shown;
 
 use super::times::absolute;
@@ -146,6 +147,7 @@ impl Master {
             };
 
             let sent: Vec<&[u8]> = parser.args(rest).collect();
+            let sent = envelope::open(&sent).unwrap_or(sent);
             let timed = absolute(&sent, now_ms);
             let args = timed.as_ref().map_or(sent, |timed| timed.iter().map(Vec::as_slice).collect());
             let end = at + request.len;

@@ -214,9 +214,6 @@ fn commands_that_older_replicas_lack_become_their_results() {
                 "XNACK s g FAIL IDS 1 4",
                 "[XCLAIM s g __nokv_released__ 0 4-0 TIME 0 RETRYCOUNT 1 FORCE JUSTID]",
             ),
-            ("XCFGSET s IDMP-MAXSIZE 5", ""),
-            ("XADD s IDMP p i * f v", "[XADD s T-0 f v]"),
-            ("XADD s IDMP p i * f v", ""),
         ],
     );
 }

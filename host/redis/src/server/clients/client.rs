@@ -214,6 +214,9 @@ pub struct Client {
     pub is_postponed: bool,
     /// The client is the replication master of this server.
     pub is_master: bool,
+    /// A request of it had to wait while this server was a master. If the server is a replica, it refuses the
+    /// client's writes even with `replica-read-only no`.
+    pub(crate) expects_master: bool,
     /// For a replica: the data to send before the live replication stream.
     pub feed: Option<Box<Feed>>,
     /// The replication offset after the client's last command.
@@ -290,6 +293,7 @@ impl Client {
             is_unix: false,
             is_postponed: false,
             is_master: false,
+            expects_master: false,
             feed: None,
             written_to: 0,
             is_asking: false,
@@ -536,6 +540,11 @@ impl Client {
         let blocked = self.blocked.take()?;
         self.common.waiting.remove(self.id, &blocked);
         Some(blocked)
+    }
+
+    /// Returns whether the client waits for the reply to this command.
+    pub(crate) fn is_blocked_in(&self, command: &str) -> bool {
+        self.blocked.is_some() && self.last_command == command
     }
 }
 

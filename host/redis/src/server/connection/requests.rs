@@ -271,6 +271,7 @@ impl Connection<'_> {
         if server.state.pause.is_some()
             && server.is_postponed(self.client, &self.queue.args(request, &self.input))
         {
+            server.state.note_postponed(&mut self.client.borrow_mut());
             return Break(Stop::Postponed);
         }
         if server.state.is_gateway() { self.route_next(server) } else { self.run_next(server) }

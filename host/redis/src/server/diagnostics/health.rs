@@ -78,11 +78,20 @@ impl State {
             self.contact_condition(),
             self.replication_condition(),
             self.resync.failover.is_some().then(|| {
-                warning(
-                    "failover",
-                    "writes are paused for FAILOVER",
-                    "check the replica, or send FAILOVER ABORT",
-                )
+                if self.is_switch_in_doubt() {
+                    let action = "make the replica reachable, or decide by force with REPLICAOF";
+                    warning(
+                        "failover",
+                        "writes wait until it is known whether the replica has taken over",
+                        action,
+                    )
+                } else {
+                    warning(
+                        "failover",
+                        "writes are paused for FAILOVER",
+                        "check the replica, or send FAILOVER ABORT",
+                    )
+                }
             }),
             self.shard_condition(),
             self.health.excess.condition(),

@@ -75,7 +75,7 @@ impl Server {
             cursors: self.state.cursors.clone(),
             is_no_touch: own.no_touch,
             tracks_reads: own.tracks_reads(),
-            denies_writes: !self.state.takes_all() && self.state.denies_writes().is_some(),
+            denies_writes: !self.state.takes_all() && self.state.denies_writes_of(&own).is_some(),
             budget: self.state.budget(client, false).drawing_on(meter.clone()),
             meter,
             units,

@@ -156,6 +156,7 @@ impl Task {
     /// Waits until `CLIENT PAUSE` has ended, or the request is cancelled.
     async fn until_unpaused(&self, client: &ClientRef) {
         while self.server().state.pause.is_some() && !client.borrow().is_cancelled() {
+            self.server().state.note_postponed(&mut client.borrow_mut());
             client.borrow_mut().enter(Phase::Paused);
             self.scheduler.resumed.notified().await;
             client.borrow_mut().enter(Phase::InFlight);

@@ -83,7 +83,7 @@ fn a_forced_failover_to_a_dead_replica_leaves_a_master() {
 }
 
 #[test]
-fn a_master_whose_request_got_no_reply_takes_no_writes_until_an_abort() {
+fn a_master_whose_request_got_no_reply_takes_no_writes_until_it_is_forced() {
     let mut master = Node::new("");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     force_switch(&mut master, listener.local_addr().unwrap().port());
@@ -100,7 +100,7 @@ fn a_master_whose_request_got_no_reply_takes_no_writes_until_an_abort() {
         [master.info("role"), master.info("master_failover_state")],
         ["slave", "failover-in-progress"]
     );
-    assert_eq!([master.ask("FAILOVER ABORT"), master.ask("INCR count")], ["+OK", ":1"]);
+    assert_eq!([master.ask("REPLICAOF NO ONE"), master.ask("INCR count")], ["+OK", ":1"]);
 }
 
 #[test]
@@ -133,6 +133,110 @@ fn failover_waits_for_a_replica_that_reconnects() {
     second.ask("CLIENT UNPAUSE");
     until("the replica takes over", || second.info("role") == "master");
     assert_eq!(second.ask("GET count"), "2");
+}
+
+#[test]
+fn a_clean_stop_finishes_the_switch_and_both_restart_in_their_new_roles() {
+    for is_signalled in [false, true] {
+        let (mut first, mut second) = lagging_pair();
+        assert_eq!([first.ask("CONFIG SET shutdown-timeout 600"), first.ask("FAILOVER")], ["+OK", "+OK"]);
+        let mut operator = Client::new(first.at);
+        if is_signalled {
+            first.signal();
+        } else {
+            operator.send("SHUTDOWN");
+            until("the shutdown begins", || first.ask("CLIENT LIST").contains("cmd=shutdown"));
+        }
+        second.ask("CLIENT UNPAUSE");
+        first.await_end();
+        assert!(operator.read().is_err());
+        assert_eq!(second.ask("INCR count"), ":3");
+
+        first.start("");
+        first.catch_up(&mut second);
+        assert_eq!([first.ask("GET count"), second.info("sync_full")], ["3", "0"]);
+        second.stop();
+        second.start(&first.as_master());
+        assert_eq!(second.ask("INCR count"), ":4");
+    }
+}
+
+#[test]
+fn a_later_change_of_the_role_survives_a_restart_too() {
+    let (mut first, mut second) = pair("");
+    assert_eq!(first.ask("FAILOVER"), "+OK");
+    await_state(&mut first, "no-failover");
+    assert_eq!([first.ask("REPLICAOF NO ONE"), second.ask(&first.as_master())], ["+OK", "+OK"]);
+    first.crash("");
+    assert_eq!([first.info("role"), format!("{:?}", first.files())], ["master", "[]"]);
+}
+
+#[test]
+fn paused_writes_do_not_become_local_writes() {
+    let (mut first, mut second) = lagging_pair();
+    assert_eq!(first.ask("CONFIG SET replica-read-only no"), "+OK");
+    let mut transaction = Client::new(first.at);
+    transaction.pipeline("MULTI\nINCR count");
+    assert_eq!(first.ask("FAILOVER"), "+OK");
+    let writes = ["INCR count\nINCR count", "EVAL \"return redis.call('INCR', 'count')\" 0"];
+    let mut writers = writes.map(|write| {
+        let mut writer = Client::new(first.at);
+        writer.send(&format!("PING\n{write}"));
+        writer.reply();
+        writer
+    });
+
+    second.ask("CLIENT UNPAUSE");
+    for reply in [writers[0].reply(), writers[0].reply(), writers[1].reply(), transaction.ask("EXEC")] {
+        assert!(reply.contains("READONLY"), "{reply}");
+    }
+    assert_eq!([first.ask("GET count"), first.ask("SET local 1")], ["2", "+OK"]);
+}
+
+/// Redis answers `REPLCONF GETACK` with the offset before that command.
+#[test]
+fn a_replica_that_acknowledges_as_redis_does_is_asked_without_a_further_acknowledgement() {
+    let (mut master, _replica) = pair("");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let mut offset: u64 = master.info("master_repl_offset").parse().unwrap();
+    let mut link = Client::new(master.at);
+    link.ask(&format!("REPLCONF listening-port {port}"));
+    link.ask(&format!("PSYNC {} {}", master.info("master_replid"), offset + 1));
+
+    assert_eq!(master.ask(&format!("FAILOVER TO 127.0.0.1 {port}")), "+OK");
+    for _ in 0..2 {
+        assert_eq!(link.reply(), "[REPLCONF GETACK *]");
+        assert_eq!(master.info("master_failover_state"), "waiting-for-sync");
+        link.send(&format!("REPLCONF ACK {offset}"));
+        offset += b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n".len() as u64;
+    }
+    await_state(&mut master, "failover-in-progress");
+    assert_eq!(master.info("master_repl_offset"), offset.to_string());
+}
+
+#[test]
+fn an_error_of_a_server_that_has_taken_over_does_not_end_the_switch() {
+    let mut master = Node::new("");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    force_switch(&mut master, listener.local_addr().unwrap().port());
+    let mut peer = Client::over(listener.accept().unwrap().0);
+    while !peer.reply().ends_with(" FAILOVER]") {
+        peer.send_raw(b"+OK\r\n").unwrap();
+    }
+    peer.send_raw(b"-ERR the dump cannot be written\r\n$11\r\nrole:master\r\n").unwrap();
+    until("the link fails", || master.info("nokv_master_link_error").contains("unknown whether"));
+    assert_eq!(master.info("role"), "slave");
+}
+
+#[test]
+fn counting_leaves_master_and_replica_equal() {
+    let (mut first, mut second) = pair("");
+    assert_eq!([first.ask("PFADD a x"), first.ask("PFADD b x"), first.ask("WAIT 1 0")], [":1", ":1", ":1"]);
+    assert_eq!([first.ask("PFCOUNT a"), second.ask("PFCOUNT b")], [":1", ":1"]);
+    assert_eq!(first.ask("FAILOVER"), "+OK");
+    await_state(&mut first, "no-failover");
+    assert_eq!([second.ask("MGET a b"), second.info("sync_full")], [first.ask("MGET a b"), "0".to_owned()]);
 }
 
 #[test]

@@ -34,3 +34,13 @@ fn a_full_replica_catches_up_once_its_master_has_shrunk() {
     replica.catch_up(&mut master);
     assert_eq!([replica.ask("DBSIZE"), replica.ask("GET count")], [":1", "7"]);
 }
+
+#[test]
+fn a_master_with_a_full_disk_counts_without_a_write() {
+    let mut master = Node::new("");
+    assert_eq!(master.ask("PFADD visitors a b"), ":1");
+    master.disk.set_capacity(master.disk.used());
+    // Bit 120 says that no count is cached.
+    assert_eq!([master.ask("PFCOUNT visitors"), master.ask("GETBIT visitors 120")], [":2", ":1"]);
+    master.disk.set_capacity(u64::MAX);
+}

@@ -2,7 +2,8 @@
 //!
 //! 1. Whenever two servers report the same replication id and offset, even at different times, they have the
 //!    same data.
-//! 2. Once the faults end, all catch up.
+//! 2. A switch ends with one master, whatever is lost, and that has each write that was acknowledged.
+//! 3. Once the faults end, all catch up.
 //!
 //! The seed fixes the events, but not the schedule of the threads. `NOKV_REPLICA_SEEDS` sets the number of
 //! seeds, and `NOKV_REPLICA_FIRST` the first one.
@@ -14,13 +15,14 @@ use nokv_testkit::resp::Client;
 use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
+use super::doubt::abort;
 use super::node::{Node, field, until};
+use super::relay::{Loss, Relay};
 
 const NODES: usize = 3;
 const EVENTS: usize = 40;
 /// All keys that never expire.
-const READS: &str =
-    "MGET count text offline\nLRANGE list 0 -1\nHGET hash field\nZRANGE scores 0 -1 WITHSCORES";
+const READS: &str = "MGET count text offline visitors\nLRANGE list 0 -1\nHGET hash field\nZRANGE scores 0 -1 WITHSCORES\nXLEN events";
 
 struct World {
     rng: Rng,
@@ -32,10 +34,10 @@ struct World {
     events: Vec<String>,
 }
 
-/// None is idempotent, so one that is repeated or lost shows.
+/// Most are not idempotent, so one that is repeated or lost shows.
 fn random_write(rng: &mut Rng) -> String {
     let n = rng.below(100);
-    match rng.below(10) {
+    match rng.below(12) {
         0 => format!("APPEND text {n}"),
         1 => format!("RPUSH list {n}"),
         2 => "LPOP list".to_owned(),
@@ -44,6 +46,8 @@ fn random_write(rng: &mut Rng) -> String {
         5 => format!("SELECT {}", n % 2),
         6 => format!("INCR session\nPEXPIRE session {}", 1 + n % 5),
         7 => "PERSIST session\nPUBLISH news x".to_owned(),
+        8 => format!("PFADD visitors {n}\nPFCOUNT visitors\nPFADD visitors {n}+"),
+        9 => format!("XADD events IDMP producer {n} * n {n}"),
         _ => "INCR count".to_owned(),
     }
 }
@@ -107,6 +111,8 @@ impl World {
         }
         let role = self.role(node);
         self.nodes[node].start(&role);
+        // The role from an earlier switch may have won.
+        self.apply_role(node);
     }
 
     /// Connects `node` and all above it, without the pause between two attempts.
@@ -138,7 +144,7 @@ impl World {
     }
 
     fn fault(&mut self, node: usize) -> &'static str {
-        match self.rng.below(18) {
+        match self.rng.below(22) {
             0..=2 => {
                 self.choose_role(node);
                 self.apply_role(node);
@@ -187,6 +193,14 @@ impl World {
                 self.switch_to(node);
                 "planned switch"
             }
+            13..=15 if self.upstream(node).len() == 2 => {
+                self.switch_in_doubt(node);
+                "switch in doubt"
+            }
+            16 if self.upstream(node).len() == 2 => {
+                self.switch_and_stop(node);
+                "switch and clean stop"
+            }
             _ => {
                 self.heal(node);
                 "healing"
@@ -224,8 +238,93 @@ impl World {
         self.masters[node] = None;
     }
 
+    /// Restarts both servers of a switch with the roles that they have now, as configured ones.
+    fn configure_pair(&mut self, node: usize, settings: &str) -> [String; 2] {
+        let old = self.upstream(node)[1];
+        [(old, ""), (node, settings)].map(|(node, settings)| {
+            let conf = format!("{}\n{settings}", self.role(node));
+            self.pause_syncs(node);
+            self.nodes[node].stop();
+            let _ = std::fs::remove_file(self.nodes[node].dir.path().join("replica.role"));
+            self.nodes[node].start(&conf);
+            self.heal(node);
+            conf
+        })
+    }
+
+    /// Starts a switch to `node` that loses its request or its reply, and lets something happen in the doubt.
+    fn switch_in_doubt(&mut self, node: usize) {
+        let old = self.upstream(node)[1];
+        let loss = [Loss::Request, Loss::Reply][self.rng.below(2) as usize];
+        let relay = Relay::to(self.nodes[node].at, loss);
+        let [old_conf, new_conf] = self.configure_pair(node, &relay.announcement());
+        let retried = format!("XADD events IDMP switch {} * n 0", self.events.len());
+        let entry = self.nodes[old].ask(&retried);
+        relay.switch(&mut self.nodes[old], "");
+
+        let keys = ["old", "new"].map(|side| format!("{side}{}", self.events.len()));
+        let mut writer = Client::new(self.nodes[old].at);
+        writer.send(&format!("SET {} 1", keys[0]));
+        let second_reply = self.nodes[node].ask(&format!("SET {} 1", keys[1]));
+
+        let meanwhile = self.rng.below(6);
+        self.events.push(format!("{loss:?} to {node} is lost, then {meanwhile}"));
+        match (meanwhile, loss) {
+            (0, _) => self.nodes[old].crash(&old_conf),
+            (1, _) => self.nodes[node].crash(&new_conf),
+            (2 | 3, Loss::Request) => {
+                abort(&mut self.nodes[old]);
+                assert!(relay.deliver_late().starts_with('-'));
+            }
+            (2 | 3, Loss::Reply) => {
+                relay.heal();
+                abort(&mut self.nodes[old]);
+            }
+            (4, Loss::Request) => assert!(relay.deliver_late().starts_with('+')),
+            _ => {}
+        }
+        relay.heal();
+        until("the switch ends", || self.nodes[old].info("master_failover_state") == "no-failover");
+
+        let is_aborted = matches!((meanwhile, loss), (2 | 3, Loss::Request));
+        let [master, replica] = if is_aborted { [old, node] } else { [node, old] };
+        assert_eq!([self.nodes[master].info("role"), self.nodes[replica].info("role")], ["master", "slave"]);
+        let first_reply = writer.read().map(|reply| reply.parts().concat()).unwrap_or_default();
+        for (key, reply) in keys.iter().zip([first_reply, second_reply]) {
+            let is_stored = self.nodes[master].ask(&format!("EXISTS {key}")) == ":1";
+            assert_eq!(is_stored, reply.ends_with("OK"), "{key}: {reply}");
+        }
+        assert_eq!(self.nodes[master].ask(&retried), entry);
+
+        self.masters[master] = None;
+        self.masters[replica] = Some(master);
+        self.nodes[node].ask("CONFIG SET replica-announce-port 0");
+        self.cut_link(replica);
+        self.apply_role(replica);
+    }
+
+    /// Stops the master of `node` right after it has accepted a switch, and starts it with its old settings.
+    fn switch_and_stop(&mut self, node: usize) {
+        let old = self.upstream(node)[1];
+        let [old_conf, _] = self.configure_pair(node, "");
+        let command = format!("FAILOVER TO {} {}", self.nodes[node].at.ip(), self.nodes[node].at.port());
+        until("the master accepts the switch", || self.nodes[old].ask(&command) == "+OK");
+        self.nodes[old].signal();
+        self.nodes[old].await_end();
+        assert_eq!(self.nodes[node].info("role"), "master");
+
+        self.nodes[old].start(&old_conf);
+        assert_eq!(self.nodes[old].info("role"), "slave");
+        self.masters[old] = Some(node);
+        self.masters[node] = None;
+    }
+
     fn observe(&mut self, node: usize) {
+        let is_replica = self.masters[node].is_some();
         let client = self.nodes[node].client();
+        if is_replica {
+            client.ask("PFCOUNT visitors");
+        }
         client.pipeline(&format!("MULTI\nINFO replication\nSELECT 1\n{READS}\nSELECT 0\n{READS}"));
         let mut data = client.call("EXEC").unwrap().parts();
         let info = data.remove(0);

@@ -24,7 +24,7 @@ struct Running {
     db: TestDb,
     client: Client,
     thread: JoinHandle<()>,
-    _stop: tokio::sync::oneshot::Sender<()>,
+    stop: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -69,18 +69,37 @@ impl Node {
         let db = self.open_db();
         let backend = Arc::new(Embedded::new(db.clone()).unwrap());
         let bound = Bound::bind(config).unwrap();
-        let (_stop, stopped) = tokio::sync::oneshot::channel();
+        let (stop, stopped) = tokio::sync::oneshot::channel();
         let thread = std::thread::spawn(move || bound.run(backend, stopped).unwrap());
-        self.running = Some(Running { db, client: Client::new(self.at), thread, _stop });
+        self.running = Some(Running { db, client: Client::new(self.at), thread, stop: Some(stop) });
     }
 
     /// A clean stop that does not wait for replicas.
     pub fn stop(&mut self) {
-        if let Some(mut running) = self.running.take() {
+        if let Some(running) = &mut self.running {
             assert!(running.client.call("SHUTDOWN NOW").is_err());
-            running.thread.join().unwrap();
-            running.db.close().unwrap();
+            self.await_end();
         }
+    }
+
+    /// Asks for a clean stop, as SIGTERM does.
+    pub fn signal(&mut self) {
+        self.running.as_mut().unwrap().stop.take().unwrap().send(()).unwrap();
+    }
+
+    /// Waits for a server that is stopping.
+    pub fn await_end(&mut self) {
+        let running = self.running.take().unwrap();
+        running.thread.join().unwrap();
+        running.db.close().unwrap();
+    }
+
+    /// Restarts with the database that a killed process would leave.
+    pub fn crash(&mut self, conf: &str) {
+        let disk = self.disk.kill_clone();
+        self.stop();
+        self.disk = disk;
+        self.start(conf);
     }
 
     pub fn client(&mut self) -> &mut Client {

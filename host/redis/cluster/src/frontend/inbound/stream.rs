@@ -28,6 +28,7 @@ use nokv_redis::store::effects::{Class, Effects};
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis::store::txn::Txn;
 use nokv_redis_data::commands::Settings;
+use nokv_redis_data::envelope;
 use nokv_redis_data::unit::Args;
 
 use super::retry::Retry;
@@ -83,6 +84,7 @@ impl Decoder {
             };
 
             let args: Vec<&[u8]> = self.parser.args(rest).collect();
+            let args = envelope::open(&args).unwrap_or(args);
             let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
             match args.first() {
                 Some(name) if is(name, "multi") => self.in_multi = true,

@@ -4,6 +4,7 @@ use super::transfer::{Filling, score};
 use crate::budget::Budget;
 use crate::commands::args::{STRING_BYTES_MAX, check_name, integer, is};
 use crate::commands::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::envelope;
 use crate::rdb::{self, Element, Writer, hash_expiry};
 use crate::store::backend::Table;
 use crate::store::effects::Class;
@@ -271,14 +272,18 @@ fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expi
         return Ok(());
     }
 
-    // Streams are passed on unchanged, because an older payload version would lose their producers.
-    let version =
-        call.args[3][body.bytes.len()..].first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
+    let sent = call.args[3];
+    let version = sent[body.bytes.len()..].first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
     if version > COMMON_VERSION
-        && kind != Kind::Stream
         && let Some(own) = payload(call, key)?
     {
-        call.replicate_as(|| vec![words(&[b"RESTORE", key, time.as_bytes(), &own, b"REPLACE", b"ABSTTL"])]);
+        let time = time.as_bytes();
+        call.replicate_as(|| vec![words(&[b"RESTORE", key, time, &own, b"REPLACE", b"ABSTTL"])]);
+        // Only the original has a stream's idempotent producers, and the active times of its consumers. The
+        // envelope must fit into one argument.
+        if kind == Kind::Stream && sent.len() <= STRING_BYTES_MAX / 2 {
+            call.replicate_as(|| vec![envelope::seal(&[b"RESTORE", key, time, sent, b"REPLACE", b"ABSTTL"])]);
+        }
     }
     Ok(())
 }

@@ -1,15 +1,23 @@
 //! Idempotent producers: the `IDMP` options of `XADD`, `XCFGSET` and `XIDMPRECORD`.
 //!
-//! Producer state is not replicated, because Redis 7.4 and Valkey would refuse it.
+//! Redis 7.4 and Valkey refuse these commands, so replicas get them in an [`envelope`]:
+//!
+//! ```text
+//! XCFGSET key IDMP-DURATION seconds IDMP-MAXSIZE count
+//! XIDMPRECORD key "" names id      names := the hashes of the producer and of the request
+//! ```
 
 use nokv_core::formats::redis::Kind;
 
 use super::STREAM;
-use super::ids;
+use super::{effects, ids};
 use crate::commands::args::{integer, is};
+use crate::commands::call::since_epoch;
 use crate::commands::{Answer, Call, Command, Fail, Flags, Reply};
-use crate::types::stream;
+use crate::envelope;
+use crate::store::keyspace::Collection;
 use crate::types::stream::producers::{Name, Producers, name_of, name_of_fields};
+use crate::types::stream::{self, Id};
 
 pub(in crate::commands) const COMMANDS: &[Command] = &[
     Command {
@@ -66,6 +74,28 @@ impl Idempotency {
     }
 }
 
+/// Remembers that a request has added the entry `id`, here and on replicas.
+pub(super) fn record(
+    call: &mut Call<'_>,
+    of: &Collection<'_>,
+    mut producers: Producers,
+    names: (Name, Name),
+    id: Id,
+) -> Answer<()> {
+    // A master's commands run at time 0. Its clock was at the entry's time, unless the stream's IDs run ahead.
+    let unix_ms = if call.session.is_master {
+        id.ms.min(since_epoch().as_millis() as u64)
+    } else {
+        call.keys.wall_time(call.keys.now())
+    };
+    producers.record(call.keys, of, names, id, unix_ms)?;
+    producers.save(call.keys, of);
+    call.replicate_as(|| {
+        vec![envelope::seal(&[b"XIDMPRECORD", of.key, b"", &[names.0, names.1].concat(), &effects::text(id)])]
+    });
+    Ok(())
+}
+
 fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = call.keys.collection(call.db, args[1], Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
@@ -99,7 +129,19 @@ fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
         Producers::clear(call.keys, &of)?;
         new.save(call.keys, &of);
         call.keys.save_unseen(&of)?;
-        call.replicate_as(Vec::new);
+        call.replicate_as(|| {
+            let duration = new.duration_s.to_string();
+            let window = new.window.to_string();
+            let command: [&[u8]; 6] = [
+                b"XCFGSET",
+                of.key,
+                b"IDMP-DURATION",
+                duration.as_bytes(),
+                b"IDMP-MAXSIZE",
+                window.as_bytes(),
+            ];
+            vec![envelope::seal(&command)]
+        });
     }
     Ok(Reply::Ok)
 }
@@ -108,26 +150,25 @@ fn xidmprecord(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = call.keys.collection(call.db, args[1], Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
     let id = ids::id(args[4])?;
-    if args[2].is_empty() || args[3].is_empty() {
-        let what = if args[2].is_empty() { "producer" } else { "idempotent" };
-        return Err(Fail::text(format!("ERR {what} ID must be non-empty")));
-    }
+    let names = match (args[2], args[3].as_chunks()) {
+        ([], (&[producer, request], [])) if call.session.is_master => (producer, request),
+        ([], _) => return Err(Fail::of("ERR producer ID must be non-empty")),
+        _ if args[3].is_empty() => return Err(Fail::of("ERR idempotent ID must be non-empty")),
+        _ => (name_of(args[2]), name_of(args[3])),
+    };
     if !stream::has(call.keys, &of, id)? {
         return Err(Fail::of("ERR No such message in stream"));
     }
 
-    let mut producers = Producers::load(call.keys, &of)?;
-    let names = (name_of(args[2]), name_of(args[3]));
+    let producers = Producers::load(call.keys, &of)?;
     match producers.find(call.keys, &of, names)? {
         Some(known) if known == id => {}
         Some(_) if !call.session.is_master => {
             return Err(Fail::of("ERR IID already exists for this producer with a different stream ID"));
         }
         _ => {
-            producers.record(call.keys, &of, names, id)?;
-            producers.save(call.keys, &of);
+            record(call, &of, producers, names, id)?;
             call.keys.save_unseen(&of)?;
-            call.replicate_as(Vec::new);
         }
     }
     Ok(Reply::Ok)

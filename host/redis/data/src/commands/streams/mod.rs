@@ -263,11 +263,10 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
 
     let id = next_id(asked, of.stream.last, call.keys.wall_time(call.keys.now()))?;
     stream::add(call.keys, &mut of, id, fields);
-    if let Some((mut producers, names)) = request {
-        producers.record(call.keys, &of, names, id)?;
-        producers.save(call.keys, &of);
-    }
     call.replicate_as(|| vec![[words(&[b"XADD", key, &effects::text(id)]), words(fields)].concat()]);
+    if let Some((producers, names)) = request {
+        idempotence::record(call, &of, producers, names, id)?;
+    }
 
     let trimmed = match trim {
         Some(trim) => apply_trim(call, &mut of, trim, options.policy.unwrap_or_default())?,

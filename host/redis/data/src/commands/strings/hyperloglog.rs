@@ -141,8 +141,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
         }
         call.keys.budget().spend(REGISTERS)?;
         let count = hll.count()?;
-        // Cache the cardinality, unless the database rejects writes: the read must still succeed then.
-        if call.keys.is_writable() {
+        if call.keys.may_cache() {
             update(call, string, &old, hll)?;
         }
         return Ok(Reply::count(count));

@@ -1,6 +1,7 @@
 //! What commands may ask of the store besides its rows: clocks, limits and shared notes.
 
 use nokv_core::Result;
+use nokv_db::internal::WritePace;
 
 use super::Keyspace;
 
@@ -37,9 +38,15 @@ impl Keyspace {
         self.txn.backend().value_bytes_max()
     }
 
-    /// Returns whether the store accepts writes.
-    pub(crate) fn is_writable(&self) -> bool {
-        self.txn.backend().failure().is_none()
+    /// Returns whether a read may store its result. That must not make the read fail or wait, nor a replica
+    /// differ from its master.
+    pub(crate) fn may_cache(&self) -> bool {
+        // The master's commands run at time 0.
+        if self.own.is_some() {
+            return self.now == 0;
+        }
+        let backend = self.txn.backend();
+        backend.failure().is_none() && backend.write_pace() == WritePace::Free && backend.spare_bytes() > 0
     }
 
     /// Returns whether a scan caches the rows that follow it.

@@ -24,10 +24,10 @@ use crate::fail::Answer;
 use crate::store::backend::Table;
 use crate::store::keyspace::{Collection, Keyspace};
 
-const SETTINGS: [u8; 2] = [3, 0];
+pub(crate) const SETTINGS: [u8; 2] = [3, 0];
 const PRODUCERS: [u8; 2] = [3, 1];
 const OF_PRODUCERS: [u8; 2] = [3, 2];
-const END: [u8; 2] = [3, 3];
+pub(crate) const END: [u8; 2] = [3, 3];
 const REQUEST: u8 = 0;
 const ORDINAL: u8 = 1;
 
@@ -74,6 +74,23 @@ fn set(keys: &mut Keyspace, row: &[u8], numbers: &[u64]) {
 /// Returns whether the key suffix `part` belongs to a row of this module.
 pub(crate) fn is_part(part: &[u8]) -> bool {
     part.first() == SETTINGS.first()
+}
+
+/// Returns whether a key suffix and a value have the shape of one of this module's rows.
+pub(crate) fn is_row(part: &[u8], value: &[u8]) -> bool {
+    const NAME: usize = size_of::<Name>();
+    let Some((prefix, rest)) = part.split_first_chunk() else { return false };
+    match (*prefix, rest.split_at_checked(NAME)) {
+        (SETTINGS, _) => {
+            rest.is_empty() && decode(value).is_ok_and(|[duration, window, _, _]| duration.min(window) > 0)
+        }
+        (PRODUCERS, Some((_, []))) => decode::<2>(value).is_ok(),
+        (OF_PRODUCERS, Some((_, [REQUEST, request @ ..]))) => {
+            request.len() == NAME && decode::<3>(value).is_ok()
+        }
+        (OF_PRODUCERS, Some((_, [ORDINAL, ordinal @ ..]))) => ordinal.len() == 8 && value.len() == NAME,
+        _ => false,
+    }
 }
 
 /// The two rows, as key suffix and value, that store a request loaded from a dump.
@@ -126,7 +143,11 @@ impl Producers {
     }
 
     fn is_live(&self, keys: &Keyspace, entry_ms: u64) -> bool {
-        entry_ms.saturating_add(self.duration_s.saturating_mul(1000)) > keys.wall_time(keys.now())
+        self.is_live_at(keys.wall_time(keys.now()), entry_ms)
+    }
+
+    const fn is_live_at(&self, unix_ms: u64, entry_ms: u64) -> bool {
+        entry_ms.saturating_add(self.duration_s.saturating_mul(1000)) > unix_ms
     }
 
     /// The entry that a request has added, if it is still remembered.
@@ -140,18 +161,20 @@ impl Producers {
         Ok(found.map(|[ms, seq, _]| Id { ms, seq }).filter(|id| self.is_live(keys, id.ms)))
     }
 
-    /// Remembers the entry of a request, and forgets the request that leaves the producer's window.
+    /// Remembers the entry of a request, and forgets the request that leaves the producer's window. A new
+    /// producer also removes others that have expired by `unix_ms`.
     pub(crate) fn record(
         &mut self,
         keys: &mut Keyspace,
         of: &Collection<'_>,
         (producer, request): (Name, Name),
         id: Id,
+        unix_ms: u64,
     ) -> Answer<()> {
         let row = of.element(&[&PRODUCERS[..], &producer].concat());
         let [ordinal, newest_ms] = get(keys, &row)?.unwrap_or_default();
         if ordinal == 0 {
-            self.remove_expired(keys, of, &row)?;
+            self.remove_expired(keys, of, &row, unix_ms)?;
         }
 
         if let Some(oldest) = ordinal.checked_sub(self.window) {
@@ -179,7 +202,13 @@ impl Producers {
     }
 
     /// Removes the expired ones among the producers that follow the row `from`.
-    fn remove_expired(&self, keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Answer<()> {
+    fn remove_expired(
+        &self,
+        keys: &mut Keyspace,
+        of: &Collection<'_>,
+        from: &[u8],
+        unix_ms: u64,
+    ) -> Answer<()> {
         let mut cursor = keys.txn().scan(Table::Elements, from, Some(&of.element(&OF_PRODUCERS)), false)?;
         let mut sample = Vec::new();
         while sample.len() < SAMPLE && cursor.advance()? {
@@ -187,7 +216,7 @@ impl Producers {
             sample.push((cursor.key().to_vec(), newest_ms));
         }
         drop(cursor);
-        sample.retain(|(_, newest_ms)| !self.is_live(keys, *newest_ms));
+        sample.retain(|(_, newest_ms)| !self.is_live_at(unix_ms, *newest_ms));
         for (row, _) in sample {
             let producer = &row[of.element(&PRODUCERS).len()..];
             delete_rows(keys, &row_of(of, producer, REQUEST, &[]), &row_of(of, producer, ORDINAL + 1, &[]))?;

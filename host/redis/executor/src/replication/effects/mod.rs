@@ -37,7 +37,8 @@ const ALWAYS: &[&str] = &["flushall", "flushdb", "publish", "spublish", "swapdb"
 
 /// Returns whether an executed command is propagated. `EXEC` and scripts are not; their nested commands are.
 pub(crate) fn is_replicated(command: &Spec, has_written: bool) -> bool {
-    (has_written && command.flags.has(Flags::WRITE)) || ALWAYS.contains(&command.name)
+    let may_write = command.flags.has(Flags::WRITE) || is_propagated_read(command.name);
+    (has_written && may_write) || ALWAYS.contains(&command.name)
 }
 
 /// Returns whether the command's only effect is to publish a message or update a cached value.
