@@ -96,7 +96,7 @@ class Pair:
         return False
 
     def finish_switch(self) -> None:
-        """Does what docs/reference/replication.md advises if Sentinel has dropped its last commands."""
+        """Sends the last commands of a switch, which Sentinel has dropped."""
         for host in self.hosts:
             with self.connect(host) as client:
                 client.must("CLIENT", "UNPAUSE")

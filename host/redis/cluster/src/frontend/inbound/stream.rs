@@ -327,6 +327,14 @@ mod tests {
     }
 
     #[test]
+    fn a_command_in_an_envelope_is_applied() {
+        let mut input = Vec::new();
+        push_command(&mut input, &envelope::seal(&[b"XCFGSET", b"s"]));
+        let units = Decoder::default().next_batch(&mut input).expect("units");
+        assert_eq!(units[0].commands, [[b"XCFGSET".to_vec(), b"s".to_vec()]]);
+    }
+
+    #[test]
     fn a_batch_is_bounded_but_never_cuts_a_transaction() {
         let many = vec!["INCR a"; BATCH_COMMANDS + 1];
         let mut input = stream(&[&["MULTI"][..], &many, &["EXEC"], &many].concat());
