@@ -29,6 +29,9 @@ use crate::versions;
 pub const MAGIC: [u8; 8] = *b"NOKVCURR";
 /// Name of the file where renames are atomic.
 pub const NAME: &str = "CURRENT";
+/// While `nokv cluster promote` swaps the files of a directory, the file holds a text that begins with this.
+#[doc(hidden)]
+pub const PROMOTION_NOTE: &[u8] = b"Run nokv cluster promote again";
 /// Names of the two slots where they are not.
 pub const SLOTS: [&str; 2] = ["CURRENT-A", "CURRENT-B"];
 /// Maximum file size: a head for each of 65,536 buckets, plus the fixed fields.

@@ -103,6 +103,11 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
     };
 
     let single = match read_one(NAME)? {
+        // This is no damage: a repair would build a database from half of the files.
+        Some(bytes) if bytes.starts_with(current::PROMOTION_NOTE) => {
+            let what = "the promotion of this database is not finished: run nokv cluster promote again";
+            return Err(Error::InvalidArgument(what.into()));
+        }
         Some(bytes) => Some(Current::decode_with_format(&bytes).map_err(|m| damaged(dir, NAME, m))?),
         None => None,
     };

@@ -165,12 +165,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Immutable files are shared by hard link where possible. Returns the checkpoint's last sequence number.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if `target` is not an empty or missing directory.
+    /// [`Error::InvalidArgument`] if `target` is not an empty or missing directory, or if a load or a repair
+    /// of Redis data is unfinished.
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         let _entered = self.enter()?;
         if std::path::Path::new(target).starts_with(self.inner.engine.dir()) {
             return Err(Error::InvalidArgument(format!("{target} is inside the database's own directory")));
         }
+        self.require_finished()?;
         self.flush()?;
         self.retry_while_busy(None, || self.inner.engine.poll_space_for_checkpoint(target))?;
         self.inner.engine.checkpoint(target)

@@ -34,6 +34,8 @@ mod limit;
 mod mailbox;
 mod maintenance;
 mod options;
+#[doc(hidden)]
+pub mod origin;
 mod pacing;
 mod pool;
 mod private;
@@ -43,6 +45,7 @@ mod reads;
 pub mod repair;
 mod shared_cache;
 mod signals;
+mod state;
 pub mod stats;
 mod sync;
 mod table_writer;
@@ -200,6 +203,8 @@ struct Inner<V: Vfs, I: MemIndex> {
     /// The engine's monotonic time when the database was opened.
     opened_ns: u64,
     closing: AtomicBool,
+    /// The database has Redis data, and nobody has checked that its last load has finished.
+    may_be_loading: AtomicBool,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
     /// The threads that hold `close_lock` while they run a closure of the caller.
@@ -257,6 +262,9 @@ impl Db {
     /// On Unix, a tree of symbolic links to a database, as Bazel and Nix make, opens with `read_only` and is
     /// refused without it. The parent directory need not be readable, but only Linux and Windows can then
     /// sync a new database's entry in it.
+    ///
+    /// If a Redis server has stopped while it loaded a dump, the database has only a part of the keys. It then
+    /// opens, but reads and writes fail with [`Error::InvalidArgument`] until a server has finished the load.
     ///
     /// If a disk loses synced data from the end of the manifest, NoKV may not notice: a dropped column family
     /// can reappear, and flushed `disable_wal` writes can vanish. The open does report a lost ingest or large
@@ -327,6 +335,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         engine.enable_space_reviews();
 
         let opened_ns = engine.monotonic_ns();
+        let has_redis_data = engine.families().get(nokv_core::formats::redis::FAMILY_SYSTEM).is_some();
         let has_jobs = !options.read_only && options.background_threads;
         let workers = has_jobs.then(|| Workers::start(&engine, &signals, &options)).transpose()?;
 
@@ -342,6 +351,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 hot,
                 stats: stats::HostStats::default(),
                 closing: AtomicBool::new(false),
+                may_be_loading: AtomicBool::new(has_redis_data),
                 close_lock: CloseLock::new(()),
                 callback_threads: Mutex::default(),
                 close_result: Mutex::new(None),
@@ -375,10 +385,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Fails if the database is closing or the column family `cf` does not exist.
+    /// Fails if the database is closing or half loaded, or if the column family `cf` does not exist.
     fn check(&self, cf: CfId) -> Result<()> {
         if self.inner.closing.load(Ordering::Acquire) {
             return Err(Error::Closed);
+        }
+        if self.inner.may_be_loading.load(Ordering::Relaxed) {
+            self.require_loaded()?;
         }
         // Skip the lookup for the built-in column families, which cannot be dropped.
         if cf > CfId::WRITE && !self.inner.engine.families().is_live(cf) {

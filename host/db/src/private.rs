@@ -7,6 +7,7 @@ use nokv_core::formats::Seq;
 use nokv_core::{MemIndex, Result, Vfs};
 use nokv_vfs_std::StdFs;
 
+use crate::origin::Origin;
 use crate::{Db, Options};
 
 impl Db {
@@ -27,7 +28,8 @@ impl Db {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Like [`Db::checkpoint`], but on the local file system the checkpoint is for its owner only.
+    /// Like [`Db::checkpoint`], but on the local file system the checkpoint is for its owner only, and is
+    /// marked as a copy.
     ///
     /// # Errors
     /// As [`Db::checkpoint`].
@@ -41,7 +43,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let is_new = !dir.exists()
             && !dir.starts_with(self.inner.engine.dir())
             && StdFs::private().create_dir_all(target).is_ok();
-        let made = self.checkpoint(target);
+        let made = self
+            .checkpoint(target)
+            .and_then(|seq| Origin::Copy.record(&StdFs::private(), target, "").map(|()| seq));
         if made.is_ok() {
             restrict_entries(dir);
         } else if is_new {

@@ -17,7 +17,7 @@ const FAILURES_MAX: usize = 50;
 pub fn engine(py: Python<'_>, fs: StdFs, dir: &str, mut options: Options) -> PyResult<Engine> {
     options.work_dir = dir.into();
     if !options.read_only {
-        return py.detach(|| Engine::open_on(Files::new(fs, Pins::default()), options)).map_err(raise);
+        return py.detach(|| open(Files::new(fs, Pins::default()), options)).map_err(raise);
     }
     let mut failures = Vec::new();
     loop {
@@ -37,10 +37,17 @@ pub fn engine(py: Python<'_>, fs: StdFs, dir: &str, mut options: Options) -> PyR
     }
 }
 
+/// Python cannot finish a load of Redis data, so it refuses a half-loaded database at once.
+fn open(files: Files, options: Options) -> Result<Engine, Error> {
+    let engine = Engine::open_on(files, options)?;
+    engine.require_loaded()?;
+    Ok(engine)
+}
+
 fn try_read_only(fs: StdFs, dir: &str, options: Options) -> Result<Option<Engine>, Error> {
     let Some(pins) = pin::database(&fs, dir)? else { return Ok(None) };
     let files = Files::new(fs, pins);
-    let engine = Engine::open_on(files.clone(), options)?;
+    let engine = open(files.clone(), options)?;
     files.pins().files.retain(|_, pin| !matches!(pin, Pin::Recovery(_)));
     Ok(Some(engine))
 }

@@ -15,6 +15,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use nokv_core::table::TableShared;
+use nokv_db::internal::State;
+use nokv_db::origin::Origin;
 use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
@@ -119,6 +121,7 @@ impl Plan {
             shares.size_engine(&mut options);
         }
 
+        let master = config.replicated.master.clone();
         let mut listener = Listener::bind(config, &shares)?;
         if is_gateway {
             listener.choose_host(None, &storage.to_string_lossy());
@@ -134,7 +137,7 @@ impl Plan {
         if let Some(backup) = &backup {
             backup.check(&storage, note)?;
         }
-        Ok(Listening { options, listener, storage, backup, backup_bytes: shares.backup_bytes() })
+        Ok(Listening { options, listener, storage, master, backup, backup_bytes: shares.backup_bytes() })
     }
 }
 
@@ -184,6 +187,8 @@ pub struct Listening {
     pub options: Options,
     listener: Listener,
     storage: PathBuf,
+    /// The value of the setting `replicaof`.
+    master: Option<(String, u16)>,
     backup: Option<continuous::Settings>,
     backup_bytes: usize,
 }
@@ -201,7 +206,10 @@ pub struct Server {
 impl Server {
     /// Joins the sockets and the open store, and starts the backup. A gateway has no `db`.
     pub fn new(listening: Listening, db: Option<Db>, caches: Option<Arc<TableShared>>) -> Result<Self> {
-        let Listening { mut listener, storage, backup, backup_bytes, .. } = listening;
+        let Listening { mut listener, storage, master, backup, backup_bytes, .. } = listening;
+        if let Some(db) = &db {
+            admit_restored(db, master)?;
+        }
         let mut bound = listener.server(caches).map_err(|error| Error::new(error.to_string(), "", ""))?;
         let backup = match (backup, &db) {
             (Some(backup), Some(db)) => Some(backup.start(db.clone(), backup_bytes)?),
@@ -258,6 +266,30 @@ impl Server {
             };
             Error::new(error.to_string(), self.storage.display().to_string(), next)
         })
+    }
+}
+
+/// The first start on a restored database takes no role from the settings, which may be those of its original:
+/// the master's data would replace what was restored.
+fn admit_restored(db: &Db, master: Option<(String, u16)>) -> Result<()> {
+    let (fs, dir) = (db.engine().fs(), db.engine().dir());
+    let failure = |error: nokv_db::Error| Error::new(error.to_string(), dir, "run nokv check");
+    if db.state().map_err(failure)? != State::Restored {
+        return Ok(());
+    }
+    if let Some((host, port)) = master {
+        return Err(Error::new(
+            "this database was just restored, and the data of its master would replace it",
+            dir,
+            format!(
+                "start it without replicaof; to follow that master all the same, then send REPLICAOF {host} {port}"
+            ),
+        ));
+    }
+    match Origin::Copy.record(fs, dir, "") {
+        // A server must start on a full disk, so that keys can be deleted.
+        Err(error) if !error.is_no_space() => Err(failure(error)),
+        _ => Ok(()),
     }
 }
 

@@ -79,6 +79,91 @@ fn a_restore_undoes_a_flushall_and_a_shutdown_stores_the_last_write() {
     assert_eq!(client.pipeline("DBSIZE\nLLEN l\nPERSIST a"), [":2", ":2", ":1"]);
 }
 
+/// Waits until the backup of a server has this status.
+fn await_status(client: &mut Client, status: &str) -> String {
+    let wanted = format!("nokv_backup_status:{status}");
+    until(|| Some(client.ask("INFO persistence")).filter(|info| info.contains(&wanted)))
+}
+
+fn shut_down((mut server, mut client): (TestProcess, Client)) {
+    client.send("SHUTDOWN");
+    assert!(server.wait().success());
+}
+
+/// Runs a server with the backup `bk` until that has the value `order`.
+fn store_order(dir: &Path, workdir: &str, order: &str) {
+    let mut server = serve(dir, &format!("--workdir {workdir} --nokv-backup bk"));
+    assert_eq!(server.1.ask(&format!("SET order {order}")), "+OK");
+    await_status(&mut server.1, "ok");
+    shut_down(server);
+}
+
+fn restored_order(dir: &Path) -> String {
+    let target = tempfile::tempdir_in(dir).unwrap();
+    let target = target.path().file_name().unwrap().to_str().unwrap();
+    run(dir, &format!("restore bk --workdir {target}")).unwrap();
+    run(dir, &format!("get order --workdir {target}")).unwrap()
+}
+
+#[cfg(unix)]
+#[test]
+fn no_copy_takes_the_backup_of_a_stopped_server_until_the_operator_says_so() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    store_order(dir, "db", "first");
+    assert!(Command::new("cp").args(["-a", "db", "files"]).current_dir(dir).status().unwrap().success());
+    run(dir, "restore bk --workdir restored").unwrap();
+    run(dir, "checkpoint checkpoint --workdir db").unwrap();
+
+    for copy in ["files", "restored", "checkpoint"] {
+        let mut server = serve(dir, &format!("--workdir {copy} --nokv-backup bk"));
+        assert_eq!(server.1.ask("SET order junk"), "+OK");
+        let info = await_status(&mut server.1, "err");
+        assert!(info.contains("is not backed up") && info.contains("CONFIG SET nokv-backup bk"), "{info}");
+        shut_down(server);
+        assert!(run(dir, &format!("backup bk --workdir {copy}")).unwrap_err().contains("nokv take-over"));
+        assert_eq!(restored_order(dir), "first\n", "{copy}");
+    }
+
+    std::fs::rename(dir.join("db"), dir.join("moved")).unwrap();
+    store_order(dir, "moved", "second");
+    assert_eq!(restored_order(dir), "second\n");
+
+    // Each of the two commands is needed only once.
+    let mut server = serve(dir, "--workdir restored --nokv-backup bk");
+    assert_eq!(server.1.ask("CONFIG SET nokv-backup bk"), "+OK");
+    await_status(&mut server.1, "ok");
+    shut_down(server);
+    store_order(dir, "restored", "third");
+    assert_eq!(restored_order(dir), "third\n");
+
+    run(dir, "take-over --workdir files").unwrap();
+    for order in ["fourth", "fifth"] {
+        store_order(dir, "files", order);
+        assert_eq!(restored_order(dir).trim(), order);
+    }
+    let (_server, mut client) = serve(dir, "--workdir moved --nokv-backup bk");
+    await_status(&mut client, "err");
+}
+
+#[test]
+fn a_restored_database_takes_no_master_from_its_first_settings() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    store_order(dir, "db", "paid");
+    run(dir, "restore bk --workdir new").unwrap();
+    let master = nokv_testkit::reserve_address().port();
+    let as_replica = format!("--workdir new --replicaof 127.0.0.1 {master}");
+    for _ in 0..2 {
+        let refusal = run(dir, &format!("redis --addr 127.0.0.1:0 {as_replica}")).unwrap_err();
+        assert!(refusal.contains(&format!("REPLICAOF 127.0.0.1 {master}")), "{refusal}");
+    }
+
+    shut_down(serve(dir, "--workdir new"));
+    let (_server, mut client) = serve(dir, &as_replica);
+    assert!(client.ask("INFO replication").contains("role:slave"));
+}
+
 #[test]
 fn health_warns_of_save_and_of_an_unusable_destination_until_it_works() {
     let (temp, metrics) = (tempfile::tempdir().unwrap(), nokv_testkit::reserve_address());

@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
+
 /// Each kind of directory, and the words with which a command usually refuses it.
 const KINDS: &[(&str, &str)] = &[
     ("missing", "there is no database here"),
@@ -16,6 +18,7 @@ const KINDS: &[(&str, &str)] = &[
     ("server", "the directory of a Redis server"),
     ("damaged", "damage"),
     ("restoring", "is not finished"),
+    ("loading", "loaded only a part of dump.rdb"),
     ("node", "node"),
     ("cluster", "the directory of a cluster"),
     ("backup", "a backup of a database"),
@@ -23,6 +26,8 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 const READABLE: &str = "database checkpoint server node";
+/// Commands that return no records also take partial data.
+const INSPECTABLE: &str = "database checkpoint server node loading";
 const STANDALONE: &str = "database checkpoint server";
 const WRITABLE: &str = "missing empty database checkpoint server";
 
@@ -33,15 +38,16 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("get k --workdir", READABLE, &[]),
     ("scan --workdir", READABLE, &[]),
     ("export --format tsv --workdir", READABLE, &[]),
-    ("stats --workdir", READABLE, &[]),
-    ("top --once --workdir", READABLE, &[]),
-    ("manifest --workdir", READABLE, &[]),
-    ("vlog --workdir", READABLE, &[]),
-    ("regions --workdir", READABLE, &[]),
-    ("check --workdir", READABLE, &[]),
-    ("compact --workdir", READABLE, &[]),
+    ("stats --workdir", INSPECTABLE, &[]),
+    ("top --once --workdir", INSPECTABLE, &[]),
+    ("manifest --workdir", INSPECTABLE, &[]),
+    ("vlog --workdir", INSPECTABLE, &[]),
+    ("regions --workdir", INSPECTABLE, &[]),
+    ("check --workdir", INSPECTABLE, &[]),
+    ("compact --workdir", INSPECTABLE, &[]),
     ("checkpoint out --workdir", READABLE, &[]),
-    ("repair --workdir", "database checkpoint server node damaged", &[]),
+    ("repair --workdir", "database checkpoint server node loading damaged", &[]),
+    ("take-over --workdir", "database checkpoint server node loading cluster", &[]),
     ("del k --workdir", STANDALONE, &[]),
     ("backup out --workdir", STANDALONE, &[]),
     ("flash build out --capacity 1MiB --ram 20KiB --write-size 4 --workdir", STANDALONE, &[]),
@@ -57,10 +63,10 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ),
     ("backups", "backup", &["no finished backup", "list d"]),
     ("wal verify", "", &["no log segments", "cannot list"]),
-    ("redis --addr 127.0.0.1:0 --workdir", WRITABLE, &[]),
-    ("redis --addr 127.0.0.1:0 --dir", "missing empty database checkpoint server foreign", &[]),
-    ("serve --addr 127.0.0.1:0 --workdir", "missing empty node", &[]),
-    ("pd --addr 127.0.0.1:0 --workdir", "missing empty", &[]),
+    ("redis --addr 127.0.0.1:0 --workdir", "missing empty database checkpoint server loading", &[]),
+    ("redis --addr 127.0.0.1:0 --dir", "missing empty database checkpoint server loading foreign", &[]),
+    ("serve --addr 127.0.0.1:0 --workdir", "missing empty node", &["a standalone database"]),
+    ("pd --addr 127.0.0.1:0 --workdir", "missing empty", &["a standalone database"]),
     (CLUSTER, "missing empty foreign cluster", &["a single database or node", "File exists"]),
 ];
 
@@ -111,6 +117,10 @@ fn create_kinds(root: &Path) {
         run(root, line).expect(line);
     }
     run(root, &format!("{CLUSTER} cluster")).expect("a cluster");
+    let db = nokv::Db::open(nokv::Options::new(root.join("loading"))).expect("a database");
+    db.set(b"k", b"v").expect("a write");
+    let system = db.create_cf(FAMILY_SYSTEM).expect("a family");
+    db.set_cf(system, SYSTEM_LOAD, b"dump.rdb").and_then(|()| db.close()).expect("a write");
     // The manifest and `CURRENT` are lost; the tables and the log are in subdirectories.
     for entry in fs::read_dir(root.join("damaged")).expect("a directory") {
         let path = entry.expect("an entry").path();
@@ -133,6 +143,9 @@ fn every_command_accepts_a_directory_or_says_what_it_holds() {
                 let copied =
                     Command::new("cp").arg("-R").arg(root.join(kind)).arg(dir.path().join("d")).status();
                 assert!(copied.expect("cp runs").success());
+            }
+            if (command, kind) == (CLUSTER, "cluster") {
+                run(dir.path(), "take-over --workdir d").expect("the copy replaces its original");
             }
             let is_accepted = accepted.split(' ').any(|name| name == kind);
             let result = run(dir.path(), &format!("{command} d"));

@@ -13,6 +13,7 @@
 //!    tables are merged by seq. So are tables that have the writes of a key in the wrong order. The next open
 //!    deletes the inputs.
 //! 5. If the database has Redis data, the key ranges that lose entries are left in a file: see `losses.rs`.
+//! 6. Before any other change, the directory gets the empty file [`REPAIRED_FILE`], and keeps it.
 //!
 //! | step of applying | crash after it leaves |
 //! |---|---|
@@ -42,6 +43,9 @@ use crate::manifest::{CleanClose, ManifestState};
 use crate::sync::Arc;
 use crate::wal::Cut;
 use nokv_formats::TableMeta;
+
+/// Marks a database that may lack entries. A cluster's node must not vote or serve from it.
+pub const REPAIRED_FILE: &str = "REPAIRED";
 
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -34,11 +34,14 @@ use nokv_formats::names::parse_table as parse_table_name;
 /// Plans a repair that salvages as much as possible of the closed database in `dir`. Writes nothing.
 ///
 /// # Errors
-/// No database exists; [`Error::Unsupported`] for a newer format; I/O errors; [`Error::Corrupt`] if the
+/// No database exists, or its promotion is unfinished; [`Error::Unsupported`] for a newer format; I/O errors; [`Error::Corrupt`] if the
 /// database id cannot be recovered.
 pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
-    if matches!(probe(fs, dir), Ok(false)) {
-        return Err(Error::io(IoOp::Open.name(), dir, IoError::new(IoErrorKind::NotFound)));
+    match probe(fs, dir) {
+        Ok(false) => return Err(Error::io(IoOp::Open.name(), dir, IoError::new(IoErrorKind::NotFound))),
+        Err(unfinished @ Error::InvalidArgument(_)) => return Err(unfinished),
+        // The survey deals with damage.
+        Ok(true) | Err(_) => {}
     }
 
     let found = find_state(fs, dir)?;

@@ -20,6 +20,7 @@ use nokv_redis_cluster::rows::is_optimized;
 
 use super::families::{REDIS, is_server_metadata, numbered};
 use super::restore::check_not_restoring;
+use super::role::{check_not_syncing, is_role};
 use super::separate::{has_fence, rows_of, separated};
 use super::shift_expiry::shift_expiry;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan};
@@ -32,7 +33,7 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, s
 ///
 /// # Errors
 /// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during
-/// a restore, [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be
+/// a restore, [`BackupError::Syncing`] during a full sync, [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be
 /// written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
     let at = client.wait(client.cluster().timestamps(1))?;
@@ -52,6 +53,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
 
     let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
+    check_not_syncing(client, at)?;
 
     let files = StdFs::private();
     let partial = format!("{}.nokv-export", dir.display());
@@ -222,7 +224,7 @@ impl Export<'_, '_> {
         self.has_packed |= is_optimized(&key, value.meta, &value.value);
         let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
         let Some(target) = target else { return Ok(()) };
-        if is_server_metadata(&key) {
+        if is_server_metadata(&key) || is_role(&key) {
             return Ok(());
         }
         let key = target;

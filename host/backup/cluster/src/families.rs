@@ -29,7 +29,13 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
 
 /// Returns whether this is a bookkeeping row that a Redis server writes on its own, and can do without.
 pub(super) fn is_server_metadata(key: &[u8]) -> bool {
-    let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED, redis::SYSTEM_CHUNKS];
+    let notes = [
+        redis::SYSTEM_COUNTS,
+        redis::SYSTEM_SIZES,
+        redis::SYSTEM_STARTED,
+        redis::SYSTEM_CHUNKS,
+        redis::SYSTEM_REPAIRED,
+    ];
     NOTES.strip(key).is_some()
         || SYSTEM
             .strip(key)

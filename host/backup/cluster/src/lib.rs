@@ -10,6 +10,7 @@
 //! export, promote    from a cluster to an embedded database, and back
 //! recover            from the directories of stopped nodes to a backup
 //! families           maps column families to the cluster's key spaces
+//! role               keeps a replica's role out of copies
 //! separate           converts co-located Redis rows for an export
 //! shift_expiry       converts expiries between clocks
 //! ```
@@ -31,6 +32,7 @@ mod promote;
 mod prune;
 mod recover;
 mod restore;
+mod role;
 mod schedule;
 mod segment;
 mod separate;
@@ -108,6 +110,12 @@ pub enum BackupError {
     /// of time.
     #[error("backup {0} holds the same or a later state")]
     Superseded(u64),
+    /// The cluster follows a master, and its full sync is unfinished.
+    #[error("the cluster holds only a part of its master's data")]
+    Syncing,
+    /// The state to restore is known to lack data, for this reason. See [`Backups::accepting_loss`].
+    #[error("{0}")]
+    Incomplete(&'static str),
     /// The file at this path is encrypted. Only the command line can decrypt it.
     #[error("{0} is encrypted")]
     Encrypted(String),
@@ -118,6 +126,7 @@ pub enum BackupError {
 pub struct Backups<V: Vfs = StdFs> {
     fs: V,
     dir: String,
+    accepts_loss: bool,
 }
 
 impl Backups {
@@ -131,14 +140,21 @@ impl Backups {
 impl<V: Vfs> Backups<V> {
     /// Like [`Backups::new`], on the file system `fs`.
     pub fn on(fs: V, dir: &str) -> Self {
-        Self { fs, dir: dir.to_owned() }
+        Self { fs, dir: dir.to_owned(), accepts_loss: false }
+    }
+
+    /// With `true`, a restore takes a state that is known to lack data, and [`Backups::recover`] writes a
+    /// backup that any restore takes.
+    #[must_use]
+    pub fn accepting_loss(self, accepts_loss: bool) -> Self {
+        Self { accepts_loss, ..self }
     }
 
     /// Returns a handle that keeps referring to the same directory while the anchor lives, even if its path
     /// is renamed or replaced.
     fn anchored(&self) -> nokv_db::Result<(Self, Anchor)> {
         let (fs, anchor) = self.fs.anchor(&self.dir).map_err(|e| Error::io("open", &self.dir, e))?;
-        Ok((Self::on(fs, &self.dir), anchor))
+        Ok((Self::on(fs, &self.dir).accepting_loss(self.accepts_loss), anchor))
     }
 
     /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is

@@ -62,6 +62,9 @@ pub struct Backup {
     /// which overrides the layers before it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) layers: Vec<usize>,
+    /// A recovery has written it, with losses that nobody has accepted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_losses: bool,
 }
 
 impl Backup {
@@ -79,6 +82,7 @@ impl Backup {
             clock_offset_ms: 0,
             tables,
             layers: Vec::new(),
+            has_losses: false,
         }
     }
 

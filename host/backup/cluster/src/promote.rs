@@ -14,11 +14,12 @@
 //! | f. replace the marker with the store's `CURRENT` | the node, with the old database intact in `nokv-embedded` |
 
 use nokv_client::StoreInfo;
+use nokv_core::engine::REPAIRED_FILE;
 use nokv_core::formats::cluster;
 use nokv_core::formats::current::NAME as CURRENT;
 use nokv_core::formats::shown::Shown;
 use nokv_core::vfs::{DirEntry, Vfs, join};
-use nokv_db::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch};
+use nokv_db::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch, origin};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Init, Request, StoreIdentity};
 use nokv_raftstore::rows;
@@ -28,6 +29,7 @@ use nokv_redis_cluster::internal::{check_row, required_version};
 
 use super::families::{is_server_metadata, space_of};
 use super::join_chunks::Joiner;
+use super::role::is_role;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 
 /// The store id of the promoted node.
@@ -48,8 +50,8 @@ const COMMIT: Version = Version(1);
 /// other nodes can join. The original database is kept in the subdirectory [`EMBEDDED_DIR`].
 ///
 /// # Errors
-/// Returns [`BackupError::Unfit`], with the database unchanged, if it is already a node or holds a key that a
-/// cluster cannot store. After any other error or a crash, call this function again to finish.
+/// Returns [`BackupError::Unfit`], with the database unchanged, if it is already a node, is half loaded or half
+/// repaired, or holds a key that a cluster cannot store. After any other error or a crash, call this function again to finish.
 pub fn promote(options: &Options, progress: Progress<'_>) -> Result<()> {
     let result = promote_on(&StdFs::new(), options, progress);
     if matches!(result, Ok(()) | Err(BackupError::Unfit(_))) {
@@ -82,6 +84,10 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
         if source.cf(rows::FAMILY_NAME).is_some() {
             return Err(BackupError::Unfit("this directory is a node of a cluster already".to_owned()));
         }
+        source.require_finished().map_err(|error| match error {
+            Error::InvalidArgument(why) => BackupError::Unfit(why),
+            error => error.into(),
+        })?;
         if fs.list(&old).is_ok_and(|entries| entries.iter().any(|entry| !entry.name.starts_with(CURRENT))) {
             return Err(BackupError::Occupied(old));
         }
@@ -162,6 +168,7 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
             check_row(&cluster_key, entry.meta, &entry.value).map_err(unfit)?;
 
             if !is_server_metadata(&cluster_key)
+                && !is_role(&cluster_key)
                 && let Some(entry) = joiner.convert(&name, cf, key, entry)?
             {
                 version = version.max(required_version(&cluster_key, entry.meta.into(), &entry.value));
@@ -194,7 +201,7 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
 /// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not
 /// moved.
 fn is_of_engine(name: &str) -> bool {
-    matches!(name, "wal" | "tables" | "vlog") || name.starts_with("MANIFEST-")
+    matches!(name, "wal" | "tables" | "vlog" | REPAIRED_FILE | origin::FILE) || name.starts_with("MANIFEST-")
 }
 
 fn list(fs: &impl Vfs, dir: &str) -> nokv_db::Result<Vec<DirEntry>> {

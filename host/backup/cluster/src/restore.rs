@@ -3,7 +3,7 @@
 //!
 //! | step | state after an interruption following this step |
 //! |---|---|
-//! | a. verify all files of the backup, and that the cluster version allows its data | the cluster is unchanged |
+//! | a. verify all files of the backup, that its state is whole, and that the cluster version allows its data | the cluster is unchanged |
 //! | b. if the cluster is empty, write a marker that names the backup, and the [users](super::users) | the cluster refuses backups and any other restore, and gateways answer `LOADING` |
 //! | c. announce both to running gateways; write the keys in batches | as after b; the next run writes all keys again |
 //! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
@@ -28,6 +28,7 @@ use super::archive::Point;
 use super::catalog::is_missing;
 use super::families::is_server_metadata;
 use super::manifest::FORMAT_COLOCATED;
+use super::role::{is_role, is_syncing};
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::users::{Users, guard, is_restored_first};
@@ -72,8 +73,10 @@ pub fn abandon_restore(client: &Client<impl BlockingNet>) -> Result<bool> {
 /// The state to restore.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted {
-    /// The state of the backup with this number, or of the newest backup.
-    Backup(Option<u64>),
+    /// The newest backup, with all changes that were stored after it.
+    Latest,
+    /// The state of the backup with this number.
+    Backup(u64),
     /// The state at this timestamp.
     At(u64),
 }
@@ -86,6 +89,8 @@ struct Verified {
     is_colocated: bool,
     /// The number of stored changes to apply on top of the backup.
     changes: u64,
+    /// Why the state is known to lack data.
+    loss: Option<&'static str>,
 }
 
 fn unfinished(mark: &[u8]) -> BackupError {
@@ -231,11 +236,12 @@ fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Restores backup `number`, or the newest backup if `number` is `None`, into an empty cluster. The keys
-    /// get new commit timestamps.
+    /// Restores backup `number` into an empty cluster. With `None`, restores all that is stored: the newest
+    /// backup and the later changes. The keys get new commit timestamps, and the cluster follows no master.
     ///
     /// # Errors
-    /// Fails as [`Backups::verify`] does, with [`BackupError::HasData`] if the cluster is not empty, and with
+    /// Fails as [`Backups::verify`] does, with [`BackupError::HasData`] if the cluster is not empty, with
+    /// [`BackupError::Incomplete`] if the state is known to lack data, and with
     /// [`BackupError::BeingRestored`] or [`BackupError::TakenOver`] if another restore interferes. If
     /// [`is_being_restored`] returns true after an error, repeat the call to finish the restore.
     pub fn restore(
@@ -244,7 +250,10 @@ impl<V: Vfs> Backups<V> {
         number: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<Backup> {
-        Ok(self.restore_wanted(client, Wanted::Backup(number), &mut |_| {}, progress)?.0.backup)
+        Ok(self
+            .restore_wanted(client, number.map_or(Wanted::Latest, Wanted::Backup), &mut |_| {}, progress)?
+            .0
+            .backup)
     }
 
     /// Restores the state at timestamp `at` into an empty cluster: the newest undamaged backup at or before
@@ -268,8 +277,19 @@ impl<V: Vfs> Backups<V> {
     fn find_point(&self, wanted: Wanted, mark: &[u8], progress: Progress<'_>) -> Result<(Point, Verified)> {
         let (at, damage) = match wanted {
             Wanted::At(at) => (at, None),
+            Wanted::Latest => {
+                // Without the newest manifest, the latest moment is unknown.
+                let newest = self.get(None)?;
+                let latest = if self.has_changes()? { self.catalog()?.plan.latest() } else { None };
+                let later = latest.filter(|at| *at > newest.timestamp);
+                return self.find_point(
+                    later.map_or(Wanted::Backup(newest.number), Wanted::At),
+                    mark,
+                    progress,
+                );
+            }
             Wanted::Backup(number) => {
-                let point = Point::of(self.get(number)?);
+                let point = Point::of(self.get(Some(number))?);
                 match self.verify_point(&point, progress) {
                     Err(error) if is_damage(&error) && self.has_changes()? => (point.at, Some(error)),
                     verified => return Ok((point, verified?)),
@@ -301,16 +321,35 @@ impl<V: Vfs> Backups<V> {
         let backup = &point.backup;
         let mut changes = 0;
         let mut users = Users::default();
-        let mut version = self.verify_rows(backup, verified, |key, value| users.note(key, value))?;
+        let mut was_syncing = false;
+        let mut was_restoring = false;
+        let mut note = |key: &Bytes, value: &Value| {
+            users.note(key, value);
+            if let Some(is_syncing) = is_syncing(key, &value.value) {
+                was_syncing = is_syncing && !value.deleted;
+            } else if *key == RESTORE_MARK {
+                was_restoring = !value.deleted;
+            }
+        };
+
+        let mut version = self.verify_rows(backup, verified, &mut note)?;
         let has_colocated_changes = self.replay(point, |change| {
             version = version.max(required_version(&change.key, change.meta, &change.value));
             let Change { value, deleted, .. } = change;
-            users.note(&change.key, &Value { value, deleted, ..Value::default() });
+            note(&change.key, &Value { value, deleted, ..Value::default() });
             changes += 1;
             verified(backup.keys + changes);
             Ok(())
         })?;
+
+        let loss = match () {
+            () if backup.has_losses => Some("the recovery that wrote this backup has reported lost data"),
+            () if was_syncing => Some("at that moment, the cluster held only a part of its master's data"),
+            () if was_restoring => Some("at that moment, a restore into the cluster was unfinished"),
+            () => None,
+        };
         Ok(Verified {
+            loss,
             users,
             version,
             is_colocated: backup.format >= FORMAT_COLOCATED || has_colocated_changes,
@@ -330,8 +369,11 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<(Point, u64)> {
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
-        let (point, Verified { users, version, is_colocated, changes }) =
+        let (point, Verified { users, version, is_colocated, changes, loss }) =
             self.find_point(wanted, &mark, verified)?;
+        if let Some(loss) = loss.filter(|_| !self.accepts_loss) {
+            return Err(BackupError::Incomplete(loss));
+        }
         let backup = &point.backup;
         let restoring = SYSTEM.key(SharedRow::RESTORING)?;
 
@@ -355,7 +397,7 @@ impl<V: Vfs> Backups<V> {
             rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
             for batch in &mut batches {
                 // The users were written together with the marker.
-                batch.retain(|row| !is_restored_first(&row.key));
+                batch.retain(|row| !is_restored_first(&row.key) && !is_role(&row.key));
             }
             write(client, run, batches)?;
             written(rows);
@@ -367,7 +409,7 @@ impl<V: Vfs> Backups<V> {
         self.replay(&point, |Change { key, deleted, value, meta, expires_at, .. }| {
             rows += 1;
             // The feed has the marker if the source was restored while it was followed.
-            if key != RESTORE_MARK && key != restoring && !is_restored_first(&key) {
+            if key != RESTORE_MARK && key != restoring && !is_restored_first(&key) && !is_role(&key) {
                 let mutation =
                     mutation_of(key, Value { deleted, value, meta, expires_at, version: 0 }, shift);
                 bytes += bytes_of(&mutation);

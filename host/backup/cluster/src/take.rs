@@ -18,6 +18,7 @@ use nokv_core::vfs::Vfs;
 
 use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED, LAYERS_MAX};
 use super::restore::check_not_restoring;
+use super::role::check_not_syncing;
 use super::separate::has_fence;
 use super::tables::{Content, Writer};
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
@@ -37,7 +38,7 @@ impl<V: Vfs> Backups<V> {
     ///
     /// # Errors
     /// Returns [`BackupError::OtherCluster`] if the directory belongs to another cluster,
-    /// [`BackupError::BeingRestored`] during a restore, and otherwise the cluster's or the file system's
+    /// [`BackupError::BeingRestored`] during a restore, [`BackupError::Syncing`] during a full sync, and otherwise the cluster's or the file system's
     /// error. Earlier backups are unaffected, and the call can be repeated.
     pub fn take(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, None, false, progress)
@@ -109,12 +110,14 @@ impl<V: Vfs> Backups<V> {
         create_dir(&self.fs, &self.dir)?;
         // On an object store, taking the lock stops a running backup. A mistaken command must not get that
         // far.
-        let _admitted = self.admit(client, given, is_full)?;
+        let (at, _admitted, _) = self.admit(client, given, is_full)?;
+        check_not_syncing(client, at)?;
 
         let (this, _anchor) = &self.anchored()?;
         let _lock = lock(&this.fs, &this.dir)?;
         // Check again, because another backup may have finished before the lock was taken.
         let (at, _pin, last) = this.admit(client, given, is_full)?;
+        check_not_syncing(client, at)?;
 
         let chain = last.as_ref().map_or(Ok(Vec::new()), |last| this.chain(last))?;
         let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();

@@ -38,8 +38,8 @@ pub use self::{
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
     restore::{Restored, STAGING_DIR, is_target_occupied},
     writer::{
-        Claim, Destination, Outcome, Policy, Standing, Timeline, UNMOUNTED, Wait, Writer, is_taken,
-        of_another_database,
+        Claim, Destination, Outcome, Policy, SingleBase, Standing, Timeline, UNMOUNTED, Wait, Writer,
+        is_taken, of_another_database, take_single_base,
     },
 };
 

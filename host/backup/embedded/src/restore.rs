@@ -3,7 +3,7 @@
 //! | step | state after a crash following this step |
 //! |---|---|
 //! | a. create a marker; sync the directory | no command opens it or creates a database in it; the next run starts over |
-//! | b. in a subdirectory, download the base, open it, apply the changes, and close it | as after a |
+//! | b. in a subdirectory, download the base, open it, apply the changes, close it, and mark it as restored | as after a |
 //! | c. move all files but `CURRENT` up | as after a |
 //! | d. move `CURRENT` up | the database is complete |
 //! | e. remove the marker | as after d |
@@ -15,6 +15,7 @@ use nokv_core::engine::{ReadMode, write_manifest};
 use nokv_core::formats::batch::{Op, Ops};
 use nokv_core::vfs::{Vfs, VfsFile, join};
 use nokv_core::write_back::WriteBack;
+use nokv_db::origin::Origin;
 use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
 
 use crate::Progress;
@@ -240,6 +241,7 @@ impl<D: Vfs> Archive<D> {
             db.close()?;
             drop(db);
 
+            Origin::Restored.record(fs, &staging, "")?;
             publish(fs, dir)?;
             Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
         })

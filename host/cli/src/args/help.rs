@@ -17,7 +17,18 @@ pub(crate) const GROUPS: &[(&str, &[&str])] = &[
     ("Monitoring", &["stats", "top", "hot", "pins", "manifest", "vlog", "regions", "options"]),
     (
         "Maintenance",
-        &["check", "repair", "compact", "checkpoint", "backup", "backups", "restore", "wal", "flash"],
+        &[
+            "check",
+            "repair",
+            "compact",
+            "checkpoint",
+            "backup",
+            "backups",
+            "restore",
+            "take-over",
+            "wal",
+            "flash",
+        ],
     ),
     ("Tools", &["workload", "completions", "man", "help"]),
 ];

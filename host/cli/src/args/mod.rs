@@ -59,7 +59,7 @@ Examples:
 Exit codes:
   0    success
   1    the key does not exist; check, wal dump or wal verify found corruption;
-       or cluster status found a problem
+       cluster status found a problem; or a restore, a recovery or a scan lacks data
   2    any other error: bad arguments, no database, database in use, I/O
   130  a workload or the start of a cluster was interrupted
 
@@ -334,7 +334,8 @@ Example:
     /// Repair a corrupt database; a dry run without --apply
     ///
     /// Prints the steps needed to open the database again, and the data that each step loses. Copy the
-    /// directory before you use --apply. Redis keys that have lost elements are named and deleted.
+    /// directory before you use --apply. Redis keys that have lost elements are named and deleted. A node of a
+    /// cluster does not start after a repair: only `nokv cluster recover` and reading commands take its data.
     ///
     /// Without the manifest, repair merges overlapping tables by sequence number. That needs free space of
     /// about their size until the next open deletes them. Deleted keys can reappear from tables that a crash
@@ -346,6 +347,14 @@ Example:
     /// startup and logs the keys. A missing chunk of a string reads as zeros, as in a sparse bitmap, so only
     /// repair can detect one that is lost.
     Repair(Repair),
+
+    /// Let a copy of a directory replace its original
+    ///
+    /// A copied or restored directory has the node id and the backup address of its original, but uses neither:
+    /// a node does not start on it, and a server runs without a backup. Run this command once, while the
+    /// directory is closed, if the original will never run again. A directory that was only renamed, or whose
+    /// disk was moved, does not need it. The directory of a local cluster stands for all its nodes.
+    TakeOver,
 
     /// Run a full compaction and reclaim disk space
     ///

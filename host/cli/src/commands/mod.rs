@@ -110,6 +110,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Checkpoint(args) => self.checkpoint(dir, args).map_err(db::advise_live_copy),
             Command::Backup(args) => self.back_up(dir, args).map_err(db::advise_live_copy),
             Command::Check => self.check(dir),
+            Command::TakeOver => self.take_over(dir),
             Command::Repair(args) => self.repair(dir, args),
             // These commands need no directory and are dispatched in `run`.
             Command::Wal(_)

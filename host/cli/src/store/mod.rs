@@ -20,6 +20,10 @@ pub(crate) mod location;
 #[cfg(test)]
 pub(crate) mod testing;
 
+/// What to do with a damaged database that is not a cluster's node.
+const REPAIR_ADVICE: &str = "use a replica or a backup if there is one; otherwise nokv repair shows what can be \
+     saved, and changes nothing";
+
 /// Result of every step of a command.
 pub type Result<T> = std::result::Result<T, Failure>;
 
@@ -28,7 +32,8 @@ pub type Result<T> = std::result::Result<T, Failure>;
 pub enum Exit {
     /// Success.
     Done,
-    /// The key does not exist, a check found corruption, or the cluster is degraded.
+    /// The key does not exist, a check found corruption, the cluster is degraded, or data is known to be
+    /// missing.
     Negative,
     /// Any other error.
     Error,
@@ -200,8 +205,8 @@ pub trait Backend {
 
     /// What to do after [`Backend::check`] has found damage.
     #[doc(hidden)]
-    fn advice_on_damage(&self) -> &'static str {
-        "nokv repair shows what can be saved, and changes nothing"
+    fn advice_on_damage(&self, _dir: &Path) -> &'static str {
+        REPAIR_ADVICE
     }
 
     /// Visits the records of a log directory in order, up to the end or the first corruption. Writes nothing.

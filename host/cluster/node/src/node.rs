@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use nokv_client::internal::LocalStore;
 use nokv_client::{Cluster, ClusterOptions, Wire};
+use nokv_db::internal::State;
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Options};
 use nokv_net::{Authenticator, CredentialFiles, Credentials, TokenFile};
 use nokv_proto::v1::StoreInfo;
@@ -92,7 +94,7 @@ pub struct NodeOptions {
     /// The memory limit for client requests and responses, in bytes. Minimum: 128 MiB. Default: 1 GiB.
     pub client_bytes: Option<usize>,
     /// Discards the records that are used to detect a rolled-back disk. Use this only for a single start of
-    /// all nodes from disk copies of different ages.
+    /// all nodes from disk copies of different ages. Each copy then replaces its original.
     pub trust_disks: bool,
 }
 
@@ -174,6 +176,12 @@ pub enum NodeError {
         /// The address of the node that has this id.
         address: String,
     },
+    /// The data directory was repaired, so it may lack acknowledged writes and Raft votes.
+    #[error("this directory was repaired, so it may lack writes and Raft votes, and no node can run on it")]
+    Repaired,
+    /// The data directory is a copy of a node's directory. `nokv take-over` makes it replace the original.
+    #[error("this directory is a copy of another node's, and would take that node's place")]
+    Copy,
     /// The server could not start, for example because its address is in use.
     #[error(transparent)]
     Start(StartError),
@@ -233,7 +241,15 @@ impl Node {
         // From here on, the hot-key trackers leave out the node's own rows.
         db.client_keys();
 
+        // A repair may have lost the rows that show a member.
+        if matches!(db.state()?, State::Repaired | State::Repairing) {
+            return Err(NodeError::Repaired);
+        }
         let is_member = rows::load(&db)?.identity.is_some();
+        let address =
+            if options.address.is_empty() { options.listen.to_string() } else { options.address.clone() };
+        claim_directory(&db, &address, !is_member || options.trust_disks)?;
+
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = if is_member {
             Vec::new()
@@ -368,6 +384,16 @@ impl Node {
             Err(error) if error.is_no_space() => Ok(()),
             closed => Ok(closed?),
         }
+    }
+}
+
+/// Records that this directory is the node's. Fails for a copy, unless `may_be_copy`.
+fn claim_directory(db: &Db, address: &str, may_be_copy: bool) -> Result<(), NodeError> {
+    let (fs, dir) = (db.engine().fs(), db.engine().dir());
+    match Origin::of(fs, dir, address)? {
+        Origin::Original => Ok(()),
+        origin if origin.is_copy() && !may_be_copy => Err(NodeError::Copy),
+        _ => Ok(Origin::Original.record(fs, dir, address)?),
     }
 }
 

@@ -75,5 +75,6 @@ pub use gateway::Gateway;
 pub mod internal {
     pub use crate::admission::{check_row, required_version};
     pub use crate::frontend::SharedRow;
+    pub use crate::frontend::inbound::{ROLE_ROW, is_of_role, is_partial_role};
     pub use crate::services::{Router, Target};
 }

@@ -136,6 +136,8 @@ fn after_a_crash_at_any_step_the_old_database_opens_or_the_promotion_can_be_fini
             }
             Err(_) => {
                 assert!(Db::open_on(image.clone(), small("data")).is_err());
+                let refusal = nokv::repair::plan(&image, "data").unwrap_err().to_string();
+                assert!(refusal.contains("run nokv cluster promote again"), "{refusal}");
                 "closed"
             }
         };

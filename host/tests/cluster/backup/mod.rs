@@ -16,6 +16,8 @@ mod planned;
 mod points;
 mod recovered;
 mod restored;
+#[cfg(feature = "redis")]
+mod role;
 #[cfg(feature = "s3")]
 mod s3;
 mod take_and_restore;

@@ -37,6 +37,21 @@ fn verify_reports_the_loss_of_any_change_file_in_the_middle() {
 }
 
 #[test]
+fn a_restore_gives_all_that_is_stored_or_fails() {
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
+    let (fs, end) = history(&source);
+    let damaged = fs.kill_clone();
+    let names = damaged.list("b/changes").unwrap().into_iter().map(|file| file.name);
+    let last = names.filter(|name| name.starts_with('0')).max().unwrap();
+    damaged.open(&format!("b/changes/{last}"), OpenMode::ReadWrite).unwrap().write_at(b"damage", 9).unwrap();
+    assert!(Backups::on(damaged, "b").restore(&target.client, None, &mut |_| {}).is_err());
+    assert!(target.content(0).is_empty());
+
+    Backups::on(fs, "b").restore(&target.client, None, &mut |_| {}).unwrap();
+    assert!(target.content(0) == source.content(end) && target.content(0).contains_key(&key(5)));
+}
+
+#[test]
 fn an_older_backup_stands_in_for_a_damaged_one_and_is_not_pruned() {
     let (source, target) = (World::for_copies(1), World::for_copies(1));
     let (fs, end) = history(&source);

@@ -15,6 +15,7 @@ use self::bank::{account, books, transfer};
 use crate::fixture::{Nodes, files, nokv, start_alone, until};
 
 pub mod bank;
+mod copies;
 
 fn connect(nodes: &Nodes, at: &str, deadline_ms: u64) -> Client {
     let addresses: Vec<String> = nodes.expand(at).split(',').map(str::to_owned).collect();
@@ -69,7 +70,7 @@ fn lose_two_disks(host: &str, seed: u64) {
     }
     let (dir, out) = (nodes.workdir(survivor), nodes.dir.path().join("recovered").display().to_string());
     let before = files(&dir);
-    let report = nodes.json(&format!("cluster recover {} --backup {out}", dir.display()));
+    let report = nodes.json(&format!("cluster recover {} --backup {out} --accept-loss", dir.display()));
     assert!(files(&dir) == before, "the survivor has changed");
     assert_eq!(
         (&report["missing_ranges"], &report["unchecked_ranges"]),
@@ -254,10 +255,14 @@ fn a_node_names_the_ranges_that_it_lacks() {
     let left =
         dirs.iter().find(|dir| run(&format!("get a --workdir {dir}")).0 == 0).expect("a node has the key");
     refuses(&format!("get z --workdir {left}"), "no copy of the key's region");
-    let (_, keys, said) = run(&format!("scan --workdir {left}"));
+    assert_eq!(run(&format!("scan --end m --workdir {left}")).0, 0);
+    let (code, keys, said) = run(&format!("scan --workdir {left}"));
+    assert_eq!(code, 1);
     assert!(keys == "a\t1\n" && said.contains("no copy of the keys from \"m\" to the end"), "{keys}: {said}");
     let out = nodes.dir.path().join("out").display().to_string();
-    let report = nodes.json(&format!("cluster recover {left} --backup {out}"));
+    let (code, report, said) = run(&format!("cluster recover {left} --backup {out} --json"));
+    assert!(code == 1 && said.contains("--accept-loss"), "{code}: {said}");
+    let report: Json = serde_json::from_str(&report).expect("JSON");
     assert_eq!(report["missing_ranges"], json!([{"start": "m", "end": ""}]));
     assert_eq!(
         (&report["partial"][0]["present"], &report["partial"][0]["missing"]),
@@ -268,4 +273,11 @@ fn a_node_names_the_ranges_that_it_lacks() {
         (&report["keys"], &report["missing_ranges"], &report["partial"]),
         (&json!(2), &json!([]), &json!([]))
     );
+
+    start_alone(&mut nodes, 3);
+    let restore = nodes.expand(&format!("cluster restore {out} --pd-addr @3"));
+    assert_eq!(run(&restore).0, 1);
+    assert_eq!(nodes.ok("scan --pd-addr @3"), "");
+    nodes.ok(&format!("{restore} --accept-loss"));
+    assert_eq!(nodes.ok("scan --pd-addr @3"), "a\t1\n");
 }

@@ -25,6 +25,7 @@ mod flush_values;
 mod flushed_memtables;
 mod full_volume;
 mod golden;
+mod half_loaded;
 mod handle;
 mod health;
 mod hostile_regressions;

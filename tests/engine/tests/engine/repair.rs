@@ -4,6 +4,7 @@
 #![allow(missing_docs)]
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::internal::State;
 use nokv_db::{Error, Options, repair};
 use nokv_harness::small_db::{Content, files, fill, options, read, read_only};
 use nokv_testkit::{TestDb, open_db};
@@ -112,6 +113,7 @@ fn story((fs, before): (MemFs, Content), damage: impl Fn(&MemFs)) -> Outcome {
     let db = open(&fs, options(DIR)).unwrap_or_else(|error| panic!("{error}\n{steps}"));
     let report = db.check_all().unwrap();
     assert!(report.is_clean(), "{:?}\n{steps}", report.problems);
+    assert_eq!(db.state().unwrap(), State::Repaired);
     let after = read(&db).unwrap();
     // Goes on like any other, over a reopen.
     db.set(b"written after", b"the repair").unwrap();
@@ -322,6 +324,7 @@ fn an_interrupted_repair_can_be_planned_and_applied_again() {
         repair::apply(&image, DIR, &plan).unwrap();
         let db = open(&image, options(DIR)).unwrap_or_else(|error| panic!("after call {i}: {error}"));
         assert_eq!(read(&db).unwrap(), whole, "after call {i}");
+        assert_eq!(db.state().unwrap(), State::Repaired, "after call {i}");
         assert!(db.check_all().unwrap().is_clean());
     }
     // Values may be older ones, where a block is lost; keys that never were do not appear.

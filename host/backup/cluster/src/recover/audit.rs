@@ -47,7 +47,12 @@ struct Audit<'a> {
 impl Survivors {
     /// Lists what is known to be lost. Calls `tick` for each row that it reads.
     pub(super) fn audit(&self, tick: &mut dyn FnMut()) -> Result<Losses> {
-        let losses = Losses { missing: self.missing(), ..Losses::default() };
+        let losses = Losses {
+            missing: self.missing(),
+            outdated: self.outdated.clone(),
+            repaired: self.repaired.clone(),
+            ..Losses::default()
+        };
         let mut audit =
             Audit { survivors: self, losses, partial: BTreeMap::new(), lock_bytes: 0, partial_bytes: 0 };
 

@@ -116,6 +116,11 @@ pub struct Losses {
     /// The ranges of which no survivor has a copy. If one was split off another region, transactions from
     /// before the split can be partial without being listed.
     pub missing: Vec<KeyRange>,
+    /// The ranges that survive only on nodes that did not vote for them, such as a replica that had moved
+    /// away. No write has waited for such a copy.
+    pub outdated: Vec<KeyRange>,
+    /// The ranges whose newest copy is in a repaired directory. They come from a whole copy if there is one.
+    pub repaired: Vec<KeyRange>,
     /// The locks without a surviving outcome, in key order.
     pub locks: Vec<UndecidedLock>,
     /// The number of such locks that did not fit in the list.
@@ -133,6 +138,18 @@ pub struct Losses {
     pub was_restoring: bool,
 }
 
+impl Losses {
+    /// Whether data is known to be missing. Otherwise only the writes that reached no survivor may be.
+    pub const fn is_known(&self) -> bool {
+        !self.missing.is_empty()
+            || !self.outdated.is_empty()
+            || !self.repaired.is_empty()
+            || !self.partial.is_empty()
+            || self.partial_omitted > 0
+            || self.was_restoring
+    }
+}
+
 /// The result of [`Backups::recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -148,7 +165,8 @@ pub struct Recovery {
 
 impl<V: Vfs> Backups<V> {
     /// Writes the survivors' data as the first backup of this directory. `progress` counts the rows that were
-    /// read.
+    /// read. After a [known loss](Losses::is_known), either this call or the restore needs
+    /// [`Backups::accepting_loss`].
     ///
     /// # Errors
     /// Returns [`BackupError::Occupied`] if the directory has a backup, and [`BackupError::Files`] if a file
@@ -189,6 +207,7 @@ impl<V: Vfs> Backups<V> {
         let mut backup = tables.finish()?;
         backup.keys = backup.changes;
         backup.timestamp = timestamp;
+        backup.has_losses = losses.is_known() && !self.accepts_loss;
         backup.clock_offset_ms = survivors.clock_offset().0;
         if is_colocated {
             backup.format = backup.format.max(FORMAT_COLOCATED);

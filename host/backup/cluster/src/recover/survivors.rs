@@ -8,10 +8,11 @@ use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, ClockOffset};
 use nokv_core::formats::redis::SPACES;
 use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
+use nokv_db::internal::State;
 use nokv_db::{Db, Error, Options, StdFs};
 use nokv_percolator::FinalStatus;
 use nokv_proto::features::Feature;
-use nokv_proto::v1::{FlushLock, SpaceTombstone, TimeWindow};
+use nokv_proto::v1::{FlushLock, Region, SpaceTombstone, TimeWindow};
 use nokv_raftstore::group::control;
 use nokv_raftstore::internal::{last_flush, tombstones_of_flush};
 use nokv_raftstore::rows;
@@ -31,6 +32,9 @@ pub const CREATE_SCRATCH_FILE: &str = "create a scratch file in";
 pub struct Survivors {
     /// The key space without the control region, in order and without gaps.
     pub(super) parts: Vec<Part>,
+    /// As in [`super::Losses`].
+    pub(super) outdated: Vec<KeyRange>,
+    pub(super) repaired: Vec<KeyRange>,
     pub(super) cluster: u64,
     pub(super) stores: Vec<u64>,
     /// The cluster's clocks, as last stored. Zero if no replica of the control region survives.
@@ -47,12 +51,20 @@ pub(super) struct Part {
     pub(super) replica: Option<Replica>,
 }
 
-/// Orders replicas from stale to recent. The fields are compared in this order.
+/// Orders replicas from worst to best. The fields are compared in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     region_version: u64,
+    /// Its directory was not repaired. A longer log does not make up for keys that are missing anywhere.
+    is_whole: bool,
     last_term: u64,
     last_index: u64,
+}
+
+impl Rank {
+    const fn recency(self) -> (u64, u64, u64) {
+        (self.region_version, self.last_term, self.last_index)
+    }
 }
 
 /// A replica whose log has been applied.
@@ -61,6 +73,9 @@ pub(super) struct Replica {
     pub(super) db: Db<Overlay>,
     pub(super) range: KeyRange,
     rank: Rank,
+    members_version: u64,
+    /// One of the voters that it knows is among the survivors.
+    has_voter: bool,
     pub(super) tombstones: Vec<SpaceTombstone>,
     flush_locks: Vec<FlushLock>,
     /// For each Redis space, the commit timestamp of its last flush here, or 0.
@@ -127,24 +142,35 @@ impl Survivors {
             *term = group.raft().last_term().max(*term);
         }
 
+        let ids: Vec<u64> = stores.iter().map(|store| store.info().id).collect();
         let mut replicas = Vec::new();
+        let mut map = Vec::new();
         let mut newest_control = None;
         let mut window = TimeWindow::default();
         for store in &mut stores {
             store.apply_uncommitted(|region| last_terms.get(&region).copied().unwrap_or_default())?;
+            let is_whole = !matches!(store.db().state()?, State::Repaired | State::Repairing);
             for group in store.groups() {
                 let region = group.region();
                 let state = group.state();
                 let last = group.applied_position();
                 if region.id != control::REGION {
+                    let members = group.raft().members();
+                    let votes = |id| members.voters.contains(id) || members.voters_outgoing.contains(id);
                     replicas.push(Replica {
                         db: store.db().clone(),
                         range: KeyRange { start: region.start.clone(), end: region.end.clone() },
                         rank: Rank {
                             region_version: region.version,
+                            is_whole,
                             last_term: last.term,
                             last_index: last.index,
                         },
+                        members_version: region.members_version,
+                        has_voter: region
+                            .peers
+                            .iter()
+                            .any(|peer| votes(&peer.id) && ids.contains(&peer.store)),
                         tombstones: state.tombstones.clone(),
                         flush_locks: state.flushes.iter().flat_map(|of| of.locks.clone()).collect(),
                         last_flushes: std::array::from_fn(|space| last_flush(state, 1 << space)),
@@ -153,15 +179,19 @@ impl Survivors {
                     });
                 } else if Some(last) > newest_control {
                     window = store.time_window()?;
+                    map = control::map::regions(store.db())?;
                     newest_control = Some(last);
                 }
             }
         }
 
+        let parts = best_copies(&replicas);
         Self {
-            parts: best_copies(&replicas),
+            outdated: outdated_ranges(&parts, &map, &ids),
+            repaired: repaired_ranges(&parts, &replicas),
+            parts,
             cluster,
-            stores: stores.iter().map(|store| store.info().id).collect(),
+            stores: ids,
             window,
             has_links: stores.iter().any(|store| Feature::CommitLinks.is_in(store.cluster_version())),
             _locks: Vec::new(),
@@ -197,6 +227,16 @@ impl Survivors {
             push_range(&mut missing, &p.range);
         }
         missing
+    }
+
+    /// Whether keys of `range` are known to be missing, outdated or from a repaired directory.
+    #[doc(hidden)]
+    pub fn lacks_data_in(&self, range: &KeyRange) -> bool {
+        self.missing()
+            .iter()
+            .chain(&self.outdated)
+            .chain(&self.repaired)
+            .any(|lost| lost.within(range).is_some())
     }
 
     /// Wall time minus cluster time.
@@ -303,4 +343,41 @@ fn best_copies(replicas: &[Replica]) -> Vec<Part> {
         replica: best.map(|best| replicas[best].clone()),
     };
     chosen.iter().zip(ends).map(part).collect()
+}
+
+/// The ranges whose voters are all lost, according to their best copy or to a newer entry of the cluster's map.
+fn outdated_ranges(parts: &[Part], map: &[Region], survivors: &[u64]) -> Vec<KeyRange> {
+    let is_lost = |region: &&Region| region.peers.iter().all(|peer| !survivors.contains(&peer.store));
+    let lost: Vec<&Region> = map.iter().filter(is_lost).collect();
+    let mut outdated = Vec::new();
+    for (range, replica) in parts.iter().filter_map(|part| Some((&part.range, part.replica.as_ref()?))) {
+        if !replica.has_voter {
+            push_range(&mut outdated, range);
+            continue;
+        }
+        let epoch = (replica.rank.region_version, replica.members_version);
+        for region in lost.iter().filter(|region| (region.version, region.members_version) > epoch) {
+            if let Some(moved) =
+                range.within(&KeyRange { start: region.start.clone(), end: region.end.clone() })
+            {
+                push_range(&mut outdated, &moved);
+            }
+        }
+    }
+    outdated
+}
+
+/// The ranges that come from a repaired directory, or of which one has a later state than the chosen copy.
+fn repaired_ranges(parts: &[Part], replicas: &[Replica]) -> Vec<KeyRange> {
+    let repaired: Vec<&Replica> = replicas.iter().filter(|replica| !replica.rank.is_whole).collect();
+    let mut ranges = Vec::new();
+    for (range, chosen) in parts.iter().filter_map(|part| Some((&part.range, part.replica.as_ref()?))) {
+        let is_ahead = |other: &&Replica| {
+            other.rank.recency() > chosen.rank.recency() && other.range.within(range).is_some()
+        };
+        if !chosen.rank.is_whole || repaired.iter().any(is_ahead) {
+            push_range(&mut ranges, range);
+        }
+    }
+    ranges
 }

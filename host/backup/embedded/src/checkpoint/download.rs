@@ -3,12 +3,13 @@
 //! | step | state after a crash following this step |
 //! |---|---|
 //! | a. create a marker named after the manifest; sync the directory | no command opens it or creates a database in it |
-//! | b. write and sync all files, with `CURRENT` as `CURRENT.tmp` | as after a; the next run keeps the pieces that are right |
+//! | b. write and sync all files, with `CURRENT` as `CURRENT.tmp`; mark the database as restored | as after a; the next run keeps the pieces that are right |
 //! | c. rename `CURRENT` into place | the database is complete, and the next run leaves it alone |
 //! | d. remove the marker | as after c |
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
 use nokv_core::write_back::WriteBack;
+use nokv_db::origin::Origin;
 use nokv_db::{Error, Result};
 
 use super::manifest::{File, Manifest, NAME, PIECE, PIECE_BYTES, hash, pieces, read};
@@ -102,6 +103,7 @@ pub fn download(
         })?;
     }
 
+    Origin::Restored.record(target, to, "")?;
     directories.iter().map(String::as_str).chain([to]).try_for_each(|dir| sync_dir(target, dir))?;
     // ORDER: every file is durable before `CURRENT` makes them a database.
     target.rename(&new_current, &current).map_err(|e| Error::io("rename", &new_current, e))?;

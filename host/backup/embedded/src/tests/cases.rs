@@ -177,7 +177,7 @@ fn a_corrupt_value_fails_the_base_but_a_torn_append_does_not() {
             let file = server.disk.open(&path, OpenMode::ReadWrite).unwrap();
             file.write_at(b"damage", file.size().unwrap() - if is_torn { 0 } else { 6 }).unwrap();
         }
-        let taken = server.writer.take_base(&mut |_, _| {});
+        let taken = server.writer.upload_base(&mut |_, _| {});
         assert_eq!(
             taken.map(drop).map_err(|error| error.is_corrupt()),
             if is_torn { Ok(()) } else { Err(true) }

@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
+use nokv_db::origin::Origin;
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::cases::{HOURLY, paths, server, write};
 use super::{HOUR_MS, Server, content, options};
-use crate::{Archive, Policy, Writer};
+use crate::{Archive, Policy, take_single_base};
 
 const SHORT: Policy = Policy { retention_ms: Some(HOUR_MS), ..HOURLY };
 
@@ -75,6 +76,6 @@ fn a_single_backup_prunes_a_full_destination_and_succeeds() {
     let db = open_db(old.disk.kill_clone(), options).unwrap();
     old.clock.advance_ms(1000);
     let archive = Archive::new(store, "backup");
-    let at = Writer::open(&archive, db, SHORT).unwrap().take_base(&mut |_, _| {}).unwrap();
+    let at = take_single_base(&archive, &db, Origin::Original, SHORT, &mut |_, _| {}).unwrap().unix_ms;
     assert_eq!(archive.catalog().unwrap().latest, Some(at));
 }

@@ -1,6 +1,7 @@
 //! Who is named for a moment. In these tests, the name of a host is its directory.
 
 use nokv_db::Vfs;
+use nokv_db::origin::Origin;
 use nokv_testkit::AnyFs;
 use nokv_vfs_mem::MemFs;
 
@@ -17,7 +18,8 @@ fn moved(server: &Server, dir: &str) -> Server {
         create_dir(&disk, parent).unwrap();
         write_file(&disk, parent, name, &server.disk.contents(&path).unwrap()).unwrap();
     }
-    Server::start_in(dir, disk, server.store.inner().kill_clone(), server.now(), HOURLY).unwrap()
+    Server::start_in(dir, Origin::Original, disk, server.store.inner().kill_clone(), server.now(), HOURLY)
+        .unwrap()
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use nokv_core::clock::ManualClock;
 use nokv_core::engine::ReadMode;
 use nokv_core::formats::KeyRef;
+use nokv_db::origin::Origin;
 use nokv_db::{CfId, Db, IterOptions, Options, Result, Vfs, WriteBatch};
 use nokv_testkit::{AnyFs, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
@@ -20,6 +21,7 @@ mod hosts;
 mod model;
 mod owners;
 mod restarts;
+mod single;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -110,15 +112,22 @@ struct Server {
 
 impl Server {
     fn start(disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
-        Self::start_in("db", disk, store, now_ms, policy)
+        Self::start_in("db", Origin::Original, disk, store, now_ms, policy)
     }
 
-    fn start_in(dir: &str, disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
+    fn start_in(
+        dir: &str,
+        origin: Origin,
+        disk: MemFs,
+        store: MemFs,
+        now_ms: u64,
+        policy: Policy,
+    ) -> Result<Self> {
         let (clock, store) = (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store));
         let db =
             open_db(disk.clone(), Options { clock: Some(clock.clone()), work_dir: dir.into(), ..options() })?;
         let (archive, timeline) = (Archive::new(store.clone(), "backup"), Timeline::resume(&db)?);
-        let mut claim = Claim::new(db.clone(), timeline.clone(), policy, 96 << 10);
+        let mut claim = Claim::new(db.clone(), timeline.clone(), policy, 96 << 10, origin);
         let writer = match claim.poll(&archive, 0, &Standing::default())? {
             Outcome::Writer(writer) => *writer,
             Outcome::Wait(wait) => return Err(nokv_db::Error::InvalidArgument(format!("{wait:?}"))),

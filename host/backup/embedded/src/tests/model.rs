@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use nokv_core::engine::ErasureStep;
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
+use nokv_db::origin::Origin;
 use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
@@ -177,10 +178,10 @@ impl Model {
         add(&self.costs.downloaded, self.server.store.bytes_read());
     }
 
-    fn restart(&mut self, disk: MemFs, store: MemFs) {
+    fn restart(&mut self, origin: Origin, disk: MemFs, store: MemFs) {
         self.pass(500);
         self.end_process();
-        self.server = Server::start(disk, store, self.server.now(), self.policy).unwrap();
+        self.server = Server::start_in("db", origin, disk, store, self.server.now(), self.policy).unwrap();
         self.begin_process();
     }
 
@@ -215,7 +216,7 @@ impl Model {
             .skip(1)
             .take_while(|span| !has_power && span.from.abs_diff(self.server.now()) < 3000);
         self.extend(self.spans.len().saturating_sub(2 + unsynced.count()), self.server.now() + 499);
-        self.restart(disk, store);
+        self.restart(Origin::Original, disk, store);
     }
 
     /// Returns a moment that has the present state.
@@ -274,7 +275,7 @@ impl Model {
         (0..3).for_each(|_| self.tick().unwrap());
     }
 
-    /// The server goes back to its snapshot, and the state that it leaves is the next one.
+    /// The operator takes the server back to its snapshot, and the state that it leaves is the next one.
     fn roll_back(&mut self) {
         let Some((disk, span)) = self.copy.replace((self.server.disk.kill_clone(), self.spans.len() - 1))
         else {
@@ -284,7 +285,7 @@ impl Model {
         let (to, old) = (self.server.now() + 499, &mut self.spans[span]);
         old.to = old.to.max(to.min(old.from + 60_000));
         self.seen.insert("rollback");
-        self.restart(disk, self.server.store.inner().kill_clone());
+        self.restart(Origin::Successor, disk, self.server.store.inner().kill_clone());
     }
 
     fn lose_files(&mut self) {
@@ -394,7 +395,7 @@ impl Model {
             4..6 => self.damage_a_copy(),
             6..9 => self.assert_promises(),
             9..14 => _ = self.catch_up(),
-            // The server continues on a restored copy.
+            // The operator lets a restored copy take over.
             14 => {
                 let (disk, store) = (MemFs::new(), self.server.store.inner().kill_clone());
                 if self
@@ -404,7 +405,7 @@ impl Model {
                     .is_some_and(|at| restore_to(&disk, &store, *at).unwrap().is_some())
                 {
                     self.seen.insert("restored copy");
-                    self.restart(disk, store);
+                    self.restart(Origin::Successor, disk, store);
                 }
             }
             15..18 => self.assert_no_gap(|model| (0..3).for_each(|_| model.crash(true))),

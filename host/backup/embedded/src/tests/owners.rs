@@ -4,13 +4,15 @@
 use std::sync::Arc;
 
 use nokv_core::clock::ManualClock;
-use nokv_db::{Db, Options, Vfs};
+use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_db::origin::Origin;
+use nokv_db::{Db, Options, Vfs, repair};
 use nokv_testkit::{AnyFs, Rng, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::bucket::Bucket;
 use super::cases::HOURLY;
-use super::{DAY_MS, content, options, restore_to};
+use super::{DAY_MS, content, files, options, restore_to};
 use crate::files::{remove, write_file};
 use crate::format::{Format, encode};
 use crate::{Archive, Claim, Outcome, Standing, Timeline, Wait, Writer, is_taken};
@@ -85,11 +87,15 @@ impl World {
 
     /// Starts a master, with a new id that may continue the present master's.
     fn start(&mut self, at: usize, disk: MemFs) {
+        self.start_as(Origin::Original, at, disk);
+    }
+
+    fn start_as(&mut self, origin: Origin, at: usize, disk: MemFs) {
         let db = self.open(&disk);
         let mut replication_ids = vec![self.rng.below(u64::MAX).to_string()];
         replication_ids.extend(self.processes.first().map(|first| first.standing.replication_ids[0].clone()));
         let process = Process {
-            claim: Claim::new(db.clone(), Timeline::resume(&db).unwrap(), HOURLY, 96 << 10),
+            claim: Claim::new(db.clone(), Timeline::resume(&db).unwrap(), HOURLY, 96 << 10, origin),
             archive: Archive::new(self.bucket.for_new_process(), "backup"),
             standing: Standing { replication_ids, ..Standing::default() },
             writer: None,
@@ -144,8 +150,59 @@ impl World {
         self.processes.swap(0, 1);
     }
 
+    /// Starts some copy of the master's data with the master's settings, while the master is down for
+    /// minutes. Returns the disk on which the master comes back.
+    fn start_copy_during_outage(&mut self) -> MemFs {
+        self.processes.truncate(2);
+        let snapshot = self.processes[0].disk.kill_clone();
+        self.settle(1);
+        let stream = self.processes[0].standing.replication_ids[0].clone();
+        let master = self.processes.remove(0);
+        let latest = master.archive.catalog().unwrap().latest.unwrap();
+        let disk = if self.rng.below(2) == 0 { master.stop() } else { { master }.disk.kill_clone() };
+
+        let (origin, copy) = match self.rng.below(4) {
+            0 => (Origin::Copy, disk.kill_clone()),
+            1 => (Origin::Copy, self.processes[0].disk.kill_clone()),
+            // A snapshot of the volume does not know that it is a copy.
+            2 => (Origin::Original, snapshot),
+            _ => {
+                let restored = MemFs::new();
+                restore_to(&restored, &self.bucket.files, latest).unwrap().unwrap();
+                (Origin::Restored, restored)
+            }
+        };
+
+        // It must stay out after a restart too, when it has forgotten what it saw.
+        self.start_as(origin, 1, copy);
+        for _ in 0..2 {
+            self.processes[1].standing.replication_ids[1].clone_from(&stream);
+            for _ in 0..15 {
+                self.tick(true, usize::MAX);
+                assert_eq!(self.processes[1].wait, Some(Wait::ForOperator), "{origin:?}");
+            }
+            let copy = self.processes.remove(1);
+            self.start_as(copy.claim.origin(), 1, copy.disk.kill_clone());
+        }
+        disk
+    }
+
+    /// The master is killed, and one of its tables is damaged and repaired.
+    fn repair_master(&mut self) {
+        let master = self.processes.remove(0);
+        master.db.flush().unwrap();
+        let disk = { master }.disk.kill_clone();
+        for path in files(&disk, "db/tables") {
+            disk.open(&path, OpenMode::ReadWrite).unwrap().write_at(b"damage", 0).unwrap();
+        }
+        let plan = repair::plan(&disk, "db").unwrap();
+        assert!(!plan.is_empty());
+        repair::apply(&disk, "db", &plan).unwrap();
+        self.start(0, disk);
+    }
+
     fn step(&mut self) {
-        match self.rng.below(9) {
+        match self.rng.below(12) {
             0 => self.snapshots.push(self.processes[self.rng.index(2)].disk.kill_clone()),
             // A copy starts while the master is idle or busy, on a fast or a slow link.
             1 | 2 if !self.snapshots.is_empty() => {
@@ -204,6 +261,14 @@ impl World {
                 self.link();
                 self.settle(2);
             }
+            8 | 9 => {
+                let disk = self.start_copy_during_outage();
+                self.start(0, disk);
+            }
+            10 => {
+                self.repair_master();
+                self.settle(14);
+            }
             _ => {
                 let disk = self.processes.remove(0).disk.kill_clone();
                 self.start(0, disk);
@@ -216,7 +281,7 @@ impl World {
 }
 
 #[test]
-fn the_master_keeps_the_address_through_clones_failovers_and_offline_commands() {
+fn the_master_keeps_the_address_through_clones_failovers_repairs_and_offline_commands() {
     let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(2, 8), |count| count.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
@@ -239,6 +304,45 @@ fn a_copy_takes_over_on_request_only_after_the_writer_has_stopped() {
         assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
         world.processes[0].standing.requests += 1;
         world.settle(14);
+    }
+}
+
+#[test]
+fn the_word_of_the_operator_counts_once() {
+    for seed in 0..2 {
+        let mut world = World::new(seed);
+        let disk = world.processes[0].disk.kill_clone();
+        world.start_as(Origin::Successor, 2, disk);
+        world.settle(3);
+        assert_eq!(world.processes[2].claim.origin(), Origin::Copy);
+
+        let original = world.processes.remove(0).stop();
+        let disk = world.processes.remove(1).disk.kill_clone();
+        world.start_as(Origin::Successor, 0, disk);
+        world.settle(14);
+        assert_eq!(world.processes[0].claim.origin(), Origin::Original);
+
+        // Now the former original is the one that stays out, also while its successor is down.
+        world.processes.clear();
+        world.start(0, original);
+        (0..15).for_each(|_| world.tick(true, usize::MAX));
+        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+    }
+}
+
+#[test]
+fn a_replica_that_restarts_as_a_master_takes_over_and_its_former_master_never_does() {
+    for seed in 0..2 {
+        let mut world = World::new(seed);
+        let replica = world.processes.remove(1).stop();
+        world.start(1, replica);
+        let former_master = world.processes.remove(0).disk.kill_clone();
+        world.settle(14);
+
+        world.processes.clear();
+        world.start(0, former_master);
+        (0..15).for_each(|_| world.tick(true, usize::MAX));
+        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use nokv_core::formats::redis::{FAMILY_EXPIRIES, FAMILY_SYSTEM, SYSTEM_LOAD, expiry_key};
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
+use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{MemFs, Rule};
@@ -80,7 +81,9 @@ fn two_copies_that_take_turns_never_share_a_history() {
         server.db.set(b"turn", &[turn as u8]).unwrap();
         server.run_after(1000);
         std::mem::swap(&mut server.disk, &mut other);
-        server = restarted(&server);
+        let (disk, store) = (server.disk.kill_clone(), server.store.inner().kill_clone());
+        server = Server::start_in("db", Origin::Successor, disk, store, server.now(), HOURLY).unwrap();
+        (0..2).for_each(|_| server.run_after(1500));
         assert_eq!(histories(&server), turn);
     }
 }

@@ -4,6 +4,7 @@
 //! quiet, and a successor has to ask for it. An object store gives its lock to the latest caller, so only
 //! watching the files shows that.
 
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Result, Vfs};
 
 use super::handover::{Handover, Side};
@@ -23,7 +24,6 @@ const SUCCESSOR_POLL_MS: u64 = 1000;
 const RECORD_POLL_MS: u64 = 60_000;
 /// A replica doubts that the writer is its master once their ids have differed for this long.
 const ID_DELAY_MS: u64 = 30_000;
-const DATABASES_MAX: usize = 64;
 
 /// A server's place in replication, and its operator's wishes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,6 +57,7 @@ pub struct Claim<V: Vfs> {
     timeline: Timeline,
     policy: Policy,
     memory_bytes: usize,
+    origin: Origin,
     membership: Membership,
     /// As it was last read or written, and when.
     holder: Option<Holder>,
@@ -84,8 +85,9 @@ fn has_true_lock(archive: &Archive<impl Vfs>) -> bool {
 
 impl<V: Vfs> Claim<V> {
     /// A writer's buffers take about `memory_bytes`.
-    pub fn new(db: Db<V>, timeline: Timeline, policy: Policy, memory_bytes: usize) -> Self {
+    pub fn new(db: Db<V>, timeline: Timeline, policy: Policy, memory_bytes: usize, origin: Origin) -> Self {
         Self {
+            origin,
             membership: Membership::load(&db),
             db,
             timeline,
@@ -103,6 +105,12 @@ impl<V: Vfs> Claim<V> {
             watch: None,
             unrecorded_id: None,
         }
+    }
+
+    /// What the directory is now. The caller records each change: a copy that has got an address is an
+    /// original.
+    pub const fn origin(&self) -> Origin {
+        self.origin
     }
 
     /// The machine and the directory of the last writer, if they are known.
@@ -133,6 +141,9 @@ impl<V: Vfs> Claim<V> {
         // A new request of the operator discards what was seen of other writers, and restarts the watch.
         if std::mem::replace(&mut self.requests, standing.requests) != standing.requests {
             self.is_requested = true;
+            if self.origin.is_copy() {
+                self.origin = Origin::Successor;
+            }
             self.has_seen_writer = false;
             self.has_seen_successor = false;
             self.watch = None;
@@ -147,8 +158,9 @@ impl<V: Vfs> Claim<V> {
 
         let role = self.role(standing);
         let last = self.last_writer_of(archive, &bases, standing)?;
-        let verdict = match decide(role, last, Activity::Unknown) {
-            Verdict::Wait(Wait::ForQuiet) => decide(role, last, self.activity(archive, &bases)?),
+        let is_heir = last == LastWriter::Itself || self.is_heir(archive, &bases, standing)?;
+        let verdict = match decide(role, last, is_heir, Activity::Unknown) {
+            Verdict::Wait(Wait::ForQuiet) => decide(role, last, is_heir, self.activity(archive, &bases)?),
             verdict => verdict,
         };
         if let Verdict::Wait(wait) = verdict {
@@ -174,6 +186,7 @@ impl<V: Vfs> Claim<V> {
                     last == LastWriter::Itself || verdict == Verdict::Succeed || self.is_requested;
                 let holder = self.as_holder(standing, last, database);
                 self.begin_tenure(&mut writer, holder, standing, may_prune)?;
+                self.origin = Origin::Original;
                 self.is_requested = false;
                 self.has_seen_writer = false;
                 self.has_seen_successor = false;
@@ -194,6 +207,7 @@ impl<V: Vfs> Claim<V> {
                     ..self.as_holder(standing, last, database)
                 };
                 self.announce(archive, holder, standing)?;
+                self.origin = Origin::Original;
                 Err(error)
             }
             Err(error) if is_taken(&error) && last != LastWriter::Itself => {
@@ -270,10 +284,8 @@ impl<V: Vfs> Claim<V> {
             files: history.files,
             stored_ms: history.stored_ms,
         });
-        self.membership.stop = Some(random());
-        self.membership.save(&self.db);
-        let holder =
-            Holder { stop: self.membership.stop, end_at_stop, ..self.holder.take().unwrap_or_default() };
+        let stop = self.membership.draw_stop(&self.db);
+        let holder = Holder { stop, end_at_stop, ..self.holder.take().unwrap_or_default() };
         archive.set_holder(&holder)
     }
 
@@ -379,6 +391,8 @@ impl<V: Vfs> Claim<V> {
 
     fn was_last_writer(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
         match &self.holder {
+            // The records are those of its original.
+            _ if self.origin != Origin::Original => Ok(false),
             Some(holder) if holder.tenure != self.membership.tenure => Ok(false),
             Some(holder) if holder.awaits_lock => Ok(true),
             // A delayed record of the stop may have replaced that of a later writer.
@@ -388,6 +402,42 @@ impl<V: Vfs> Claim<V> {
             _ => History::noted(&self.timeline)
                 .map_or(Ok(self.has_new_tenure), |own| own.is_latest(archive, bases)),
         }
+    }
+
+    /// Whether this server, which cannot prove that it wrote last, may take the address once it is quiet.
+    fn is_heir(
+        &mut self,
+        archive: &Archive<impl Vfs>,
+        bases: &[BaseName],
+        standing: &Standing,
+    ) -> Result<bool> {
+        if self.is_requested || self.origin != Origin::Original {
+            return Ok(!self.origin.is_copy());
+        }
+        let Some(holder) = &self.holder else { return Ok(true) };
+
+        if holder.tenure == self.membership.tenure {
+            // A power failure or a repair has taken its proof. But if the backup has gone on without it, this
+            // is an older snapshot of the writer's disk.
+            let noted = History::noted(&self.timeline).filter(|own| own.is_at(archive));
+            let is_latest = noted.map_or(Ok(true), |own| own.is_latest(archive, bases))?;
+            let is_stale = holder.stop.is_some() || !is_latest;
+            if is_stale {
+                // ORDER: before the wait removes the notes that show it.
+                self.membership.tenure = 0;
+                self.membership.save(&self.db);
+            }
+            return Ok(!is_stale);
+        }
+
+        let own = self.db.engine().database_id();
+        // Its successor never got the directory.
+        let has_made_way =
+            holder.awaits_lock && self.membership.tenure != 0 && holder.databases.contains(&own);
+        // It follows the writer's stream, or has continued it after a restart as a master.
+        let has_stream = holder.databases.first() != Some(&own)
+            && holder.replication_ids.first().is_some_and(|id| standing.replication_ids.contains(id));
+        Ok(has_made_way || has_stream || bases.is_empty())
     }
 
     fn activity(&mut self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<Activity> {
@@ -441,7 +491,11 @@ impl<V: Vfs> Claim<V> {
         if standing.is_replica || self.handover.is(Side::Successor) {
             self.handover.leave();
         }
+        // The operator's word does not outlast a refusal, or it would apply at the writer's next restart.
         self.is_requested &= wait == Wait::ForQuiet;
+        if self.origin == Origin::Successor && wait != Wait::ForQuiet {
+            self.origin = Origin::Copy;
+        }
         let now_ms = self.now_ms();
         let holder_id = self.holder.as_ref().and_then(|holder| holder.replication_ids.first());
         let unrecorded =
@@ -465,14 +519,8 @@ impl<V: Vfs> Claim<V> {
             self.membership.save(&self.db);
         }
 
-        // This database comes first, because `last_writer_of` takes the first id for the writer's.
-        let mut databases = vec![self.db.engine().database_id()];
-        for earlier in self.holder.iter().flat_map(|holder| &holder.databases).chain(&database) {
-            if !databases.contains(earlier) && databases.len() < DATABASES_MAX {
-                databases.push(*earlier);
-            }
-        }
-
+        let databases =
+            Holder::databases_after(self.holder.as_ref(), self.db.engine().database_id(), database);
         Holder {
             awaits_lock: false,
             has_successor_lock: false,

@@ -201,9 +201,13 @@ impl History {
             || bases.iter().any(|base| base.history == self.id && base.unix_ms > noted_ms)
     }
 
+    pub(super) fn is_at(&self, archive: &Archive<impl Vfs>) -> bool {
+        self.destination.address == archive.dir
+    }
+
     /// Whether the archive ends with this history. It takes no lock.
     pub(super) fn is_latest(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
-        if self.destination.address != archive.dir {
+        if !self.is_at(archive) {
             return Ok(false);
         }
         // Every history begins in the first shard.

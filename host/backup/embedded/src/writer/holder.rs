@@ -1,19 +1,20 @@
 //! What an address says about its last writer, and what a database remembers about its part in that.
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
 
 use nokv_db::{Db, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
+use super::history::random;
 use super::records;
 use crate::files::{is_damage, write_file};
 use crate::format::{Archive, BaseName, Format, SHARD_RUN, SHARDS, encode};
 
 const HOLDER_FILE: &str = "WRITER";
 const MEMBERSHIP_FILE: &str = "BACKUP-WRITER";
+const DATABASES_MAX: usize = 64;
 
-/// The last server that has taken an address. Releases up to 0.6 do not write it.
+/// The last server, or `nokv backup`, that has taken an address. Releases up to 0.6 do not write it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holder {
     pub host: String,
@@ -59,14 +60,33 @@ pub(super) struct Membership {
     pub partner: Option<u64>,
 }
 
+impl Holder {
+    /// The value of [`Holder::databases`] for the writer `own`. `last` is the database of the last base.
+    pub fn databases_after(previous: Option<&Self>, own: u64, last: Option<u64>) -> Vec<u64> {
+        let mut databases = vec![own];
+        for earlier in previous.into_iter().flat_map(|holder| &holder.databases).chain(&last) {
+            if !databases.contains(earlier) && databases.len() < DATABASES_MAX {
+                databases.push(*earlier);
+            }
+        }
+        databases
+    }
+}
+
 impl Membership {
     pub fn load<V: Vfs>(db: &Db<V>) -> Self {
         records::load(db.engine().fs(), db.engine().dir(), MEMBERSHIP_FILE).unwrap_or_default()
     }
 
-    /// If that fails, the next start only waits longer.
-    pub fn save<V: Vfs>(&self, db: &Db<V>) {
-        records::save(db, MEMBERSHIP_FILE, self);
+    /// Returns whether it has succeeded. If not, the next start may wait for the operator.
+    pub fn save<V: Vfs>(&self, db: &Db<V>) -> bool {
+        records::save(db, MEMBERSHIP_FILE, self)
+    }
+
+    /// Draws the token of a clean stop. `None` if it cannot be kept: an unknown token shows a stale copy.
+    pub fn draw_stop<V: Vfs>(&mut self, db: &Db<V>) -> Option<u64> {
+        self.stop = Some(random());
+        if self.save(db) { self.stop } else { None }
     }
 }
 
@@ -126,16 +146,11 @@ impl<D: Vfs> Archive<D> {
 
 /// Names a database for people: its machine and its directory.
 pub(super) fn host_of<V: Vfs>(db: &Db<V>) -> String {
-    static MACHINE: OnceLock<String> = OnceLock::new();
     // Tests tear and count the stored bytes, which must be the same on every machine.
     if cfg!(test) {
         return db.engine().dir().to_owned();
     }
-    let machine = MACHINE.get_or_init(|| {
-        let by_command = |_| std::process::Command::new("hostname").output().map(|output| output.stdout);
-        let name = std::fs::read("/proc/sys/kernel/hostname").or_else(by_command);
-        name.map_or_else(|_| "?".to_owned(), |name| String::from_utf8_lossy(&name).trim().to_owned())
-    });
+    let machine = nokv_db::origin::machine();
     let dir = db.engine().dir();
     format!("{machine}:{}", std::path::absolute(dir).unwrap_or_else(|_| dir.into()).display())
 }

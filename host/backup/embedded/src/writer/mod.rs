@@ -16,14 +16,14 @@ use self::oldest::OldestBase;
 use self::records::DESTINATION_FILE;
 pub use self::records::Destination;
 pub use self::rule::Wait;
+pub use self::single::{SingleBase, take_single_base};
 use self::steps::ClockSteps;
 use self::target::Target;
 pub use self::target::of_another_database;
 pub use self::timeline::Timeline;
-use self::timeline::{LOADING, States, present};
+use self::timeline::{States, present};
 use self::upload::{KnownFiles, Upload};
 use self::window::Window;
-use crate::Progress;
 use crate::files::is_damage;
 use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
@@ -37,6 +37,7 @@ mod oldest;
 mod records;
 mod renewals;
 mod rule;
+mod single;
 mod steps;
 mod target;
 mod timeline;
@@ -129,21 +130,7 @@ pub struct Writer<D: Vfs, V: Vfs> {
 }
 
 impl<D: Vfs, V: Vfs> Writer<D, V> {
-    /// Locks the archive, for [`Writer::take_base`].
-    ///
-    /// # Errors
-    /// [`Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` if it has a
-    /// writer.
-    pub fn open(archive: &Archive<D>, db: Db<V>, policy: Policy) -> Result<Self> {
-        let destination = Destination { address: archive.dir.clone(), keys: 0 };
-        let database = db.engine().database_id();
-        archive.check_owner(database)?;
-        let target = Target::open(archive, db, destination)?;
-        target.archive.check_owner(database)?;
-        Self::on(target, Timeline::default(), policy)
-    }
-
-    /// As [`Writer::open`], for a continuous backup. `keys` is [`Destination::keys`], and its buffers take
+    /// Locks the archive for a continuous backup. `keys` is [`Destination::keys`], and its buffers take
     /// about `memory_bytes`.
     fn follow(
         archive: &Archive<D>,
@@ -292,13 +279,6 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
     }
 
-    /// Takes one base, reads back all pieces that it shares, and prunes. Returns the time of the base.
-    pub fn take_base(&mut self, progress: Progress<'_>) -> Result<u64> {
-        let unix_ms = self.pruning_if_full(|writer| writer.upload_base(progress))?;
-        self.prune_now()?;
-        Ok(unix_ms)
-    }
-
     /// Runs `write`. If the destination is full, prunes it, which needs no space, and runs `write` again.
     fn pruning_if_full<T>(&mut self, mut write: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
         match write(self) {
@@ -319,21 +299,6 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             self.step_job()?;
         }
         Ok(())
-    }
-
-    fn upload_base(&mut self, progress: Progress<'_>) -> Result<u64> {
-        let history = self.next_history();
-        let db = self.target.db.clone();
-        present(&db)?.ok_or(Error::Busy(LOADING))?;
-        let pinned = pin(&db)?;
-        let unix_ms = db.engine().wall_ms();
-        let name = BaseName { history, first_changes: 0, unix_ms };
-        let mut upload = Upload::new(name, &db, pinned, self.target.archive.piece_names()?, None);
-        while upload.step(&mut self.target)? {
-            progress(upload.done_bytes(), upload.base.bytes());
-        }
-        upload.finish(&mut self.target)?;
-        Ok(unix_ms)
     }
 
     /// The newest base, if its history goes on.

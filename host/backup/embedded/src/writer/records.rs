@@ -37,11 +37,12 @@ pub(super) fn load<T: DeserializeOwned>(fs: &impl Vfs, dir: &str, name: &str) ->
     backup_notes::parse(&bytes).next().and_then(|(_, json)| serde_json::from_slice(json).ok())
 }
 
-/// An outdated record only costs work, so a full disk does not stop the backup.
-pub(super) fn save<V: Vfs>(db: &Db<V>, name: &str, record: &impl Serialize) {
+/// Returns whether it has succeeded. An outdated record only costs work, so a full disk does not stop the
+/// backup.
+pub(super) fn save<V: Vfs>(db: &Db<V>, name: &str, record: &impl Serialize) -> bool {
     let mut bytes = Vec::new();
     backup_notes::append(&mut bytes, 0, &to_json(record));
-    if let Err(error) = write_file(db.engine().fs(), db.engine().dir(), name, &bytes) {
-        tracing::warn!(%error, "the backup cannot record what it has stored");
-    }
+    write_file(db.engine().fs(), db.engine().dir(), name, &bytes)
+        .inspect_err(|error| tracing::warn!(%error, "the backup cannot record what it has stored"))
+        .is_ok()
 }

@@ -7,9 +7,12 @@
 //! | is a master, and was just promoted or is followed by the writer | succeeds the writer |
 //! | is a replica, and the address belongs to a master | stands by |
 //! | is unrelated to the databases that were backed up there | never takes it |
-//! | has seen another writer at work | waits for the operator |
+//! | is no heir, or has seen another writer at work | waits for the operator |
 //! | has seen the address stay quiet | takes it |
 //! | otherwise | watches it |
+//!
+//! Silence does not show that a writer is gone: it may be restarting. So only an *heir* acts on it, a server
+//! that is known to have all the writer's data, or that the operator has named. A copy is no heir.
 
 /// How a server relates to the last writer of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +55,7 @@ pub enum Wait {
     ForPromotion,
     /// Until nothing has been stored for a while.
     ForQuiet,
-    /// Another server has been writing.
+    /// The address is that of another server, which may still need it.
     ForOperator,
     /// The address is that of another database.
     ForAnotherAddress,
@@ -66,7 +69,7 @@ pub(super) enum Verdict {
     Wait(Wait),
 }
 
-pub(super) const fn decide(role: Role, last: LastWriter, activity: Activity) -> Verdict {
+pub(super) const fn decide(role: Role, last: LastWriter, is_heir: bool, activity: Activity) -> Verdict {
     use LastWriter::{Follower, Itself, Nobody, Partner, Stranger};
     use Role::{EmptyReplica, Master, Promoted, Replica};
 
@@ -77,6 +80,7 @@ pub(super) const fn decide(role: Role, last: LastWriter, activity: Activity) -> 
         // Until it has synced, a replica cannot tell its master from a stranger.
         (Replica, Partner, _) | (EmptyReplica, Partner | Stranger, _) => Verdict::Wait(Wait::ForPromotion),
         (_, Stranger, _) => Verdict::Wait(Wait::ForAnotherAddress),
+        _ if !is_heir => Verdict::Wait(Wait::ForOperator),
         (_, _, Activity::Live) => Verdict::Wait(Wait::ForOperator),
         (_, _, Activity::Quiet) => Verdict::Take,
         (_, _, Activity::Unknown) => Verdict::Wait(Wait::ForQuiet),

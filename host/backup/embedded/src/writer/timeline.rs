@@ -122,11 +122,13 @@ fn may_have_lost_expired_keys<V: Vfs>(db: &Db<V>) -> Result<bool> {
     Ok(false)
 }
 
-pub(super) const LOADING: &str = "a dump or a full sync is loading";
+const LOADING: &str = "a dump or a full sync is loading";
 
 impl Timeline {
     /// Goes on where the last process has stopped. Call it right after the open.
     pub fn resume<V: Vfs>(db: &Db<V>) -> Result<Self> {
+        // A load only ends the history: see `present`.
+        db.allow_partial();
         let mut states = States::decode(&db.engine().claim_backup()?).unwrap_or_default();
         if let Some(position) = &states.position {
             let noted = states.waiting.back().map_or(position.seqs.1, |state| state.seq);

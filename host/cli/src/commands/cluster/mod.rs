@@ -213,7 +213,8 @@ pub struct NodeArgs {
 
     /// Accept node directories restored from older copies; newer writes may be lost
     ///
-    /// For disaster recovery only: stop all nodes, then start each of them once with this flag.
+    /// For disaster recovery only: stop all nodes, then start each of them once with this flag. Each copy
+    /// then replaces its original, as after `nokv take-over`.
     #[arg(long)]
     pub trust_disks: bool,
 

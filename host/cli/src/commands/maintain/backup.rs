@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use nokv_archive::plan::Pruned;
-use nokv_archive::{Catalog, Policy, STAGING_DIR, Writer};
+use nokv_archive::{Catalog, Policy, STAGING_DIR, SingleBase, take_single_base};
+use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, StdFs};
 use nokv_server::backup::{BackupTarget, require_outside};
 use serde_json::{Value as Json, json};
@@ -18,7 +19,7 @@ use crate::output::progress::Unit;
 use crate::output::units::whole_seconds;
 use crate::session::Session;
 use crate::store::location::is_url;
-use crate::store::{Access, Backend, Failure, Result, Store};
+use crate::store::{Access, Backend, Exit, Failure, Result, Store};
 
 fn no_backup(place: &BackupTarget) -> Failure {
     Failure::new(
@@ -109,20 +110,19 @@ impl<B: Backend> Session<'_, B> {
             store.close()?;
             return Err(Failure { next: hints::BACKUP.to_owned(), ..crate::store::db::node_failure(dir) });
         }
-        if let Err(failure) = store.check_loaded() {
-            store.close()?;
-            return Err(failure);
-        }
 
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
-        let mut writer = Writer::open(&place.archive, db, policy).map_err(|error| place.fail(&error))?;
-        let at =
-            metered("uploaded", |progress| writer.take_base(progress)).map_err(|error| place.fail(&error))?;
-        let sent = writer.written_bytes();
-        let pruned = writer.pruned().clone();
-        drop(writer);
+        let (fs, name) = (db.engine().fs(), db.engine().dir());
+        let local = |error| crate::store::db::failure(name, &error);
+        let origin = Origin::of(fs, name, "").map_err(local)?;
+        let SingleBase { unix_ms: at, written_bytes: sent, pruned } =
+            metered("uploaded", |progress| take_single_base(&place.archive, &db, origin, policy, progress))
+                .map_err(|error| place.fail(&error))?;
+        if origin != Origin::Original {
+            Origin::Original.record(fs, name, "").map_err(local)?;
+        }
         store.close()?;
 
         let mut text = format!("backup at {}: uploaded {}", exact_date(at), output::bytes(sent));
@@ -210,6 +210,10 @@ impl<B: Backend> Session<'_, B> {
             }
         };
         if catalog.has_unfinished_base && at >= latest {
+            if matches!(args.at, None | Some(Moment::Latest)) {
+                let next = format!("to restore the last moment before them, add --at {}", exact_date(latest));
+                return Err(Failure::new(UNFINISHED, &place.address, next).with_exit(Exit::Negative));
+            }
             self.note(UNFINISHED)?;
         }
 

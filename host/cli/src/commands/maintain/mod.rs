@@ -29,7 +29,7 @@ impl<B: Backend> Session<'_, B> {
             1 => "there is damage in one place".to_owned(),
             n => format!("there is damage in {n} places"),
         };
-        let next = self.backend.advice_on_damage();
+        let next = self.backend.advice_on_damage(dir);
         Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Negative))
     }
 
@@ -49,6 +49,15 @@ impl<B: Backend> Session<'_, B> {
         drop(progress);
         output::repair(self.out, &report, self.json).map_err(|e| Failure::output(&e))?;
         self.notes(&report.notes)
+    }
+
+    pub(crate) fn take_over(&mut self, dir: &Path) -> Result<()> {
+        crate::store::db::take_over(dir)?;
+        let text = format!(
+            "{} replaces its original from its next start: do not run the original again",
+            dir.display()
+        );
+        self.done(text, serde_json::json!({"successor": dir.display().to_string()}))
     }
 
     pub(crate) fn checkpoint(&mut self, dir: &Path, args: &args::Checkpoint) -> Result<()> {

@@ -18,6 +18,10 @@ use crate::store::{Failure, Finding, Result};
 const DAMAGE_ADVICE: &str =
     "keep a copy of the directory; nokv check lists all damage, nokv repair shows what can be saved";
 
+/// What to do with a node that is damaged or repaired.
+pub(crate) const NODE_DAMAGE_ADVICE: &str = "replace the node: start one with an empty directory and --join, then run \
+     nokv cluster remove with the old id; only if no other node has its data, use nokv cluster recover";
+
 /// Begins the advice for a database that a Redis server has open.
 const HELD_BY_REDIS: &str = "it is a Redis server";
 
@@ -154,6 +158,15 @@ fn redis_cli(at: &str, tls: &str) -> String {
     }
 }
 
+/// Whether `dir` is known to be a cluster's node without opening its database.
+pub(super) fn looks_like_node(dir: &str) -> bool {
+    nokv_db::origin::is_of_node(&StdFs::new(), dir)
+}
+
+fn damage_advice(dir: &str) -> &'static str {
+    if looks_like_node(dir) { NODE_DAMAGE_ADVICE } else { DAMAGE_ADVICE }
+}
+
 /// Whether the advice names `nokv repair`, which works only on a directory.
 pub(crate) fn advises_repair(failure: &Failure) -> bool {
     failure.next.contains("nokv repair")
@@ -178,6 +191,9 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             let next = match source.kind {
                 IoErrorKind::PermissionDenied => "check the permissions of the file and its directory",
                 IoErrorKind::TooManyFiles => "raise the limit of open files (ulimit -n)",
+                IoErrorKind::NotFound if file.contains("MANIFEST-") && looks_like_node(dir) => {
+                    NODE_DAMAGE_ADVICE
+                }
                 IoErrorKind::NotFound if file.contains("MANIFEST-") => {
                     "restore a backup, or see what nokv repair would do"
                 }
@@ -193,7 +209,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             } else {
                 (format!("the file is damaged ({what})"), format!("{file} byte {offset}"))
             };
-            Failure::new(said, place, beside(DAMAGE_ADVICE))
+            Failure::new(said, place, beside(damage_advice(dir)))
         }
         Error::Unsupported { what, file } => {
             let next = "use a build that has the feature";
@@ -204,7 +220,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             Failure::new(what, file.clone(), lock_holder_advice(file, *pid))
         }
         Error::ReadOnly(_) if is_read_only_after_corruption(error) => {
-            Failure::new(error.to_string(), dir, beside(DAMAGE_ADVICE))
+            Failure::new(error.to_string(), dir, beside(damage_advice(dir)))
         }
         Error::ReadOnly(_) => {
             Failure::new(error.to_string(), dir, "fix the cause, then run the command again")

@@ -5,6 +5,7 @@
 //!    retries if the files change underneath it.
 //! 2. Every error becomes one line: what failed, where, and what to do next.
 
+mod advice;
 mod failures;
 #[cfg(feature = "cluster")]
 mod key_names;
@@ -23,7 +24,9 @@ use nokv_core::formats::redis;
 use nokv_core::manifest::probe;
 use nokv_core::vfs::Vfs;
 use nokv_core::wal::{self, EndState};
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Options, repair};
+use nokv_server::directory::{Contents, contents};
 pub(crate) use nokv_server::directory::{is_database, locate};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
@@ -31,7 +34,7 @@ use serde_json::{Value as Json, json};
 use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord};
 use crate::output::progress::Progress;
 #[cfg(feature = "cluster")]
-pub(crate) use failures::announce;
+pub(crate) use failures::{NODE_DAMAGE_ADVICE, announce};
 pub(crate) use failures::{
     advise_live_copy, advises_repair, failure, is_running_node, node_failure, not_a_database, text_of,
 };
@@ -79,7 +82,6 @@ fn has_database(dir: &str) -> Result<bool> {
 }
 
 /// Fails, and says what `dir` holds instead, unless it holds a database.
-#[cfg(feature = "cluster")]
 pub(crate) fn require_database(dir: &Path) -> Result<()> {
     let dir = text_of(dir)?;
     if has_database(dir)? { Ok(()) } else { Err(no_database(dir)) }
@@ -89,8 +91,6 @@ pub(crate) fn require_database(dir: &Path) -> Result<()> {
 /// backup.
 #[cfg(any(feature = "redis", feature = "cluster"))]
 pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
-    use nokv_server::directory::{Contents, contents};
-
     if matches!(contents(dir), Contents::Backup | Contents::ClusterBackup)
         && let Some(refusal) = not_a_database(text_of(dir)?)
     {
@@ -99,13 +99,31 @@ pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Lets the copy in `dir` replace its original. In a local cluster, it does so for each node.
+pub(crate) fn take_over(dir: &Path) -> Result<()> {
+    if contents(dir) == Contents::LocalCluster {
+        let nodes = (1..).map(|id| dir.join(format!("node-{id}")));
+        return nodes.take_while(|node| node.is_dir()).try_for_each(|node| take_over(&node));
+    }
+
+    require_database(dir)?;
+    let dir = text_of(dir)?;
+    let fs = StdFs::private();
+    let path = nokv_core::vfs::join(dir, "LOCK");
+    let _lock = fs
+        .lock(&path)
+        .map_err(|error| failure(dir, &in_use(dir).unwrap_or_else(|| Error::io("lock", &path, error))))?;
+    Origin::Successor.record(&fs, dir, "").map_err(|error| failure(dir, &error))
+}
+
+/// Opens a database in any state. Commands that return its records ask [`Store::check_loaded`] first.
 pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
     let mut options = Options::new(dir);
     options.read_only = true;
     options.create_if_missing = false;
     #[cfg(feature = "redis")]
     nokv_server::memory::fit_to_cgroup(&mut options);
-    Db::open(options)
+    Db::open(options).inspect(Db::allow_partial)
 }
 
 impl Backend for Files {
@@ -139,6 +157,7 @@ impl Backend for Files {
             }
             let opened = if access == Access::Serve { Db::open_private(options) } else { Db::open(options) };
             opened.and_then(|db| {
+                db.allow_partial();
                 // A Redis server deletes expired keys itself, because it has to subtract their sizes.
                 if access != Access::Serve && !follows_a_master(&db)? {
                     db.keep_expired_from(u64::MAX);
@@ -202,8 +221,9 @@ impl Backend for Files {
                 progress.at(done, Some(total));
             })?;
             // Damaged files would fail the reads.
-            #[cfg(feature = "redis")]
             if report.problems.is_empty() {
+                notes.extend(advice::on_state(&db)?);
+                #[cfg(feature = "redis")]
                 redis_data::add_check(&mut of_redis, |report| redis_data::check(&db, report))?;
             }
             db.close()?;
@@ -237,6 +257,10 @@ impl Backend for Files {
         Ok(CheckReport { damage, summary, notes })
     }
 
+    fn advice_on_damage(&self, dir: &Path) -> &'static str {
+        advice::on_damage(&dir.to_string_lossy())
+    }
+
     fn repair(&self, dir: &Path, apply: bool, _: &Progress) -> Result<RepairReport> {
         let dir = text_of(dir)?;
         let fs = StdFs::new();
@@ -253,7 +277,7 @@ impl Backend for Files {
             let opened = open_read_only(dir).map_err(|e| failure(dir, &e))?;
             notes_of(dir, opened.engine().open_report(), true)
         } else {
-            plan.cut.iter().map(|cut| cut_note(dir, cut, true)).collect()
+            plan.cut.iter().map(|cut| cut_note(dir, cut, true)).chain(advice::before_repair(dir)).collect()
         };
 
         if applied {

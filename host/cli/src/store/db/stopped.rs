@@ -1,6 +1,7 @@
 //! Implements [`Backend`] and [`Store`] on the directory of a stopped cluster node, for `get`, `scan` and
 //! `export`.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,7 +22,7 @@ use crate::output::meter;
 use crate::output::progress::Progress;
 use crate::session::Session;
 use crate::store::{
-    Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
+    Access, Backend, CheckReport, Exit, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
 };
 
 /// The number of missing ranges that the notes name.
@@ -81,8 +82,16 @@ impl<B: Backend> Session<'_, B> {
         if let more @ 1.. = missing.len().saturating_sub(RANGES_SHOWN_MAX) {
             self.note(&format!("it lacks {more} more ranges: nokv regions lists those that it has"))?;
         }
-        let node = StoppedNode { survivors: &survivors, dir };
-        Session::new(&node, &mut *self.out, &mut *self.err, self.json, self.draw).run_in(dir, command)
+
+        let lacks_data = Cell::new(false);
+        let node = StoppedNode { survivors: &survivors, dir, lacks_data: &lacks_data };
+        Session::new(&node, &mut *self.out, &mut *self.err, self.json, self.draw).run_in(dir, command)?;
+        if lacks_data.get() {
+            let what = "the result may lack keys or have old values: this node was repaired, or is no voter for all of them";
+            let next = "read the running cluster, or pass all nodes to nokv cluster recover";
+            return Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Negative));
+        }
+        Ok(())
     }
 }
 
@@ -91,6 +100,8 @@ impl<B: Backend> Session<'_, B> {
 struct StoppedNode<'a> {
     survivors: &'a Survivors,
     dir: &'a Path,
+    /// Set once a read has covered keys of which the node has no whole copy.
+    lacks_data: &'a Cell<bool>,
 }
 
 impl StoppedNode<'_> {
@@ -100,6 +111,12 @@ impl StoppedNode<'_> {
 
     fn fail(&self, error: &Error) -> Failure {
         failure(&self.dir.to_string_lossy(), error)
+    }
+
+    fn note_read(&self, range: &KeyRange) {
+        if self.survivors.lacks_data_in(range) {
+            self.lacks_data.set(true);
+        }
     }
 
     /// Returns a test for values that have not expired by this machine's clock.
@@ -165,8 +182,14 @@ impl Store for StoppedNode<'_> {
             let what = "this node has no copy of the key's region";
             return Err(Failure::new(what, place(), "read the directory of another node"));
         }
+        self.note_read(&KeyRange { start: key.clone(), end: [&key[..], &[0]].concat().into() });
         let found = self.survivors.get(&key).map_err(|error| self.fail(&error))?;
-        let Some(found) = found.filter(self.is_live()) else { return Ok(None) };
+        let Some(found) = found.filter(self.is_live()) else {
+            // "Does not exist" would be a claim.
+            let what = "this node has no whole copy of the key's region";
+            let unknown = Failure::new(what, place(), "read the directory of another node");
+            return if self.lacks_data.get() { Err(unknown) } else { Ok(None) };
+        };
         let found = self.joined(&key, found)?;
         if let Some(name) = space::redis_collection(&key, &found) {
             let next = "read it from the running cluster with redis-cli, or use nokv cluster recover";
@@ -183,7 +206,9 @@ impl Store for StoppedNode<'_> {
     }
 
     fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
-        let mut pairs = self.survivors.pairs(&self.range(&range)?, range.reverse);
+        let keys = self.range(&range)?;
+        self.note_read(&keys);
+        let mut pairs = self.survivors.pairs(&keys, range.reverse);
         let is_live = self.is_live();
         while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
             let Some(name) = space::default_key(&key) else { continue };

@@ -158,16 +158,10 @@ impl Store for FileStore {
     }
 
     fn check_loaded(&self) -> Result<()> {
-        use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
-        let Some(system) = self.db.cf(FAMILY_SYSTEM) else { return Ok(()) };
-        let Some(file) = self.db.get_entry(system, SYSTEM_LOAD).map_err(|e| self.fail(&e))? else {
-            return Ok(());
-        };
-        Err(Failure::new(
-            format!("the Redis server has loaded only a part of {}", file.value.escape_ascii()),
-            self.dir.clone(),
-            "run nokv redis on this directory: it loads the file again, or says what to do",
-        ))
+        match self.db.state().map_err(|e| self.fail(&e))? {
+            nokv_db::internal::State::Loading(_) => self.db.require_finished().map_err(|e| self.fail(&e)),
+            _ => Ok(()),
+        }
     }
 
     fn mark(&self) -> Result<u64> {

@@ -56,7 +56,7 @@ mod copies;
 mod expiry;
 mod forward;
 mod group;
-mod inbound;
+pub(crate) mod inbound;
 mod members;
 mod memory;
 mod peers;

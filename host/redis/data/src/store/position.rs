@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use nokv_core::formats::redis::{SPACES, SYSTEM_LOCAL_WRITES, SYSTEM_MASTER, split_expiry_key};
+use nokv_core::formats::redis::{
+    SPACES, SYSTEM_LOCAL_WRITES, SYSTEM_MASTER, SYSTEM_REPAIRED, split_expiry_key,
+};
 use nokv_core::{Error, Result};
 
 use super::backend::{Backend, CommitError, Table};
@@ -13,6 +15,19 @@ use crate::fail::Answer;
 /// Returns whether a replica's own clients have changed its data.
 pub fn has_local_writes(backend: &dyn Backend) -> Result<bool> {
     Ok(backend.get(Table::System, SYSTEM_LOCAL_WRITES)?.is_some())
+}
+
+/// Returns whether a repair has changed the data, and no replica has been given it since.
+pub fn is_repaired(backend: &dyn Backend) -> Result<bool> {
+    Ok(backend.get(Table::System, SYSTEM_REPAIRED)?.is_some())
+}
+
+/// Records, in a commit of its own, that the repaired data is what replicas get from now on.
+pub fn forget_repair(backend: &Arc<dyn Backend>) -> Result<()> {
+    let mut txn = Txn::new(backend.clone());
+    txn.note_command(false);
+    txn.delete(Table::System, SYSTEM_REPAIRED);
+    commit(txn)
 }
 
 /// Stores an encoded position in a commit of its own.

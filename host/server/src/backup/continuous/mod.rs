@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use nokv_archive::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Error as DbError, StdFs};
 use nokv_redis::Config;
 
@@ -109,7 +110,7 @@ impl Settings {
             given_address: text(ADDRESS).unwrap_or_default(),
             key_file: text("nokv-backup-encryption-key").map(expand_home).map(PathBuf::from),
             policy,
-            is_replica: config.replicated.master.is_some(),
+            is_replica: config.starts_as_replica(),
         }))
     }
 
@@ -182,8 +183,9 @@ impl Settings {
         let (refuse, refusal) = channel();
         let status = Arc::new(Status::new(self.is_replica));
         let timeline = Timeline::resume(&db).map_err(local_failure)?;
-        let claim = Claim::new(db.clone(), timeline.clone(), self.policy, memory_bytes);
-        let worker = Worker::new(self, claim, status.clone(), running, refuse);
+        let origin = Origin::of(db.engine().fs(), db.engine().dir(), "").map_err(local_failure)?;
+        let claim = Claim::new(db.clone(), timeline.clone(), self.policy, memory_bytes, origin);
+        let worker = Worker::new(self, db.clone(), claim, status.clone(), running, refuse);
         let watched = status.clone();
         spawn(move || {
             while pause(SAMPLE_INTERVAL, &sampling) {

@@ -5,11 +5,12 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use nokv_archive::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
-use nokv_db::StdFs;
+use nokv_db::origin::Origin;
+use nokv_db::{Db, StdFs};
 use nokv_location::Location;
 
 use super::status::Status;
-use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
+use super::{LOG_TARGET, SAMPLE_INTERVAL, Settings, kind_of, pause};
 use crate::Error;
 use crate::backup::BackupTarget;
 
@@ -30,7 +31,10 @@ enum Ended {
 
 pub(super) struct Worker {
     settings: Settings,
+    db: Db,
     claim: Claim<StdFs>,
+    /// What the directory's record says.
+    origin: Origin,
     status: Arc<Status>,
     running: Receiver<()>,
     /// Fails the server's start with an error. The start waits until this is used or dropped.
@@ -41,12 +45,14 @@ pub(super) struct Worker {
 impl Worker {
     pub const fn new(
         settings: Settings,
+        db: Db,
         claim: Claim<StdFs>,
         status: Arc<Status>,
         running: Receiver<()>,
         refuse: Sender<Error>,
     ) -> Self {
-        Self { settings, claim, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
+        let origin = claim.origin();
+        Self { settings, db, claim, origin, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
     }
 
     /// Repeats attempts until the server stops. Returns false if the backup may lack the last write.
@@ -86,7 +92,9 @@ impl Worker {
             Ok(place) => place,
             Err(failure) => return Ended::Failed(failure),
         };
-        let error = match self.claim.poll(&place.archive, self.settings.destination().keys, standing) {
+        let polled = self.claim.poll(&place.archive, self.settings.destination().keys, standing);
+        self.record_origin();
+        let error = match polled {
             Ok(Outcome::Writer(writer)) => match self.follow(&place, *writer) {
                 Ok(()) => return Ended::Complete,
                 Err(error) => error,
@@ -111,6 +119,20 @@ impl Worker {
                 Ended::Failed(Error::new("another process holds the address", &self.settings.address, next))
             }
             _ => Ended::Failed(place.fail(&error)),
+        }
+    }
+
+    /// A full disk must not stop the backup, so a failure is tried again at the next attempt.
+    fn record_origin(&mut self) {
+        let origin = self.claim.origin();
+        if origin == self.origin {
+            return;
+        }
+        match origin.record(self.db.engine().fs(), self.db.engine().dir(), "") {
+            Ok(()) => self.origin = origin,
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot record who has the backup's address")
+            }
         }
     }
 

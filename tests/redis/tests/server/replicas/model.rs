@@ -29,6 +29,7 @@ struct World {
     nodes: [Node; NODES],
     masters: [Option<usize>; NODES],
     copies: Vec<MemFs>,
+    has_repaired: bool,
     /// The data at each id and offset.
     seen: BTreeMap<[String; 2], Vec<String>>,
     events: Vec<String>,
@@ -59,6 +60,7 @@ impl World {
             nodes: std::array::from_fn(|_| Node::new("")),
             masters: [None; NODES],
             copies: Vec::new(),
+            has_repaired: false,
             seen: BTreeMap::new(),
             events: vec![format!("seed {seed}")],
         }
@@ -125,7 +127,17 @@ impl World {
             self.apply_role(node);
         }
         self.events.push(format!("{node} waits for {master} with {id}"));
+        let role = self.role(node);
         let [replica, master] = self.nodes.get_disjoint_mut([node, master]).unwrap();
+        until("an answer", || replica.info("master_link_status") == "up" || replica.is_refused_for_repair());
+        if replica.info("master_link_status") != "up" {
+            // The operator chooses the repaired data.
+            assert!(self.has_repaired);
+            replica.stop();
+            replica.disk = MemFs::new();
+            replica.start(&role);
+            replica.ask(&role);
+        }
         replica.catch_up(master);
     }
 
@@ -144,7 +156,7 @@ impl World {
     }
 
     fn fault(&mut self, node: usize) -> &'static str {
-        match self.rng.below(22) {
+        match self.rng.below(23) {
             0..=2 => {
                 self.choose_role(node);
                 self.apply_role(node);
@@ -200,6 +212,11 @@ impl World {
             16 if self.upstream(node).len() == 2 => {
                 self.switch_and_stop(node);
                 "switch and clean stop"
+            }
+            17 => {
+                self.has_repaired = true;
+                self.restart(node, Node::damage_and_repair);
+                "repair"
             }
             _ => {
                 self.heal(node);

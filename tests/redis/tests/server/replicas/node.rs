@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nokv_db::Options;
+use nokv_db::core::vfs::{OpenMode, VfsFile};
+use nokv_db::{Options, Vfs, repair};
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, conf_file};
 use nokv_testkit::resp::Client;
@@ -100,6 +101,25 @@ impl Node {
         self.stop();
         self.disk = disk;
         self.start(conf);
+    }
+
+    /// Damages the middle of each table of the stopped server, and repairs the database.
+    pub fn damage_and_repair(&mut self) {
+        let db = self.open_db();
+        db.allow_partial();
+        db.set(b"flushed", b"").and_then(|()| db.flush()).and_then(|()| db.close()).unwrap();
+        for table in self.disk.list("db/tables").unwrap().iter().filter(|file| file.name.ends_with(".sst")) {
+            let file = self.disk.open(&format!("db/tables/{}", table.name), OpenMode::ReadWrite).unwrap();
+            file.write_at(b"damage", table.size / 2).unwrap();
+        }
+        let plan = repair::plan(&self.disk, "db").unwrap();
+        assert!(!plan.is_empty());
+        repair::apply(&self.disk, "db", &plan).unwrap();
+    }
+
+    /// Whether this replica's master refuses it because of a repair.
+    pub fn is_refused_for_repair(&mut self) -> bool {
+        self.info("nokv_master_link_error").contains("was repaired")
     }
 
     pub fn client(&mut self) -> &mut Client {

@@ -25,6 +25,37 @@ fn a_rolling_restart_with_a_swap_of_roles_needs_no_full_sync() {
 }
 
 #[test]
+fn a_repaired_master_replaces_no_replicas_data_until_the_operator_chooses() {
+    for keeps_replica in [true, false] {
+        let (mut master, mut replica) = pair("");
+        master.stop();
+        master.damage_and_repair();
+        for _ in 0..2 {
+            master.start("");
+            replica.stop();
+            replica.start(&master.as_master());
+            until("the refusal", || replica.is_refused_for_repair());
+            assert_eq!([replica.ask("GET count"), master.info("sync_full")], ["1", "0"]);
+            master.stop();
+        }
+
+        if keeps_replica {
+            assert_eq!(replica.ask("REPLICAOF NO ONE"), "+OK");
+            master.start(&replica.as_master());
+            master.catch_up(&mut replica);
+            assert_eq!(master.ask("GET count"), "1");
+            assert_eq!(master.ask("REPLICAOF NO ONE"), "+OK");
+        } else {
+            master.start("");
+            Node::new(&master.as_master()).catch_up(&mut master);
+        }
+        master.crash("");
+        assert!(replica.ask(&master.as_master()).starts_with("+OK"));
+        replica.catch_up(&mut master);
+    }
+}
+
+#[test]
 fn a_new_repl_timeout_applies_to_the_present_link() {
     let mut master = Node::new("");
     let mut replica = Node::new(&format!("repl-timeout 3600\n{}", master.as_master()));

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use nokv_archive::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer};
+use nokv_archive::{Archive, Claim, Outcome, Policy, Standing, Timeline, Wait, Writer, take_single_base};
 use nokv_core::clock::ManualClock;
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Options};
 use nokv_testkit::{AnyFs, Rng, open_db, sampled};
 use nokv_vfs_mem::MemFs;
@@ -45,7 +46,8 @@ impl Server {
     /// `None` if it may not write.
     fn start(disk: MemFs, bucket: Bucket, clock: &Arc<ManualClock>, policy: Policy) -> Option<Self> {
         let db = open_db(disk.clone(), options(clock)).unwrap();
-        let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), policy, 16 << 20);
+        let mut claim =
+            Claim::new(db.clone(), Timeline::resume(&db).unwrap(), policy, 16 << 20, Origin::Original);
         match claim.poll(&Archive::new(bucket, DIR), 0, &Standing::default()).unwrap() {
             Outcome::Writer(writer) => Some(Self { disk, db, claim, writer: *writer }),
             Outcome::Wait(_) => None,
@@ -112,7 +114,8 @@ impl Life {
         self.mock.state.lock().objects.keys().filter(|key| key.ends_with(".base")).count()
     }
 
-    /// The master cannot upload, so a stale copy with a short retention period finds the address quiet.
+    /// The master cannot upload, so a stale copy that was told to take over finds the address quiet. It has a
+    /// short retention period.
     fn meet_copy_while_full(&mut self) {
         let stale = self.server.disk.kill_clone();
         (0..2).for_each(|_| self.write_after(PAST_BASE_MS));
@@ -121,7 +124,8 @@ impl Life {
 
         let db = open_db(stale, options(&self.clock)).unwrap();
         let short = Policy { retention_ms: Some(1000), ..POLICY };
-        let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20);
+        let mut claim =
+            Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20, Origin::Successor);
         let archive = Archive::new(self.mock.connect(), DIR);
         let refusal = (0..6).find_map(|_| {
             self.clock.advance_ms(30_000);
@@ -134,8 +138,27 @@ impl Life {
         assert!(matches!(claim.poll(&archive, 0, &Standing::default()), Ok(Outcome::Wait(_))));
     }
 
+    /// A current copy of the files watches the address for five minutes, while the master is down.
+    fn meet_copy_while_down(self) -> Self {
+        let (copy, clock) = (self.server.disk.kill_clone(), self.clock.clone());
+        let is_clean = self.moments.len().is_multiple_of(2);
+        self.restart(is_clean, POLICY, |mock| {
+            let db = open_db(copy, options(&clock)).unwrap();
+            let mut claim =
+                Claim::new(db.clone(), Timeline::resume(&db).unwrap(), POLICY, 16 << 20, Origin::Copy);
+            let archive = Archive::new(mock.connect(), DIR);
+            for _ in 0..10 {
+                clock.advance_ms(30_000);
+                assert!(matches!(
+                    claim.poll(&archive, 0, &Standing::default()),
+                    Ok(Outcome::Wait(Wait::ForOperator))
+                ));
+            }
+        })
+    }
+
     fn step(mut self) -> Self {
-        match self.rng.below(12) {
+        match self.rng.below(13) {
             roll @ 0..3 => self = self.restart(roll == 0, POLICY, |_| {}),
             3 => {
                 let stale = self.server.disk.kill_clone();
@@ -161,6 +184,7 @@ impl Life {
                 self = self.restart(true, POLICY, |_| {});
             }
             7 => self.meet_copy_while_full(),
+            8 => self = self.meet_copy_while_down(),
             _ => self.write_after(PAST_BASE_MS),
         }
         self.write_after(2000);
@@ -215,13 +239,13 @@ fn a_prune_without_a_stored_lock_spares_the_pieces_of_an_unfinished_base() {
     life.clock.advance_ms(2000);
     let short = Policy { retention_ms: Some(1000), ..POLICY };
     let db = open_db(life.server.disk.kill_clone(), options(&life.clock)).unwrap();
-    let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20);
+    let mut claim = Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20, Origin::Original);
     let archive = Archive::new(life.mock.connect(), DIR);
     life.mock.switch_on(Quirk::StaysFull);
     assert!(claim.poll(&archive, 0, &Standing::default()).is_err_and(|error| error.is_no_space()));
     assert!(pieces().contains(&unfinished) && pieces().len() <= before.len());
 
     life.mock.state.lock().quirks.clear();
-    Writer::open(&archive, db, short).unwrap().take_base(&mut |_, _| {}).unwrap();
+    take_single_base(&archive, &db, Origin::Original, short, &mut |_, _| {}).unwrap();
     assert!(!pieces().contains(&unfinished));
 }

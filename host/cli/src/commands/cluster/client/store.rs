@@ -222,7 +222,7 @@ impl Backend for Clusters {
         Self::unsupported(dir)
     }
 
-    fn advice_on_damage(&self) -> &'static str {
+    fn advice_on_damage(&self, _: &Path) -> &'static str {
         "delete the named keys with DEL, and write them again or restore a backup"
     }
 

@@ -23,7 +23,7 @@ use crate::commands::cluster::monitor::page;
 use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
 use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
 use crate::session::Session;
-use crate::store::db::{failure, locate, not_a_database};
+use crate::store::db::{NODE_DAMAGE_ADVICE, failure, locate, not_a_database};
 use crate::store::{Backend, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::serve";
@@ -53,6 +53,14 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         }
         NodeError::Taken { .. } => {
             let next = "choose another --store-id, or omit it; nokv cluster stores lists those in use";
+            Failure::new(error.to_string(), place, next)
+        }
+        NodeError::Repaired => Failure::new(error.to_string(), place, NODE_DAMAGE_ADVICE),
+        NodeError::Copy => {
+            let next = format!(
+                "if the original will never run again, run nokv take-over --workdir {place}; to look at the data, \
+                 use nokv get, scan or export"
+            );
             Failure::new(error.to_string(), place, next)
         }
         NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),

@@ -53,20 +53,20 @@ impl BackupTarget {
         explained.unwrap_or_else(|| failure(error, self.address.as_ref()))
     }
 
-    /// The timestamp that `restore --at` names, and its description.
-    fn timestamp(&self, moment: Moment) -> nokv_backup::Result<(u64, String)> {
-        let exact = |at| (at, format!("timestamp {at}"));
-        let wall_ms = match moment {
-            Moment::Ago(ms) => now_unix_ms().saturating_sub(ms),
-            Moment::UnixMs(ms) => ms,
-            Moment::Timestamp(at) => return Ok(exact(at)),
-            Moment::Latest => {
-                // Without the newest manifest, the latest moment is unknown.
-                let newest = self.backups.get(None)?.timestamp;
-                return Ok(exact(self.backups.catalog()?.plan.latest().unwrap_or(newest)));
-            }
+    pub(super) fn accepting_loss(self, accepts_loss: bool) -> Self {
+        Self { backups: self.backups.accepting_loss(accepts_loss), ..self }
+    }
+
+    /// The state that the flags of `restore` name, and its description.
+    fn wanted(&self, number: Option<u64>, at: Option<Moment>) -> nokv_backup::Result<(Wanted, String)> {
+        let wall_ms = match (number, at) {
+            (Some(number), _) => return Ok((Wanted::Backup(number), format!("backup {number}"))),
+            (_, None | Some(Moment::Latest)) => return Ok((Wanted::Latest, "the latest moment".to_owned())),
+            (_, Some(Moment::Timestamp(at))) => return Ok((Wanted::At(at), format!("timestamp {at}"))),
+            (_, Some(Moment::Ago(ms))) => now_unix_ms().saturating_sub(ms),
+            (_, Some(Moment::UnixMs(ms))) => ms,
         };
-        Ok((self.backups.timestamp_of(wall_ms)?, date(wall_ms)))
+        Ok((Wanted::At(self.backups.timestamp_of(wall_ms)?), date(wall_ms)))
     }
 
     fn not_covered(&self, asked: &str) -> Failure {
@@ -137,10 +137,11 @@ fn json_of_period(period: &Period) -> Json {
     })
 }
 
-/// Returns whether a follower should outlast this error: an outage of the cluster or the storage, or a full
-/// disk.
+/// Returns whether a follower should outlast this error: an outage of the cluster or the storage, a full
+/// disk, or a full sync.
 fn is_transient(error: &BackupError) -> bool {
     match error {
+        BackupError::Syncing => true,
         BackupError::Cluster(error) => error.next_step() == NextStep::TryAgain,
         BackupError::Files(Error::Io { source, .. }) => {
             matches!(source.kind, IoErrorKind::NoSpace | IoErrorKind::TooManyFiles | IoErrorKind::Other)
@@ -366,20 +367,18 @@ impl<B: Backend> Session<'_, B> {
         key: &KeyArgs,
         number: Option<u64>,
         at: Option<Moment>,
+        accepts_loss: bool,
     ) -> Result<()> {
-        let place = BackupTarget::open(dir, key)?;
+        let place = BackupTarget::open(dir, key)?.accepting_loss(accepts_loss);
         let backups = &place.backups;
         let fail = |error| place.fail(&error);
-        let (timestamp, asked) = at.map(|moment| place.timestamp(moment)).transpose().map_err(fail)?.unzip();
-        if at.is_none() && number.is_none() && backups.has_changes().map_err(fail)? {
-            self.note("restoring the newest backup; --at latest would add the changes stored since then")?;
-        }
+        let (wanted, asked) = place.wanted(number, at).map_err(fail)?;
 
         // The second bar replaces the first, and its total is the first one's count.
         let bar = RefCell::new((Meter::new("verified", Unit::Records), None));
         let restored = backups.restore_wanted(
             &admin.client,
-            timestamp.map_or(Wanted::Backup(number), Wanted::At),
+            wanted,
             &mut |rows| bar.borrow_mut().0.at(rows, None),
             &mut |rows| {
                 let (meter, total) = &mut *bar.borrow_mut();
@@ -391,9 +390,9 @@ impl<B: Backend> Session<'_, B> {
         );
         drop(bar);
 
-        let (point, changes) = restored.map_err(|error| match (error, asked) {
-            (BackupError::NotCovered(_), Some(asked)) => place.not_covered(&asked),
-            (error, _) => fail(error),
+        let (point, changes) = restored.map_err(|error| match error {
+            BackupError::NotCovered(_) => place.not_covered(&asked),
+            error => fail(error),
         })?;
         let backup = &point.backup;
         admin.client.close();

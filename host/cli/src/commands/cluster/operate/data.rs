@@ -23,7 +23,7 @@ use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::Unit;
 use crate::session::Session;
-use crate::store::{Backend, Failure, Result, location};
+use crate::store::{Backend, Exit, Failure, Result, location};
 
 /// The deadline of each request. The command as a whole has no time limit.
 const REQUEST_DEADLINE: DeadlineArgs = DeadlineArgs { timeout: Duration::from_secs(60) };
@@ -71,9 +71,12 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
         BackupError::TakenOver => "nokv cluster status shows whether it has finished",
         BackupError::Encrypted(_) => location::KEY_HINT,
         BackupError::Unfit(_) => "nothing was changed",
+        BackupError::Syncing => "wait for the full sync, or keep that part with REPLICAOF ABORT SYNC",
+        BackupError::Incomplete(_) => "choose another backup or moment, or add --accept-loss",
         _ => "",
     };
-    Failure::new(error.to_string(), dir.display().to_string(), next)
+    let exit = if matches!(error, BackupError::Incomplete(_)) { Exit::Negative } else { Exit::Error };
+    Failure::new(error.to_string(), dir.display().to_string(), next).with_exit(exit)
 }
 
 /// Runs `work` with a progress bar.
@@ -89,7 +92,9 @@ impl<B: Backend> Session<'_, B> {
             DataCommand::Backups { dir, verify, retention, key } => {
                 Some(self.backups(dir, key, *verify, *retention))
             }
-            DataCommand::Recover { dirs, backup, key } => Some(self.recover(dirs, backup, key)),
+            DataCommand::Recover { dirs, backup, accept_loss, key } => {
+                Some(self.recover(dirs, backup, key, *accept_loss))
+            }
             DataCommand::Promote => Some(self.promote(&crate::store::db::locate(workdir))),
             _ => None,
         }
@@ -108,10 +113,12 @@ impl<B: Backend> Session<'_, B> {
             DataCommand::Restore { dir: None, .. } => {
                 self.abandon_restore(&declare(Purpose::AbandonRestore)?)
             }
-            DataCommand::Restore { dir: Some(dir), number, at, key, .. } => {
-                self.restore(&declare(Purpose::Restore)?, dir, key, *number, *at)
+            DataCommand::Restore { dir: Some(dir), number, at, accept_loss, key, .. } => {
+                self.restore(&declare(Purpose::Restore)?, dir, key, *number, *at, *accept_loss)
             }
-            DataCommand::Recover { dirs, backup, key } => self.recover(dirs, backup, key),
+            DataCommand::Recover { dirs, backup, accept_loss, key } => {
+                self.recover(dirs, backup, key, *accept_loss)
+            }
             DataCommand::Changes(args) => self.changes(&declare(Purpose::Feed)?, args),
             DataCommand::Export { dir, region, at, range } => {
                 self.export_range(&declare(Purpose::Export)?, dir, *region, *at, range)

@@ -15,11 +15,17 @@ use crate::records::push_hex;
 use crate::session::Session;
 use crate::store::db::{is_internal_value, key_text, open_survivors, range_text};
 use crate::store::location::is_url;
-use crate::store::{Backend, Failure, Result};
+use crate::store::{Backend, Exit, Failure, Result};
 
 impl<B: Backend> Session<'_, B> {
-    pub(super) fn recover(&mut self, dirs: &[PathBuf], out: &str, key: &KeyArgs) -> Result<()> {
-        let place = BackupTarget::open(out, key)?;
+    pub(super) fn recover(
+        &mut self,
+        dirs: &[PathBuf],
+        out: &str,
+        key: &KeyArgs,
+        accepts_loss: bool,
+    ) -> Result<()> {
+        let place = BackupTarget::open(out, key)?.accepting_loss(accepts_loss);
         if let Some(dir) = dirs.iter().find(|dir| !is_url(out.as_ref()) && is_inside(out.as_ref(), dir)) {
             let what = format!("the backup would be inside {}, which must stay unchanged", dir.display());
             return Err(Failure::new(what, out, "use another directory"));
@@ -27,7 +33,15 @@ impl<B: Backend> Session<'_, B> {
         let survivors = open_survivors(dirs)?;
         let recovery = counted("rows", |progress| place.backups.recover(&survivors, progress));
         let recovery = recovery.map_err(|error| place.fail(&error))?;
-        self.done(text_report(&recovery, out), json_report(&recovery))
+        let is_unaccepted = recovery.losses.is_known() && !accepts_loss;
+        self.done(text_report(&recovery, out, is_unaccepted), json_report(&recovery))?;
+        if is_unaccepted {
+            let next = "read the report; nokv cluster restore takes this backup only with --accept-loss";
+            return Err(
+                Failure::new("the backup is written, but it lacks data", out, next).with_exit(Exit::Negative)
+            );
+        }
+        Ok(())
     }
 }
 
@@ -38,7 +52,7 @@ fn is_inside(path: &Path, dir: &Path) -> bool {
     existing.zip(dir.canonicalize().ok()).is_some_and(|(path, dir)| path.starts_with(dir))
 }
 
-fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) -> String {
+fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str, is_unaccepted: bool) -> String {
     let Losses { missing, locks, locks_omitted, partial, partial_omitted, unchecked, was_restoring, .. } =
         losses;
     let ids: Vec<String> = stores.iter().map(u64::to_string).collect();
@@ -53,6 +67,14 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
     };
 
     section("ranges without a copy", missing.iter().map(range_text).collect(), 0);
+    for (title, ranges) in [
+        ("ranges with only an outdated copy, whose voters are all lost", &losses.outdated),
+        ("ranges whose newest copy was repaired (a whole copy is preferred)", &losses.repaired),
+    ] {
+        if !ranges.is_empty() {
+            section(title, ranges.iter().map(range_text).collect(), 0);
+        }
+    }
     section(
         "locks without a surviving outcome, not in the backup",
         locks.iter().map(lock_text).collect(),
@@ -81,8 +103,9 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
         "the newest surviving log ends at about {}, and others may end earlier: later writes may be missing",
         date(backup.unix_ms())
     ));
+    let flag = if is_unaccepted { " --accept-loss" } else { "" };
     lines.push(format!(
-        "next, start an empty cluster and run: nokv cluster restore {out} --cluster HOST:PORT"
+        "next, start an empty cluster and run: nokv cluster restore {out}{flag} --cluster HOST:PORT"
     ));
     lines.join("\n")
 }
@@ -131,6 +154,8 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
     let mut report = json_of(backup);
     report["stores"] = json!(stores);
     report["missing_ranges"] = ranges(&losses.missing);
+    report["outdated_ranges"] = ranges(&losses.outdated);
+    report["repaired_ranges"] = ranges(&losses.repaired);
     report["locks"] = losses.locks.iter().map(lock_json).collect();
     report["locks_omitted"] = losses.locks_omitted.into();
     report["partial"] = losses.partial.iter().map(partial).collect();

@@ -63,7 +63,9 @@ Examples:
 
     /// Restore a backup into an empty running cluster
     ///
-    /// The cluster may have any number of nodes. If the command is interrupted, run it again.
+    /// Restores all that is stored: the newest backup, and the changes that `backup --follow` stored after
+    /// it. The cluster may have any number of nodes, and follows no master afterwards. If the command is
+    /// interrupted, run it again.
     ///
     /// Until the restore completes, Redis clients get LOADING, /ready and `nokv cluster status` fail, and
     /// backups are refused. Afterwards, only nodes with a replica of the last region reject reads at earlier
@@ -75,16 +77,19 @@ Examples:
         /// End an unfinished restore, and serve the part of the data that it has written
         #[arg(long, conflicts_with_all = ["dir", "number", "at"])]
         abandon: bool,
-        /// Backup number, as listed by `nokv cluster backups` [default: the newest]
+        /// Backup number, as listed by `nokv cluster backups`; restores none of the later changes
         #[arg(long, value_name = "N")]
         number: Option<u64>,
-        /// Restore the state at this time, from the changes that `backup --follow` stored
+        /// Restore the state at this time, from the changes that `backup --follow` stored [default: latest]
         ///
         /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m
         /// ago", a timestamp that nokv printed, or "latest" for everything that is stored.
         #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
         #[arg(conflicts_with = "number")]
         at: Option<Moment>,
+        /// Restore a state that is known to lack data; otherwise that changes nothing and exits with 1
+        #[arg(long)]
+        accept_loss: bool,
         /// The encryption key.
         #[command(flatten)]
         key: KeyArgs,
@@ -96,7 +101,9 @@ Examples:
     /// their directories, which stay unchanged. The report lists what the backup is known to lack. Then
     /// restore the backup into a new cluster.
     ///
-    /// With --json, the lists are missing_ranges, locks, partial, unchecked_ranges and
+    /// After a known loss, the backup is written, the exit code is 1, and the restore needs --accept-loss.
+    ///
+    /// With --json, the lists are missing_ranges, outdated_ranges, repaired_ranges, locks, partial, unchecked_ranges and
     /// unchecked_transactions. Each is cut at 32 MiB; locks_omitted and partial_omitted count the rest. In
     /// locks, value is null for a delete, and committed says that another key shows a commit. was_restoring
     /// is true if a restore into the lost cluster was unfinished.
@@ -119,6 +126,9 @@ Example:
         /// Directory or s3://BUCKET/PREFIX for the backup; it must not hold another one
         #[arg(long, value_name = "OUT")]
         backup: String,
+        /// Exit with 0 even after a known loss, and let the restore take the backup
+        #[arg(long)]
+        accept_loss: bool,
         /// The encryption key.
         #[command(flatten)]
         key: KeyArgs,

@@ -40,3 +40,4 @@ mod snapshot;
 mod stream;
 
 pub(crate) use rows::check_complete;
+pub use rows::{ROLE as ROLE_ROW, is_of_role, is_partial_role};

@@ -22,9 +22,12 @@ use nokv_redis::store::txn::Txn;
 use crate::frontend::shared::GUARD;
 use crate::services::{Fence, Loader};
 
-pub(super) const ROLE: &[u8] = b"shared/master";
+/// The key of the role.
+pub const ROLE: &[u8] = b"shared/master";
 pub(super) const LEASE: &[u8] = b"writer";
 const STATUS: &[u8] = b"writer-status";
+/// The rows that exist only while the cluster follows a master.
+const OF_ROLE: [&[u8]; 4] = [ROLE, LEASE, STATUS, SYSTEM_MASTER];
 
 /// The interval at which the writer renews its lease and others poll it.
 pub(super) const POLL_MS: u64 = 500;
@@ -57,6 +60,16 @@ impl Role {
         txn.set(Table::System, ROLE, row);
         txn.set(Table::System, GUARD, Vec::new());
     }
+}
+
+/// Whether a row makes the cluster a replica, or says how far it has followed. No copy of the data takes those.
+pub fn is_of_role(key: &[u8]) -> bool {
+    OF_ROLE.contains(&key)
+}
+
+/// Whether a value of the role's row says that a full sync is unfinished.
+pub fn is_partial_role(row: &[u8]) -> bool {
+    Role::decode(row).is_ok_and(|role| role.is_partial)
 }
 
 /// The value of the lease row. No two are equal.
@@ -117,7 +130,7 @@ pub(super) struct Rows {
 
 impl Rows {
     pub(super) fn read(txn: &mut Txn) -> Answer<Self> {
-        txn.backend().prefetch(Table::System, &[ROLE, LEASE, STATUS, SYSTEM_MASTER]);
+        txn.backend().prefetch(Table::System, &OF_ROLE);
         let mut get = |key: &[u8]| txn.get(Table::System, key).map(|row| row.map(|row| row.value));
         let damaged = || Fail::of("ERR storage: the status of the cluster's replication is damaged");
         let status = get(STATUS)?.map(|row| Status::decode(&row).ok_or_else(damaged)).transpose()?;
@@ -152,7 +165,7 @@ impl Rows {
     pub(super) fn stop(&self, txn: &mut Txn) {
         if self.role.is_some() {
             require(txn, &[ROLE, LEASE]);
-            for key in [ROLE, LEASE, STATUS, SYSTEM_MASTER] {
+            for key in OF_ROLE {
                 txn.delete(Table::System, key);
             }
         }

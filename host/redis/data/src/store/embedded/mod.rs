@@ -86,6 +86,8 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
     /// A column family could not be created. [`Error::Corrupt`] if there is Redis data without its system
     /// family.
     pub fn new(db: Db<V, I>) -> Result<Self> {
+        // The server answers `LOADING` until it has finished an interrupted load.
+        db.allow_partial();
         if db.engine().repair_losses()?.is_some() {
             if db.options().read_only {
                 return Err(Error::corrupt(

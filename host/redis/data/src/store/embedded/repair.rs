@@ -77,7 +77,9 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
     inspection.restore_format()?;
     if db.engine().repair_losses()?.is_some() {
         // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
-        db.del_cf(inspection.backend.location_of(Table::System).cf, redis::SYSTEM_MASTER)?;
+        let system = inspection.backend.location_of(Table::System).cf;
+        db.del_cf(system, redis::SYSTEM_MASTER)?;
+        db.set_cf(system, redis::SYSTEM_REPAIRED, b"")?;
     }
 
     db.sync()?;

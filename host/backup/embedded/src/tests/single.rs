@@ -1,0 +1,83 @@
+//! Who may run `nokv backup` to an address.
+
+use nokv_db::origin::Origin;
+use nokv_db::{Error, Options, Result};
+use nokv_testkit::open_db;
+use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
+
+use super::cases::{HOURLY, server};
+use super::{Server, options, restore_to};
+use crate::{Archive, take_single_base};
+
+fn back_up(server: &Server, disk: &MemFs, store: &MemFs, origin: Origin) -> Result<u64> {
+    server.clock.advance_ms(1000);
+    let db = open_db(disk.clone(), Options { clock: Some(server.clock.clone()), ..options() })?;
+    let taken = take_single_base(&Archive::new(store.clone(), "backup"), &db, origin, HOURLY, &mut |_, _| {});
+    db.close().and(taken).map(|taken| taken.unix_ms)
+}
+
+fn is_refused(result: Result<u64>) -> bool {
+    matches!(result, Err(Error::InvalidArgument(what)) if what.contains("nokv take-over"))
+}
+
+#[test]
+fn a_copy_adds_nothing_to_the_backups_of_its_original_until_it_takes_over() {
+    let server = server(HOURLY);
+    let (disk, store) = (server.disk.kill_clone(), MemFs::new());
+    back_up(&server, &disk, &store, Origin::Original).unwrap();
+    let snapshot = disk.kill_clone();
+    let at = back_up(&server, &disk, &store, Origin::Original).unwrap();
+    let restored = MemFs::new();
+    restore_to(&restored, &store, at).unwrap().unwrap();
+
+    let copies =
+        [(Origin::Copy, disk.kill_clone()), (Origin::Original, snapshot), (Origin::Restored, restored)];
+    for (origin, copy) in &copies {
+        assert!(is_refused(back_up(&server, copy, &store, *origin)), "{origin:?}");
+        back_up(&server, &copy.kill_clone(), &MemFs::new(), *origin).unwrap();
+    }
+    assert_eq!(Archive::new(store.clone(), "backup").catalog().unwrap().latest, Some(at));
+
+    back_up(&server, &copies[2].1, &store, Origin::Successor).unwrap();
+    back_up(&server, &copies[2].1, &store, Origin::Original).unwrap();
+    assert!(is_refused(back_up(&server, &disk, &store, Origin::Original)));
+}
+
+#[test]
+fn a_crash_at_any_call_leaves_the_address_to_its_database() {
+    let server = server(HOURLY);
+    let (disk, store) = (server.disk.kill_clone(), MemFs::new());
+    let images = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    disk.sync_all();
+    // The first backup draws the tenure, and the second replaces the stop.
+    for hooked in [&disk, &store] {
+        let (images, both) = (images.clone(), [disk.clone(), store.clone()]);
+        hooked.set_call_hook(Box::new(move |_, call, _| {
+            if call == "rename" || call == "sync_dir" {
+                let mut images = images.lock().unwrap();
+                let seed = images.len() as u64;
+                images.push(
+                    both.each_ref().map(|fs| fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random)),
+                );
+            }
+        }));
+    }
+    (0..2).for_each(|_| _ = back_up(&server, &disk, &store, Origin::Original).unwrap());
+    [&disk, &store].into_iter().for_each(MemFs::clear_call_hook);
+
+    let images = std::mem::take(&mut *images.lock().unwrap());
+    assert!(images.len() > 20, "{}", images.len());
+    for [disk, store] in images {
+        back_up(&server, &disk, &store, Origin::Original).unwrap();
+    }
+}
+
+#[test]
+fn a_killed_server_goes_on_at_once_after_a_single_backup() {
+    let server = server(HOURLY);
+    let (disk, store) = (server.disk.kill_clone(), server.store.inner().kill_clone());
+    back_up(&server, &disk, &store, Origin::Original).unwrap();
+    let mut server = Server::start(disk, store, server.now() + 1000, HOURLY).unwrap();
+    server.run_after(1000);
+    assert!(server.writer.is_continuous());
+}

@@ -1,0 +1,129 @@
+//! `nokv backup`: one base of a database that no server has open.
+//!
+//! It keeps the record of the address's writer as a server does, so that a copy of the database cannot add
+//! its data to the backups of the original.
+//!
+//! | step | state after a crash following this step |
+//! |---|---|
+//! | a. the database records its tenure | the address is unchanged, and whoever could take it still can |
+//! | b. the address records that tenure, without a stop | the address belongs to this database |
+//! | c. upload the base | as after b, with or without the base |
+//! | d. the database, and then the address, records a stop | earlier snapshots of the database are refused |
+
+use nokv_db::origin::Origin;
+use nokv_db::{Db, Error, Result, Vfs};
+
+use super::history::random;
+use super::holder::{Holder, Membership, host_of};
+use super::target::Target;
+use super::upload::Upload;
+use super::{Destination, Policy, Timeline, Writer, pin};
+use crate::Progress;
+use crate::format::{Archive, BaseName};
+use crate::plan::Pruned;
+
+/// The result of [`take_single_base`].
+pub struct SingleBase {
+    /// The time of the base.
+    pub unix_ms: u64,
+    /// What was stored, before encryption.
+    pub written_bytes: u64,
+    /// The result of the prune that followed.
+    pub pruned: Result<Pruned>,
+}
+
+/// Takes one base, reads back all pieces that it shares, and prunes. Afterwards the directory is an
+/// [`Origin::Original`].
+///
+/// # Errors
+/// [`Error::InvalidArgument`] if the address holds something else or belongs to another copy of the database,
+/// or if the data is partial; the I/O error `WouldBlock` if the address has a writer.
+pub fn take_single_base<D: Vfs, V: Vfs>(
+    archive: &Archive<D>,
+    db: &Db<V>,
+    origin: Origin,
+    policy: Policy,
+    progress: Progress<'_>,
+) -> Result<SingleBase> {
+    db.require_finished()?;
+    let mut membership = Membership::load(db);
+    // On an object store, taking the lock stops the present writer. So check before it, and again under it.
+    admit(archive, db, origin, &membership)?;
+    let target = Target::open(archive, db.clone(), Destination { address: archive.dir.clone(), keys: 0 })?;
+    let holder = admit(&target.archive, db, origin, &membership)?;
+    let mut writer = Writer::on(target, Timeline::default(), policy)?;
+
+    membership.tenure = holder.tenure;
+    // A tenure that the database cannot record would lock it out of its own address.
+    let has_tenure = membership.save(db);
+    let unix_ms = writer.pruning_if_full(|writer| {
+        if has_tenure {
+            writer.target.archive.set_holder(&holder)?;
+        }
+        writer.upload_base(progress)
+    })?;
+    writer.prune_now()?;
+    if has_tenure {
+        writer.target.archive.set_holder(&Holder { stop: membership.draw_stop(db), ..holder })?;
+    }
+    Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
+}
+
+/// Fails unless the database may write to the address. Returns the record that names it as the writer.
+fn admit<V: Vfs>(
+    archive: &Archive<impl Vfs>,
+    db: &Db<V>,
+    origin: Origin,
+    membership: &Membership,
+) -> Result<Holder> {
+    let database = db.engine().database_id();
+    archive.check_owner(database)?;
+    let last = archive.holder()?;
+    let is_own = origin == Origin::Original
+        && last.as_ref().is_some_and(|last| {
+            last.tenure == membership.tenure && last.stop.is_none_or(|stop| Some(stop) == membership.stop)
+        });
+    let is_free = match origin {
+        Origin::Successor => true,
+        Origin::Original => last.is_none() || !archive.has_base()?,
+        Origin::Copy | Origin::Restored => last.is_none() && !archive.has_base()?,
+    };
+    if !is_own && !is_free {
+        let host = last.map_or_else(String::new, |last| format!(", {}", last.host.escape_debug()));
+        return Err(Error::InvalidArgument(format!(
+            "this address belongs to another copy of the database{host}; choose another one, or run nokv \
+             take-over --workdir {} if this directory replaces that copy",
+            db.engine().dir()
+        )));
+    }
+
+    let databases = Holder::databases_after(last.as_ref(), database, None);
+    // Its replicas recognize their master by the ids of its last run.
+    let kept = last.filter(|_| is_own).unwrap_or_else(|| Holder { tenure: random(), ..Holder::default() });
+    Ok(Holder {
+        host: host_of(db),
+        unix_ms: db.engine().wall_ms(),
+        awaits_lock: false,
+        stop: None,
+        end_at_stop: None,
+        databases,
+        ..kept
+    })
+}
+
+impl<D: Vfs, V: Vfs> Writer<D, V> {
+    /// Uploads a base that begins a history of its own, and returns its time.
+    pub(crate) fn upload_base(&mut self, progress: Progress<'_>) -> Result<u64> {
+        let history = self.next_history();
+        let db = self.target.db.clone();
+        let pinned = pin(&db)?;
+        let unix_ms = db.engine().wall_ms();
+        let name = BaseName { history, first_changes: 0, unix_ms };
+        let mut upload = Upload::new(name, &db, pinned, self.target.archive.piece_names()?, None);
+        while upload.step(&mut self.target)? {
+            progress(upload.done_bytes(), upload.base.bytes());
+        }
+        upload.finish(&mut self.target)?;
+        Ok(unix_ms)
+    }
+}

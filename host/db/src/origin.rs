@@ -1,0 +1,314 @@
+//! Tells a directory from a copy of it. A copy has all the ids and records of its original, so it must not act
+//! on them until the operator has said that it replaces the original.
+//!
+//! ```text
+//! ORIGIN := origin LF [stamp LF machine LF address LF path]
+//! origin := "original" | "successor" | "copy" | "restored"
+//! stamp  := inode " " birth time in ns          of this file; 0 where the system has none
+//! ```
+//! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one.
+//!
+//! | the directory that the record names | this directory is |
+//! |---|---|
+//! | is another one on this machine, and still has the record | a copy, such as a mounted snapshot |
+//! | had this stamp | the same |
+//! | had this machine, path and address | the same, on a new disk or on a file system without stable inodes |
+//! | was on this machine, and is gone | the same, moved to another file system |
+//! | otherwise | a copy |
+//!
+//! A block copy on another machine cannot be told from a moved disk. A node's peers and a backup's address
+//! notice it once the original has gone on.
+//!
+//! The caller holds the directory's lock.
+
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::UNIX_EPOCH;
+
+use nokv_core::engine::backup_notes::read;
+use nokv_core::vfs::{IoErrorKind, VfsFile, join};
+use nokv_core::{Error, Result, Vfs};
+use nokv_vfs_std::StdFs;
+
+/// The name of the record in a database's directory.
+pub const FILE: &str = "ORIGIN";
+
+/// Whether a directory may act on the ids and records that it holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// They are its own.
+    Original,
+    /// The operator has said that it replaces its original, and it has not done so yet.
+    Successor,
+    /// They belong to another directory.
+    Copy,
+    /// A copy that a restore has made, and on which no server has run.
+    Restored,
+}
+
+impl Origin {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Original => "original",
+            Self::Successor => "successor",
+            Self::Copy => "copy",
+            Self::Restored => "restored",
+        }
+    }
+
+    /// Whether it must leave the ids and records to its original.
+    pub const fn is_copy(self) -> bool {
+        matches!(self, Self::Copy | Self::Restored)
+    }
+
+    /// Finds out what `dir` is, and records that. A directory without a record is an original. `address` is
+    /// that of a node, or empty.
+    ///
+    /// # Errors
+    /// The record cannot be read or written. A full disk is no error: the next call finds the same.
+    pub fn of(fs: &StdFs, dir: &str, address: &str) -> Result<Self> {
+        let bytes = read(fs, dir, FILE)?;
+        let here = Site::of(dir, FILE, address);
+        let origin = match parse(&bytes) {
+            _ if here.is_none() => Self::Original,
+            (origin, _) if origin.is_copy() => return Ok(origin),
+            (origin, site) if site == here => return Ok(origin),
+            (origin, Some(site)) if here.is_some_and(|here| site.has_become(&here, fs, &bytes)) => origin,
+            _ => Self::Copy,
+        };
+        origin
+            .record(fs, dir, address)
+            .or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })?;
+        Ok(origin)
+    }
+
+    /// Replaces the record of `dir`, durably.
+    ///
+    /// # Errors
+    /// The file cannot be written. The old record is then unchanged, or the new one complete.
+    pub fn record(self, fs: &impl Vfs, dir: &str, address: &str) -> Result<()> {
+        let temporary = format!("{FILE}.tmp");
+        let path = join(dir, &temporary);
+        let written = match fs.unlink(&path) {
+            Err(error) if error.kind != IoErrorKind::NotFound => Err(error),
+            _ => fs.create(&path),
+        }
+        .and_then(|file| {
+            // The rename keeps the stamp of the temporary file.
+            let site = if self.is_copy() { None } else { Site::of(dir, &temporary, address) };
+            let text = format!("{}\n{}", self.name(), site.map(|site| site.text()).unwrap_or_default());
+            file.write_at(text.as_bytes(), 0)?;
+            file.sync()
+        });
+        written
+            .and_then(|()| fs.rename(&path, &join(dir, FILE)))
+            .and_then(|()| fs.sync_dir(dir))
+            .map_err(|error| Error::io("write", &path, error))
+    }
+}
+
+/// Where a record was written.
+#[derive(Debug, PartialEq, Eq)]
+struct Site {
+    stamp: String,
+    machine: String,
+    address: String,
+    path: String,
+}
+
+impl Site {
+    /// The present site of the file `name` in `dir`; `None` if there is no such file.
+    fn of(dir: &str, name: &str, address: &str) -> Option<Self> {
+        let dir = Path::new(dir).canonicalize().ok()?;
+        let file = dir.join(name).metadata().ok()?;
+        let birth = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Some(Self {
+            stamp: format!("{} {}", file_id(&file).1, birth.unwrap_or_default().as_nanos()),
+            machine: machine().to_owned(),
+            address: address.to_owned(),
+            path: dir.to_string_lossy().into_owned(),
+        })
+    }
+
+    fn text(&self) -> String {
+        [&self.stamp, &self.machine, &self.address, &self.path].map(String::as_str).join("\n")
+    }
+
+    /// Whether the directory that wrote `record` at this site is now at `here`. The header has the table.
+    fn has_become(&self, here: &Self, fs: &StdFs, record: &[u8]) -> bool {
+        if self.machine != here.machine {
+            return self.stamp == here.stamp;
+        }
+        if self.path == here.path {
+            return self.stamp == here.stamp || self.address == here.address;
+        }
+
+        let old = Path::new(&self.path);
+        if read(fs, &self.path, FILE).is_ok_and(|found| found == record) {
+            // A bind mount shows one directory at two paths.
+            let id = |dir: &Path| dir.metadata().ok().map(|dir| file_id(&dir));
+            return cfg!(unix) && id(old) == id(here.path.as_ref());
+        }
+        let is_gone = matches!(old.try_exists(), Ok(false)) && old.parent().is_some_and(Path::is_dir);
+        self.stamp == here.stamp || is_gone
+    }
+}
+
+/// A damaged record counts as that of a copy.
+fn parse(bytes: &[u8]) -> (Origin, Option<Site>) {
+    let text = String::from_utf8_lossy(bytes);
+    let mut lines = text.splitn(5, '\n').map(str::to_owned);
+    let name = lines.next().unwrap_or_default();
+    let known = [Origin::Original, Origin::Successor, Origin::Restored];
+    let origin = known.into_iter().find(|origin| origin.name() == name).unwrap_or(Origin::Copy);
+    let mut site = || {
+        Some(Site {
+            stamp: lines.next()?,
+            machine: lines.next()?,
+            address: lines.next()?,
+            path: lines.next()?,
+        })
+    };
+    (origin, site())
+}
+
+pub(crate) fn is_restored(fs: &impl Vfs, dir: &str) -> Result<bool> {
+    Ok(parse(&read(fs, dir, FILE)?).0 == Origin::Restored)
+}
+
+/// Whether the record of `dir` shows a cluster's node. It answers even if the database does not open.
+pub fn is_of_node(fs: &impl Vfs, dir: &str) -> bool {
+    read(fs, dir, FILE).is_ok_and(|bytes| parse(&bytes).1.is_some_and(|site| !site.address.is_empty()))
+}
+
+/// The device and the inode.
+#[cfg(unix)]
+fn file_id(file: &std::fs::Metadata) -> (u64, u64) {
+    use std::os::unix::fs::MetadataExt;
+
+    (file.dev(), file.ino())
+}
+
+#[cfg(not(unix))]
+const fn file_id(_: &std::fs::Metadata) -> (u64, u64) {
+    (0, 0)
+}
+
+/// The name of this machine.
+pub fn machine() -> &'static str {
+    static MACHINE: OnceLock<String> = OnceLock::new();
+    MACHINE.get_or_init(|| {
+        let by_command = |_| std::process::Command::new("hostname").output().map(|output| output.stdout);
+        let name = std::fs::read("/proc/sys/kernel/hostname").or_else(by_command);
+        name.map_or_else(|_| "?".to_owned(), |name| String::from_utf8_lossy(&name).trim().to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    struct Disk(tempfile::TempDir);
+
+    impl Disk {
+        /// It has the original directory `db`.
+        fn new() -> Self {
+            let disk = Self(tempfile::tempdir().unwrap());
+            fs::create_dir(disk.path("db")).unwrap();
+            assert_eq!(disk.origin("db", "a:1"), Origin::Original);
+            disk
+        }
+
+        fn path(&self, name: &str) -> String {
+            self.0.path().join(name).to_str().unwrap().to_owned()
+        }
+
+        fn origin(&self, dir: &str, address: &str) -> Origin {
+            Origin::of(&StdFs::new(), &self.path(dir), address).unwrap()
+        }
+
+        fn copy(&self, from: &str, to: &str) {
+            fs::create_dir(self.path(to)).unwrap();
+            fs::write(self.record(to), fs::read(self.record(from)).unwrap()).unwrap();
+        }
+
+        fn record(&self, dir: &str) -> String {
+            join(&self.path(dir), FILE)
+        }
+
+        /// Makes the record of `dir` look as if another machine had written it.
+        fn change_machine(&self, dir: &str) {
+            let (origin, site) = parse(&fs::read(self.record(dir)).unwrap());
+            let site = Site { machine: "elsewhere".to_owned(), ..site.unwrap() };
+            fs::write(self.record(dir), format!("{}\n{}", origin.name(), site.text())).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_directory_stays_itself_at_a_new_address_path_and_machine() {
+        let disk = Disk::new();
+        assert_eq!(disk.origin("db", "a:2"), Origin::Original);
+        fs::rename(disk.path("db"), disk.path("moved")).unwrap();
+        fs::create_dir(disk.path("db")).unwrap();
+        assert_eq!(disk.origin("moved", "a:3"), Origin::Original);
+        disk.change_machine("moved");
+        assert_eq!(disk.origin("moved", "b:1"), Origin::Original);
+    }
+
+    #[test]
+    fn files_that_move_to_another_file_system_stay_the_original() {
+        let disk = Disk::new();
+        disk.copy("db", "moved");
+        fs::remove_dir_all(disk.path("db")).unwrap();
+        assert_eq!(disk.origin("moved", "a:2"), Origin::Original);
+    }
+
+    #[test]
+    fn other_files_at_the_same_path_are_the_original_only_at_the_same_address() {
+        for (address, expected) in [("a:1", Origin::Original), ("a:2", Origin::Copy)] {
+            let disk = Disk::new();
+            fs::rename(disk.path("db"), disk.path("old")).unwrap();
+            disk.copy("old", "db");
+            assert_eq!(disk.origin("db", address), expected);
+        }
+    }
+
+    #[test]
+    fn a_copy_stays_one_after_its_original_is_gone_until_the_operator_decides() {
+        let disk = Disk::new();
+        disk.copy("db", "copy");
+        assert_eq!(disk.origin("copy", "a:1"), Origin::Copy);
+        assert_eq!(disk.origin("db", "a:1"), Origin::Original);
+        fs::remove_dir_all(disk.path("db")).unwrap();
+        assert_eq!(disk.origin("copy", "a:1"), Origin::Copy);
+
+        Origin::Successor.record(&StdFs::new(), &disk.path("copy"), "").unwrap();
+        disk.copy("copy", "second");
+        assert_eq!(disk.origin("second", "a:1"), Origin::Copy);
+        assert_eq!(disk.origin("copy", "a:1"), Origin::Successor);
+    }
+
+    #[test]
+    fn hard_links_and_files_from_another_machine_are_copies() {
+        let disk = Disk::new();
+        fs::create_dir(disk.path("linked")).unwrap();
+        fs::hard_link(disk.record("db"), disk.record("linked")).unwrap();
+        assert_eq!(disk.origin("linked", "a:1"), Origin::Copy);
+
+        disk.change_machine("db");
+        fs::rename(disk.path("db"), disk.path("old")).unwrap();
+        disk.copy("old", "db");
+        assert_eq!(disk.origin("db", "a:1"), Origin::Copy);
+    }
+
+    #[test]
+    fn a_damaged_record_is_that_of_a_copy() {
+        for text in [&b""[..], b"original\n", b"original\n1 2\n", b"\xff\0"] {
+            let disk = Disk::new();
+            fs::write(disk.record("db"), text).unwrap();
+            assert_eq!(disk.origin("db", "a:1"), Origin::Copy, "{}", text.escape_ascii());
+        }
+    }
+}
