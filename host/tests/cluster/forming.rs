@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use crate::fixture::{Nodes, Server, Supervisor, until};
+use crate::fixture::{Nodes, Server, Supervisor, nokv, until, wait_until};
 
 const PEERS: &str = "--peer 1=@1 --peer 2=@2 --peer 3=@3";
 
@@ -91,6 +91,25 @@ fn init_needs_a_majority_of_the_nodes_that_name_each_other() {
     let refusal = nodes.run("cluster init --pd-addr @3").expect_err("there is one");
     assert!(refusal.contains("part of a cluster already"), "{refusal}");
     nodes.await_roles("@1", &[1, 2, 3], &[]);
+}
+
+#[test]
+fn status_says_why_a_minority_with_a_leader_waits_after_an_outage() {
+    let mut nodes = Nodes::new("127.0.0.247");
+    let join = "--join @1,@2,@3,@4,@5";
+    (1..=5).for_each(|id| nodes.start(id, join));
+    nodes.ok("cluster init --replicas 3 --pd-addr @1,@2,@3,@4,@5");
+    nodes.ok("set --pd-addr @1 hello world");
+    nodes.await_roles("@1", &[1, 2, 3], &[]);
+    (1..=5).for_each(|id| nodes.kill(id));
+
+    (1..=2).for_each(|id| nodes.start(id, join));
+    wait_until("the status names the clocks", || {
+        let status = nokv(&["cluster", "status", "--pd-addr", &nodes.expand("@1,@2")]);
+        String::from_utf8_lossy(&status.stdout).contains("too few clocks agree")
+    });
+    nodes.start(5, join);
+    nodes.ok("set --pd-addr @1 hello again");
 }
 
 #[test]

@@ -21,8 +21,10 @@ mod large_regions;
 mod leaders;
 mod lifetime;
 mod logs;
+mod outages;
 mod partial;
 mod range_index;
+mod removals;
 mod settings;
 mod shutdown;
 mod store_ids;
@@ -39,6 +41,14 @@ fn key(number: u64) -> Bytes {
 fn value(number: u64) -> Vec<u8> {
     let mut rng = Rng::new(number);
     (0..125).flat_map(|_| rng.next().to_le_bytes()).collect()
+}
+
+/// Runs a model for some seeds. `NOKV_MODEL_SEEDS` sets their number.
+fn for_seeds(model: fn(u64)) {
+    let count = std::env::var("NOKV_MODEL_SEEDS").map(|count| count.parse().expect("a number"));
+    for seed in 1..=count.unwrap_or_else(|_| nokv_testkit::sampled(2, 20)) {
+        assert!(std::panic::catch_unwind(|| model(seed)).is_ok(), "seed {seed}");
+    }
 }
 
 /// Lets time pass until `look` is content.

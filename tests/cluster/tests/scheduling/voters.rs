@@ -1,9 +1,9 @@
-//! A region settles on an odd number of voters as the cluster grows and shrinks.
+//! A region settles on an odd number of voters as the cluster grows and shrinks, or on two where it had three.
 
 use super::*;
 
 /// The stores of the voters and of the learners of each region.
-fn roles(world: &World) -> Vec<(Vec<u64>, Vec<u64>)> {
+pub fn roles(world: &World) -> Vec<(Vec<u64>, Vec<u64>)> {
     let leaders = world.running().flat_map(|store| store.groups().filter(|group| group.serves()));
     let roles = leaders.map(|group| {
         let stores = |ids: &[u64]| {
@@ -16,7 +16,7 @@ fn roles(world: &World) -> Vec<(Vec<u64>, Vec<u64>)> {
 }
 
 /// A cluster of the first `founders`, with six regions. The other stores have never run.
-fn cluster(founders: u64, stores: u64, replicas: u32) -> Clients {
+pub fn cluster(founders: u64, stores: u64, replicas: u32) -> Clients {
     let mut clients = Clients::new(World::empty(WorldOptions { stores, ..WorldOptions::default() }));
     let first = clients.world.stores()[..founders as usize].to_vec();
     (1..=stores).for_each(|store| clients.world.kill(store));
@@ -27,9 +27,10 @@ fn cluster(founders: u64, stores: u64, replicas: u32) -> Clients {
     clients
 }
 
-fn join(clients: &mut Clients, store: u64) {
-    let first = clients.world.stores()[..1].to_vec();
-    clients.world.start_with_hints(store, first);
+/// Starts `store` with the address of `member`.
+pub fn join(clients: &mut Clients, store: u64, member: u64) {
+    let hint = clients.world.stores().remove(member as usize - 1);
+    clients.world.start_with_hints(store, vec![hint]);
 }
 
 /// Waits until all regions have these roles, and checks that they keep them.
@@ -50,7 +51,7 @@ fn settles(clients: &mut Clients, voters: &[u64], learners: &[u64]) {
 
 /// Joins a store, and checks all the while that no region has an even number of voters.
 fn grows(clients: &mut Clients, store: u64) {
-    join(clients, store);
+    join(clients, store, 1);
     for _ in 0..3_000 {
         clients.run(5);
         assert!(
@@ -61,12 +62,12 @@ fn grows(clients: &mut Clients, store: u64) {
     }
 }
 
-fn writes(clients: &mut Clients) {
+pub fn writes(clients: &mut Clients) {
     let all = (0..5).map(|number| put(key(number), "")).collect();
     with(clients, async |cluster| cluster.write(all).await).expect("written");
 }
 
-fn set(clients: &mut Clients, store: u64, state: StoreState) {
+pub fn set(clients: &mut Clients, store: u64, state: StoreState) {
     with(clients, async move |cluster| cluster.set_store(store, state).await).expect("noted");
 }
 
@@ -133,9 +134,55 @@ fn a_lost_third_store_keeps_its_votes_until_an_operator_removes_it() {
     clients.run(90_000);
     assert!(roles(&clients.world).iter().all(|(voters, _)| *voters == [1, 2, 3]));
     set(&mut clients, 3, StoreState::Gone);
-    settles(&mut clients, &[1], &[2]);
-    join(&mut clients, 4);
+    settles(&mut clients, &[1, 2], &[]);
+    join(&mut clients, 4, 1);
     settles(&mut clients, &[1, 2, 4], &[]);
+}
+
+/// Three stores, of which the third is lost and removed.
+fn shrunk_to_two() -> Clients {
+    let mut clients = cluster(3, 4, 0);
+    clients.run(5_000);
+    clients.world.kill(3);
+    set(&mut clients, 3, StoreState::Gone);
+    settles(&mut clients, &[1, 2], &[]);
+    clients
+}
+
+#[test]
+fn neither_of_two_remaining_stores_acknowledges_a_write_alone() {
+    let mut clients = shrunk_to_two();
+    for paused in [1, 2] {
+        clients.world.pause(paused);
+        let cluster = clients.client(ClusterOptions { deadline_ms: 10_000, ..ClusterOptions::default() });
+        let written = clients.wait(60_000, async move { cluster.write(vec![put(key(0), "")]).await });
+        assert!(written.expect("an end").is_err());
+        clients.world.resume(paused);
+        writes(&mut clients);
+    }
+}
+
+#[test]
+fn neither_a_move_nor_a_drain_nor_a_full_disk_takes_the_second_vote() {
+    let mut clients = shrunk_to_two();
+    for (from, to) in [(1, 2), (2, 1)] {
+        let moved = with(&mut clients, async move |cluster| cluster.move_replica(3, from, to).await);
+        assert!(moved.expect_err("refused").to_string().contains("both nodes"));
+    }
+    set(&mut clients, 2, StoreState::Leaving);
+    settles(&mut clients, &[1, 2], &[]);
+    set(&mut clients, 2, StoreState::Good);
+    clients.world.set_disk(2, nokv_sim::Disk::Free(80));
+    settles(&mut clients, &[1, 2], &[]);
+}
+
+#[test]
+fn the_second_vote_goes_with_its_store_and_returns_with_the_next_one() {
+    let mut clients = shrunk_to_two();
+    set(&mut clients, 2, StoreState::Gone);
+    settles(&mut clients, &[1], &[]);
+    join(&mut clients, 4, 1);
+    settles(&mut clients, &[1, 4], &[]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 
 use super::control::Control;
+use super::duties::ClockWait;
 use super::{Group, Now, StoreContext, Ticket};
 use crate::data::Data;
 use crate::refusal::refused;
@@ -77,10 +78,24 @@ impl Group {
         self.serves().then_some(self.role.term())
     }
 
+    /// Begins or continues a new leader's wait for wall clocks. Returns its length so far, in milliseconds.
+    pub(crate) fn wait_for_clocks(&mut self, now: Now) -> u64 {
+        let since_ms = self.duties.clock_wait.map_or(now.mono_ms, |wait| wait.since_ms);
+        let waited_ms = now.mono_ms.saturating_sub(since_ms);
+        self.duties.clock_wait = Some(ClockWait { since_ms, waited_ms });
+        waited_ms
+    }
+
+    /// How many milliseconds this leader has waited for wall clocks; `None` if it does not wait.
+    pub(crate) fn clock_wait_ms(&self) -> Option<u64> {
+        self.duties.clock_wait.map(|wait| wait.waited_ms)
+    }
+
     /// Starts the timestamp oracle and the scheduler on a new leader of the control region. `start.unix_ms`
     /// is the cluster time.
     pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
         self.duties.control = Some(Control::new(data, start)?);
+        self.duties.clock_wait = None;
         Ok(())
     }
 

@@ -1,12 +1,14 @@
 //! Administrators' commands: split, merge, move a replica, transfer a leader. The client repeats a command
 //! until it is done, so each call takes only the next step.
 
+use std::collections::BTreeMap;
+
 use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
 use nokv_proto::internal::MERGE_NEEDS_UPGRADE;
-use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
+use nokv_proto::v1::{MoveLeader, MoveReplica, Peer, StoreInfo};
 
-use super::plan::Action;
+use super::plan::{Action, keeps_two_voters};
 use super::{OPERATOR_COOLDOWN_MS, Scheduler};
 use crate::group::control::CONTROL_BYTE;
 use crate::limits::{BOUNDARY_BYTES_MAX, REGIONS_MAX};
@@ -63,8 +65,8 @@ impl Scheduler {
         AdminStatus::Pending
     }
 
-    /// Takes the next step in moving a replica from one store to another.
-    pub fn move_replica(&mut self, wanted: MoveReplica, now_ms: u64) -> AdminStatus {
+    /// Takes the next step in moving a replica from one store to another. `stores` are those of the cluster map.
+    pub fn move_replica(&mut self, wanted: MoveReplica, stores: &[StoreInfo], now_ms: u64) -> AdminStatus {
         let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
         let on = |store: u64| status.region.peers.iter().find(|peer| peer.store == store).map(|peer| peer.id);
         let members = status.report.members.clone().unwrap_or_default();
@@ -74,6 +76,9 @@ impl Scheduler {
                 |peer: &&Peer| peer.id != id && is_voter(&peer.id) && status.report.ready.contains(&peer.id);
             status.region.peers.iter().find(can).map(|peer| peer.id)
         };
+        let views = self.views(stores, &BTreeMap::new(), now_ms);
+        let needs_both =
+            members.voters.len() == 2 && keeps_two_voters(&status.region, &views, self.replicas as usize);
 
         let action = match (on(wanted.from_store), on(wanted.to_store)) {
             _ if wanted.from_store == wanted.to_store => {
@@ -82,6 +87,9 @@ impl Scheduler {
             _ if !members.voters_outgoing.is_empty() => return AdminStatus::Pending,
             (None, Some(to)) if is_voter(&to) => return AdminStatus::Done,
             (None, _) => return AdminStatus::Invalid("the region has no replica on that node"),
+            (Some(_), Some(to)) if needs_both && is_voter(&to) => {
+                return AdminStatus::Invalid("both nodes already have a replica");
+            }
             (Some(_), None) if !members.learners.is_empty() => return AdminStatus::Pending,
             (Some(_), None) if !self.stores.contains_key(&wanted.to_store) => {
                 return AdminStatus::Invalid("the target node is unknown or has sent no heartbeat");

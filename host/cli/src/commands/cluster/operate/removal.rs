@@ -1,15 +1,27 @@
-//! The check that keeps `nokv cluster remove` from giving up a working node whose replicas are needed.
+//! The check that keeps `nokv cluster remove` from giving up a node whose replicas are needed.
 //!
 //! It asks the nodes themselves. Heartbeats cannot tell a working node from one that was lost a moment ago.
 
 use nokv_client::StoreState;
-use nokv_node::internal::survey::{RegionView, StoreView, Survey};
+use nokv_node::internal::survey::{RegionView, ReplicaView, StoreView, Survey};
 use nokv_raftstore::group::control;
 
 use crate::store::{Failure, Result};
 
 fn is_working(store: &StoreView) -> bool {
     store.is_up() && !store.is_stopping && store.state != StoreState::Gone
+}
+
+fn may_hold(store: &StoreView, view: &RegionView) -> bool {
+    !store.info.no_data || view.region.id == control::REGION
+}
+
+/// Whether the region would go from several voters to one, because all other nodes but one are given up.
+fn leaves_one_voter(survey: &Survey, view: &RegionView, id: u64) -> bool {
+    let votes = view.replica_on(id).is_some_and(ReplicaView::is_voter);
+    let remains =
+        |store: &&StoreView| store.id() != id && store.state != StoreState::Gone && may_hold(store, view);
+    votes && view.voters() > 1 && survey.replicas != 1 && survey.stores.iter().filter(remains).count() < 2
 }
 
 /// Whether the region would be left with fewer working replicas than it should have, now or for good.
@@ -22,16 +34,27 @@ fn needs(survey: &Survey, view: &RegionView, id: u64) -> bool {
     }
 
     let can_hold = |store: &&StoreView| {
-        let may_hold = !store.info.no_data || view.region.id == control::REGION;
-        store.id() != id && is_working(store) && store.state == StoreState::Good && may_hold
+        store.id() != id && is_working(store) && store.state == StoreState::Good && may_hold(store, view)
     };
     let others = survey.stores.iter().filter(can_hold).count() as u64;
     let is_enough = survey.replicas != 0 && others >= survey.replicas;
     !is_enough && others < view.replicas.len() as u64
 }
 
-/// Fails if node `id` works, and its removal would lower the fault tolerance of a region.
+/// Fails if the removal of node `id` needs `--force`.
 pub(super) fn check(survey: &Survey, id: u64) -> Result<()> {
+    check_working_node(survey, id)?;
+    let Some(view) = survey.regions.iter().find(|view| leaves_one_voter(survey, view, id)) else {
+        return Ok(());
+    };
+    let what = format!("without node {id}, a single voter would be left, and each write on one disk");
+    let next = "first add a node with nokv serve --join, or undo a removal with nokv cluster add. --force \
+                removes it anyway";
+    Err(Failure::new(what, view.name(), next))
+}
+
+/// Fails if node `id` works, and its removal would lower the fault tolerance of a region.
+fn check_working_node(survey: &Survey, id: u64) -> Result<()> {
     if !survey.store(id).is_some_and(is_working) {
         return Ok(());
     }
@@ -52,7 +75,7 @@ pub(super) fn check(survey: &Survey, id: u64) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use nokv_node::internal::survey::{ReplicaView, Totals};
+    use nokv_node::internal::survey::Totals;
 
     use super::*;
 
@@ -88,6 +111,15 @@ mod tests {
         ] {
             let is_ok = check(&survey(stores, lost), id).is_ok();
             assert_eq!(is_ok, is_allowed, "node {id} of {stores}, with node {lost} lost");
+        }
+    }
+
+    #[test]
+    fn remove_refuses_a_lost_node_if_one_voter_would_be_left() {
+        for (stores, replicas, is_allowed) in [(3, 3, false), (4, 3, true), (3, 1, true)] {
+            let mut survey = Survey { replicas, ..survey(stores, 2) };
+            survey.stores[2].state = StoreState::Gone;
+            assert_eq!(check(&survey, 2).is_ok(), is_allowed, "{stores} nodes, {replicas} replicas");
         }
     }
 }

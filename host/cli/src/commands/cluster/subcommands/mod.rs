@@ -137,11 +137,12 @@ Example:
     /// Declare a node permanently lost, and re-replicate its regions on other nodes
     ///
     /// The scheduler does this automatically once the node has been down for `replace-after`. For a node that
-    /// still works, use `nokv cluster drain`. If no other node can take the replicas, the regions continue
-    /// with the next lower odd number of voters.
+    /// still works, use `nokv cluster drain`. If no other node can take the replicas, five voters become
+    /// three, and three become two, which must both run until you add a node.
     ///
     /// Refuses a node that answers, if no other node can take its replicas, or if one of its regions has
-    /// another voter that is down. `nokv cluster add` undoes a removal.
+    /// another voter that is down. Refuses any node whose removal would leave a single voter. `nokv cluster
+    /// add` undoes a removal.
     Remove(RemoveArgs),
 
     /// Return a drained or removed node to service
@@ -221,9 +222,8 @@ pub struct StatusArgs {
 pub struct InitArgs {
     /// Replicas per region: 1, 3 or 5 [default: 3; 5 with five or more nodes]
     ///
-    /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always
-    /// odd: a second or fourth replica stays a learner until another node joins. `nokv cluster set replicas`
-    /// changes the count later.
+    /// A cluster with fewer nodes adds the missing replicas as nodes join. While it grows, a second or fourth
+    /// replica stays a learner until another node joins. `nokv cluster set replicas` changes the count later.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u32>,
 
@@ -331,7 +331,7 @@ pub struct RemoveArgs {
     #[command(flatten)]
     pub leave: LeaveArgs,
 
-    /// Remove a node that still works, even if that lowers the fault tolerance
+    /// Remove the node even if it still works, or a single voter is left
     #[arg(long)]
     pub force: bool,
 }

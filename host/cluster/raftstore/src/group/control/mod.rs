@@ -351,7 +351,9 @@ impl Control {
             }
             Command::Merge(merge) => self.scheduler.merge(merge.region, now_ms),
             Command::SplitAt(split) => self.scheduler.split_at(&split.key, now_ms),
-            Command::MoveReplica(wanted) => self.scheduler.move_replica(*wanted, now_ms),
+            Command::MoveReplica(wanted) => {
+                self.scheduler.move_replica(*wanted, &map::stores(ctx.data)?, now_ms)
+            }
             Command::MoveLeader(wanted) => self.scheduler.move_leader(*wanted, now_ms),
             _ => return Ok(None),
         };

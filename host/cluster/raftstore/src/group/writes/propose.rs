@@ -9,7 +9,6 @@ use nokv_proto::v1::{self, RaftMessage};
 
 use super::proposals::Barrier;
 use crate::group::control;
-use crate::group::control::Control;
 use crate::group::gc::GcState;
 use crate::group::raft::{AfterPersist, LogProgress, Work};
 use crate::group::reads::confirm::ReadIndexBy;
@@ -66,7 +65,7 @@ impl Group {
         self.raft.has_work()
             || self.is_transfer_due()
             || self.reads.is_due()
-            || controls && self.duties.control.as_ref().is_none_or(Control::has_waiters)
+            || controls && self.duties.has_work()
     }
 
     /// The log index that the next proposed Raft entry will get.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | a membership change is in progress | none |
 //! | a learner's store is gone or leaving | remove the learner |
-//! | too few voters, and caught-up learners make the next odd number | promote them in one change |
+//! | too few voters, and caught-up learners make the next odd number, or the wanted two | promote them in one change |
 //! | a caught-up learner is there to replace a voter | promote it and remove the worst voter in one change |
 //! | the leader is on a leaving store, or is the worst voter | transfer leadership |
 //! | too large or too busy | split |
@@ -32,6 +32,7 @@ mod balance;
 mod voters;
 
 pub use self::balance::leader_share;
+pub use self::voters::keeps_two_voters;
 
 /// The scheduler's view of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]

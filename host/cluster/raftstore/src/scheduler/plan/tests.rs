@@ -209,6 +209,37 @@ fn only_an_operator_takes_a_vote_without_a_replacement() {
 }
 
 #[test]
+fn a_cluster_that_has_shrunk_to_two_stores_keeps_two_voters() {
+    for state in [StoreState::Gone, StoreState::Leaving] {
+        let mut all = stores(&[1, 1, 1]);
+        all.entry(3).and_modify(|store| store.state = state);
+        assert_eq!(Case::new(&[1, 2], &[]).plan(&all), None);
+        assert_eq!(Case::new(&[2, 1], &[]).plan(&all), None);
+        assert_eq!(Case::new(&[1], &[2]).plan(&all), Some(Action::Members(vec![22], Vec::new())));
+        assert_eq!(Case::new(&[1], &[]).plan(&all), Some(Action::Add(2)));
+        assert_eq!(Case::new(&[1], &[]).plan_for(&all, 1), None);
+    }
+}
+
+#[test]
+fn the_second_voter_goes_only_by_a_removal_that_leaves_one_store() {
+    let (mut all, two) = (stores(&[1, 1, 1]), Case::new(&[1, 2], &[]));
+    all.entry(3).and_modify(|store| store.state = StoreState::Gone);
+    for state in [StoreState::Leaving, StoreState::Gone] {
+        all.entry(2).and_modify(|store| store.state = state);
+        assert_eq!(two.plan(&all), None);
+    }
+    all.entry(2).and_modify(|store| store.is_removed = true);
+    assert_eq!(two.plan(&all), Some(Action::Members(Vec::new(), vec![12])));
+
+    all.entry(3).and_modify(|store| store.state = StoreState::Good);
+    assert_eq!(two.plan(&all), Some(Action::Add(3)));
+    assert_eq!(Case::new(&[1, 2], &[3]).plan(&all), Some(Action::Members(vec![23], vec![12])));
+    all.entry(3).and_modify(|store| store.available_bytes = 0);
+    assert_eq!(two.plan(&all), None, "the third store may get space");
+}
+
+#[test]
 fn a_lower_replication_factor_removes_voters_in_pairs_and_keeps_the_zones() {
     let removes = |ids: [u64; 2]| Some(Action::Members(Vec::new(), ids.to_vec()));
     let (mut all, mut five) = (stores(&[1; 5]), Case::new(&[1, 2, 3, 4, 5], &[]));

@@ -3,15 +3,24 @@
 //! 1. In steady state the number of voters is odd. An even number tolerates no more failures than one fewer,
 //!    and has one more store that can fail. So learners are promoted in pairs, and a second or fourth replica
 //!    stays a learner. When the replication factor is lowered, voters are removed in pairs too.
-//! 2. If regions have one voter and one learner, all those voters are on the same store. Otherwise the
+//! 2. The exception is a cluster that has shrunk to two stores: it [keeps two voters](keeps_two_voters),
+//!    because a single one would acknowledge writes that only one disk has.
+//! 3. If regions have one voter and one learner, all those voters are on the same store. Otherwise the
 //!    cluster would need both stores.
-//! 3. A voter on a failed store is never removed without a replacement, because the store may return. Only an
+//! 4. A voter on a failed store is never removed without a replacement, because the store may return. Only an
 //!    administrator's removal of the store does that.
 
-use nokv_proto::v1::{Peer, Sickness as DiskHealth, StoreState};
+use nokv_proto::v1::{Peer, Region, StoreState};
 
-use super::{Action, RegionView, Stores, odd, space_needed, transferee, worst};
+use super::{Action, RegionView, Stores, odd, transferee, worst};
 use crate::group::control;
+
+/// Whether the region needs two voters where it cannot have three. That holds once the cluster has had three
+/// stores for it, whatever has become of them. Before, its first store must not depend on the second.
+pub fn keeps_two_voters(region: &Region, stores: &Stores, replicas: usize) -> bool {
+    let is_control = region.id == control::REGION;
+    replicas > 1 && stores.values().filter(|store| is_control || !store.no_data).nth(2).is_some()
+}
 
 /// A region's current voters and learners, and its target replica count.
 pub(super) struct Roles<'a> {
@@ -23,6 +32,7 @@ pub(super) struct Roles<'a> {
     /// The replication factor, and the number of replicas that the stores in service can hold.
     replicas: usize,
     copies: usize,
+    keeps_two: bool,
 }
 
 impl<'a> Roles<'a> {
@@ -35,7 +45,9 @@ impl<'a> Roles<'a> {
         replicas: usize,
     ) -> Self {
         let good = stores.values().filter(|store| store.may_hold(view.region)).take(replicas).count();
-        Self { view, stores, voters, learners, leader, replicas, copies: replicas.min(good).max(1) }
+        let copies = replicas.min(good).max(1);
+        let keeps_two = keeps_two_voters(view.region, stores, replicas);
+        Self { view, stores, voters, learners, leader, replicas, copies, keeps_two }
     }
 
     fn is_good(&self, peer: &Peer) -> bool {
@@ -46,15 +58,21 @@ impl<'a> Roles<'a> {
         self.view.ready.contains(&peer.id)
     }
 
-    /// The store that should hold the only voter, if the region is to have one voter and one learner.
-    fn primary(&self) -> Option<u64> {
-        if self.copies == 2 { self.view.primary } else { None }
+    /// The number of voters that the stores in service allow.
+    const fn wanted(&self) -> usize {
+        if self.keeps_two && self.copies == 2 { 2 } else { odd(self.copies) }
     }
 
-    /// How many learners to promote to reach the next odd number of voters. `None` if the region should have
-    /// no more voters.
+    /// The store that should hold the only voter, if the region is to have one voter and one learner.
+    const fn primary(&self) -> Option<u64> {
+        if self.copies == 2 && !self.keeps_two { self.view.primary } else { None }
+    }
+
+    /// How many learners to promote to reach the next odd number of voters, or the wanted two. `None` if the
+    /// region should have no more voters.
     fn step(&self) -> Option<usize> {
-        Some(1 + self.voters.len() % 2).filter(|step| self.voters.len() + step <= self.copies)
+        let count = self.voters.len();
+        (count < self.wanted()).then(|| (1 + count % 2).min(self.wanted() - count))
     }
 
     /// Whether the region has too few replicas, or a voter on a store that is leaving or gone.
@@ -106,9 +124,15 @@ impl<'a> Roles<'a> {
         let count = self.voters.len();
         let has_replacement = to.is_some() && (self.step().is_some() || self.lacks_replica() && count > 2);
         let is_removed = |peer: &Peer| self.stores.get(&peer.store).is_some_and(|store| store.is_removed);
-        let is_too_many = count > self.replicas
-            || count.is_multiple_of(2) && !has_replacement && !self.waits_for_space()
-            || count > odd(self.copies) && to.is_none() && self.voters.iter().any(is_removed);
+        let loses_voter = to.is_none() && self.voters.iter().any(is_removed);
+        let is_too_many = if count == 2 && self.keeps_two {
+            // Only a removal that leaves a single store takes the second vote.
+            loses_voter && self.copies == 1
+        } else {
+            count > self.replicas
+                || count.is_multiple_of(2) && !has_replacement
+                || count > self.wanted() && loses_voter
+        };
         if !is_too_many {
             return None;
         }
@@ -169,21 +193,5 @@ impl<'a> Roles<'a> {
             )
         };
         voters.iter().filter(|peer| peer.id != self.leader.id || may_be_leader).max_by_key(badness).copied()
-    }
-
-    /// Whether the region should keep two voters while a full disk has no space for the third, instead of
-    /// dropping to one voter. With two voters, each write still reaches two disks.
-    fn waits_for_space(&self) -> bool {
-        let is_control = self.view.region.id == control::REGION;
-        let present = || {
-            self.stores
-                .values()
-                .filter(|store| store.state != StoreState::Gone && (is_control || !store.no_data))
-        };
-        self.voters.len() == 2
-            && present().count() > 2
-            && present().any(|store| {
-                store.health >= DiskHealth::Full || store.available_bytes < space_needed(self.view.bytes)
-            })
     }
 }

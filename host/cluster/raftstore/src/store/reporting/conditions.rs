@@ -48,8 +48,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let cause = format!("disk syncs take more than {LONG_SYNC_MS} ms, which slows all commands");
             Condition::new("slow_syncs", Severity::Warning, cause, "check the disk's load and its I/O limits")
         });
+        let clocks = self.lacks_wall_clocks().then(|| {
+            let cause = "requests wait, because too few clocks agree on how long the cluster was down";
+            let action = "start the other nodes, or synchronize the clocks of those that run";
+            Condition::new("unknown_downtime", Severity::Unhealthy, cause, action)
+        });
         silent
             .chain(disk_condition("this node", self.disk_health(), self.health.is_unreadable).or(slow))
+            .chain(clocks)
             .collect()
     }
 }

@@ -9,15 +9,15 @@
 //!    subtracted. A leader change can therefore lose a few milliseconds but never gains any, so no TTL
 //!    expires early.
 //! 2. A reading from a later term replaces any estimate, even a higher one.
-//! 3. Wall clocks count only where a majority agrees. They advance cluster time only by the duration of a
-//!    full cluster outage.
+//! 3. Wall clocks advance cluster time only by the duration of a full cluster outage, and only before the TSO
+//!    resumes. `wall_clocks.rs` decides which of them count.
 //!
 //! | the new leader has | cluster time continues from |
 //! |---|---|
 //! | an estimate of the clock that wrote the last TSO window, or of a later clock | that estimate |
-//! | an estimate of an earlier clock, which may be ahead | the last TSO window |
 //! | no estimate, and neither have its voters: a full outage | the last TSO window, plus the wall time since |
-//! | a last TSO window from an older release, without a clock offset | as for a full outage |
+//! | an estimate of an earlier clock, which may be a little ahead | the same, but it stays below the estimate |
+//! | no TSO window, or one of a release without a clock offset | the wall time of the control region's voters |
 
 use std::collections::BTreeMap;
 
@@ -26,6 +26,7 @@ use nokv_proto::features::Feature;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{ClockReading, StoreState, TimeWindow};
 
+use super::wall_clocks::{SKEW_MS, WITNESS_MS, WallClocks};
 use crate::data::Data;
 use crate::group::{Now, Reply, control};
 use crate::planted::{self, Bug};
@@ -41,21 +42,9 @@ const ESTIMATE_MS: u64 = 1000;
 const SILENCE_MS: u64 = 250;
 /// A store's wall clock reading stays valid for this many milliseconds. Store heartbeats are more frequent.
 const WALL_MS: u64 = 3000;
-/// Two wall clocks agree if they differ by less than this many milliseconds.
-const SKEW_MS: u64 = 1000;
-/// After a full outage, how many milliseconds a new TSO leader waits for missing stores if no majority of
-/// wall clocks agrees.
-const WITNESS_MS: u64 = 3000;
 /// How many milliseconds a command's timestamp may exceed the store's estimate of cluster time. A bogus
 /// future timestamp would make writes wait until that time.
 const LEAD_MS: u64 = 500;
-
-/// A new leader's wait for the wall clocks of other stores.
-#[derive(Debug, Clone, Copy)]
-struct WitnessWait {
-    since_ms: u64,
-    term: u64,
-}
 
 /// A store's estimate of cluster time.
 #[derive(Debug, Default)]
@@ -66,9 +55,6 @@ pub(in crate::store) struct Clock {
     /// The monotonic time, in milliseconds, at which the last clock reading arrived directly from the TSO
     /// leader.
     source_heard_ms: u64,
-    /// The monotonic time and the term since which this store has led the control region without having
-    /// started the TSO's clock.
-    witness_wait: Option<WitnessWait>,
     /// An upper bound on the timestamps that the TSO has issued. It never decreases.
     limit: u64,
 }
@@ -123,77 +109,47 @@ impl Clock {
         }
     }
 
-    /// Starts the TSO's clock for `term` and returns its initial time; `None` while still waiting for other
-    /// stores' wall clocks.
-    fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
-        let estimate = if last.term == 0 { None } else { self.reading(mono_ms) };
-        let time_ms = match estimate {
-            _ if planted::is(Bug::NewLeadersFollowWallClocks) => wall_clocks.nearest_to(0),
-            Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
-            Some(_) => last.time_ms,
-            None => {
-                let since_ms = match self.witness_wait {
-                    Some(wait) if wait.term == term => wait.since_ms,
-                    _ => mono_ms,
-                };
-                self.witness_wait = Some(WitnessWait { since_ms, term });
-                if wall_clocks.is_disputed() && mono_ms < since_ms + WITNESS_MS {
-                    return None;
-                }
-                // If the wall clocks disagree, assume the shortest outage, so that keys expire late rather
-                // than early.
-                last.time_ms + wall_clocks.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
-            }
-        };
-        self.base = Some((ClockReading { term, time_ms, is_source: true }, mono_ms));
-        Some(time_ms)
-    }
-}
+    /// Returns the cluster time at which a new leader starts the TSO's clock; `None` if it has to wait for
+    /// wall clocks for longer than `waited_ms`.
+    fn start_time(
+        &self,
+        mono_ms: u64,
+        waited_ms: u64,
+        last: &TimeWindow,
+        wall_clocks: &WallClocks,
+    ) -> Option<u64> {
+        if planted::is(Bug::NewLeadersFollowWallClocks) {
+            return Some(wall_clocks.nearest_to(0));
+        }
+        if last.term == 0 {
+            let is_settled = !wall_clocks.is_disputed() || waited_ms >= WITNESS_MS;
+            return is_settled.then(|| wall_clocks.nearest_to(last.time_ms).max(last.time_ms));
+        }
 
-/// The wall clocks of this store and of all stores heard from recently.
-#[derive(Clone)]
-struct WallClocks {
-    by_store: BTreeMap<u64, u64>,
-    /// The number of stores that count towards the majority but whose wall clock has not been received
-    /// recently.
-    missing: usize,
-}
-
-impl WallClocks {
-    /// Returns the lowest and highest possible true time, assuming that only a minority of the stores' wall
-    /// clocks is wrong. If the number of stores is odd and all have reported their clocks, both bounds are
-    /// the median.
-    fn range(&self) -> (u64, u64) {
-        let mut sorted: Vec<u64> = self.by_store.values().copied().collect();
-        sorted.sort_unstable();
-        let majority = (sorted.len() + self.missing) / 2 + 1;
-        match sorted.len().checked_sub(majority) {
-            Some(others) => (sorted[others], sorted[majority - 1]),
-            None => (0, u64::MAX),
+        let after_outage = || Some(last.time_ms + wall_clocks.outage_ms(last.wall_ms, waited_ms)?);
+        match self.reading(mono_ms) {
+            None => after_outage(),
+            Some(estimate) if estimate.term >= last.term => Some(estimate.time_ms.max(last.time_ms)),
+            // The estimate comes from a store that was cut off. Most voters may have kept running, so wall
+            // clocks alone must not move the time.
+            Some(estimate) => match estimate.time_ms.saturating_sub(SKEW_MS) {
+                bound_ms if bound_ms <= last.time_ms => Some(last.time_ms),
+                bound_ms => Some(after_outage()?.min(bound_ms)),
+            },
         }
     }
 
-    /// Returns the time nearest to `expected_ms` such that neither a majority of the stores' wall clocks is
-    /// later nor a majority is earlier.
-    fn nearest_to(&self, expected_ms: u64) -> u64 {
-        let (lowest, highest) = self.range();
-        expected_ms.clamp(lowest, highest)
+    const fn start(&mut self, mono_ms: u64, term: u64, time_ms: u64) {
+        self.base = Some((ClockReading { term, time_ms, is_source: true }, mono_ms));
     }
+}
 
-    /// Counts the in-service stores whose wall clock this store has not received recently.
-    fn absent(&self, data: &dyn Data) -> Result<usize> {
-        let states = control::map::states(data)?;
-        let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
-        let ids = control::map::stores(data)?.into_iter().map(|store| store.id);
-        Ok(ids.filter(|id| counts(id) && !self.by_store.contains_key(id)).count())
-    }
-
-    /// Returns whether the stores' wall clocks disagree, and a store that has not reported its clock could
-    /// settle the disagreement.
-    fn is_disputed(&self) -> bool {
-        let (lowest, highest) = self.range();
-        self.missing > 0 && highest - lowest >= SKEW_MS
-    }
+/// Counts the in-service stores that are not among `wall_clocks`.
+fn absent(wall_clocks: &WallClocks, data: &dyn Data) -> Result<usize> {
+    let states = control::map::states(data)?;
+    let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
+    let ids = control::map::stores(data)?.into_iter().map(|store| store.id);
+    Ok(ids.filter(|id| counts(id) && !wall_clocks.by_store.contains_key(id)).count())
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -233,13 +189,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // A forward jump in cluster time is irreversible, so a majority of all stores' wall clocks must
             // confirm it. When a new cluster first starts its TSO, only the control region's voters can be
             // counted.
-            let missing = if last.term == 0 { wall_clocks.missing } else { wall_clocks.absent(&self.db)? };
+            let missing = if last.term == 0 { wall_clocks.missing } else { absent(&wall_clocks, &self.db)? };
             let all = WallClocks { missing, ..wall_clocks.clone() };
-            if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {
+            let waited_ms = group.wait_for_clocks(now);
+            if let Some(time_ms) = self.clock.start_time(now.mono_ms, waited_ms, &last, &all) {
+                self.clock.start(now.mono_ms, term, time_ms);
                 group.take_control(&self.db, Now { unix_ms: time_ms, ..now })?;
             }
         }
         Ok(Now { unix_ms: wall_clocks.nearest_to(group.expected_wall_ms(now).unwrap_or(now.unix_ms)), ..now })
+    }
+
+    /// Whether this store leads the control region, and has waited for wall clocks for longer than stores
+    /// that start together need.
+    pub(in crate::store) fn lacks_wall_clocks(&self) -> bool {
+        self.groups.get(&control::REGION).and_then(|group| group.clock_wait_ms()) > Some(WITNESS_MS)
     }
 
     /// Fills in each store's clock skew in a cluster overview reply.
@@ -258,26 +222,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::wall_clocks::tests::{YEAR, wall_clocks};
     use super::*;
-
-    const YEAR: u64 = 365 * 24 * 3_600_000;
-
-    fn wall_clocks(clocks: &[u64], missing: usize) -> WallClocks {
-        WallClocks { by_store: (1..).zip(clocks.iter().copied()).collect(), missing }
-    }
 
     fn reading(term: u64, time_ms: u64, is_source: bool) -> ClockReading {
         ClockReading { term, time_ms, is_source }
-    }
-
-    #[test]
-    fn only_a_majority_moves_the_wall_time() {
-        assert_eq!(wall_clocks(&[0, YEAR, 2 * YEAR], 0).nearest_to(7), YEAR);
-        for wrong in [0, 2 * YEAR] {
-            assert_eq!(wall_clocks(&[wrong, YEAR], 1).nearest_to(YEAR), YEAR);
-            assert_eq!(wall_clocks(&[wrong], 2).nearest_to(YEAR), YEAR);
-        }
-        assert_eq!(wall_clocks(&[5, 6], 1).nearest_to(YEAR), 6);
     }
 
     #[test]
@@ -309,13 +258,17 @@ mod tests {
         let start = |estimate: Option<ClockReading>, wall_clocks: WallClocks| {
             let mut clock = Clock::default();
             estimate.into_iter().for_each(|estimate| clock.on_reading(0, estimate));
-            [0, WITNESS_MS].map(|mono_ms| clock.start(mono_ms, 4, &last, &wall_clocks))
+            clock.start_time(0, 0, &last, &wall_clocks)
         };
         let later = || wall_clocks(&[YEAR + 60_000; 3], 0);
-        assert_eq!(start(Some(reading(3, 5_401, true)), later())[0], Some(5_400));
-        assert_eq!(start(Some(reading(2, 9_000, true)), later())[0], Some(5_000));
-        assert_eq!(start(None, later())[0], Some(65_000));
-        assert_eq!(start(None, wall_clocks(&[1; 3], 0))[0], Some(5_000));
-        assert_eq!(start(None, wall_clocks(&[YEAR + 60_000, 2 * YEAR], 1)), [None, Some(65_000)]);
+        assert_eq!(start(Some(reading(3, 5_401, true)), later()), Some(5_400));
+        assert_eq!(start(None, later()), Some(65_000));
+        assert_eq!(start(None, wall_clocks(&[1; 3], 0)), Some(5_000));
+        assert_eq!(start(None, wall_clocks(&[YEAR + 60_000, 2 * YEAR], 1)), None);
+
+        // The estimate of an earlier clock only bounds the outage.
+        for (estimate_ms, start_ms) in [(5_900, 5_000), (9_001, 8_000), (99_000, 65_000)] {
+            assert_eq!(start(Some(reading(2, estimate_ms, true)), later()), Some(start_ms));
+        }
     }
 }

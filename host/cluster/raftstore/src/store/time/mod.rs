@@ -2,3 +2,4 @@
 
 pub(super) mod clock;
 pub(super) mod stamps;
+mod wall_clocks;
