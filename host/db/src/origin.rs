@@ -4,7 +4,7 @@
 //! ```text
 //! ORIGIN := origin LF [stamp LF machine LF address LF path]
 //! origin := "original" | "successor" | "copy" | "restored"
-//! stamp  := inode " " birth time in ns          of this file; 0 where the system has none
+//! stamp  := inode "-" birth time in ns          of this file; 0 where the system has none
 //! ```
 //! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one.
 //!
@@ -120,10 +120,8 @@ impl Site {
     /// The present site of the file `name` in `dir`; `None` if there is no such file.
     fn of(dir: &str, name: &str, address: &str) -> Option<Self> {
         let dir = Path::new(dir).canonicalize().ok()?;
-        let file = dir.join(name).metadata().ok()?;
-        let birth = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         Some(Self {
-            stamp: format!("{} {}", file_id(&file).1, birth.unwrap_or_default().as_nanos()),
+            stamp: stamp(&dir.join(name))?,
             machine: machine().to_owned(),
             address: address.to_owned(),
             path: dir.to_string_lossy().into_owned(),
@@ -179,6 +177,13 @@ pub(crate) fn is_restored(fs: &impl Vfs, dir: &str) -> Result<bool> {
 /// Whether the record of `dir` shows a cluster's node. It answers even if the database does not open.
 pub fn is_of_node(fs: &impl Vfs, dir: &str) -> bool {
     read(fs, dir, FILE).is_ok_and(|bytes| parse(&bytes).1.is_some_and(|site| !site.address.is_empty()))
+}
+
+/// What tells a file or a directory from its copies, and stays the same when it is renamed or mounted elsewhere.
+pub fn stamp(path: &Path) -> Option<String> {
+    let file = path.metadata().ok()?;
+    let birth = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Some(format!("{}-{}", file_id(&file).1, birth.unwrap_or_default().as_nanos()))
 }
 
 /// The device and the inode.

@@ -113,6 +113,22 @@ impl World {
     }
 }
 
+#[cfg(feature = "redis")]
+impl World {
+    /// Asserts that a command for records, such as `get KEY`, fails with these words.
+    #[track_caller]
+    fn refuses_records(&self, line: &str, words: &str) {
+        let line = format!("{line} --cluster {}", self.address());
+        // On a loaded machine, the command may give up its check, and says so.
+        let output = until("a checked run", || {
+            let output = nokv(&Vec::from_iter(line.split(' ')));
+            (!String::from_utf8_lossy(&output.stderr).contains("without that check")).then_some(output)
+        });
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.code() == Some(2) && said.contains(words), "{line}: {said}");
+    }
+}
+
 /// Ends an operation in its middle, from its progress callback, once it has done a key.
 fn interrupt<T>(work: impl FnOnce(&mut dyn FnMut(u64)) -> T) {
     let work = || work(&mut |_| std::panic::resume_unwind(Box::new(())));

@@ -94,6 +94,9 @@ fn gateways_answer_loading_until_a_restore_is_finished_or_abandoned() {
             let reply = gateway.connect().ask(command);
             assert!(reply.starts_with("-LOADING"), "{command}: {reply}");
         }
+        for command in ["get key-0002", "scan", "set k v"] {
+            target.refuses_records(command, "a restore into this cluster is not finished");
+        }
         if abandons {
             assert_eq!(target.json(&["restore", "--abandon"])[0]["abandoned"], true);
         } else {

@@ -44,6 +44,7 @@ fn backups_stored_changes_and_exports_give_no_role() {
         assert_eq!(target.content(0).contains_key(&key(1)), number.is_none());
     }
 
+    source.refuses_records("set k v", "follows a master");
     export(&source.client, &Span::default(), source.path("out").as_ref(), &mut |_| {}).unwrap();
     let db = Db::open(Options::new(source.path("out"))).unwrap();
     let family = db.cf(FAMILY_SYSTEM).unwrap();
@@ -59,6 +60,7 @@ fn a_moment_in_a_full_sync_is_not_copied_and_is_restored_only_on_request() {
     source.write(vec![put(key(1), "a part")]);
     follower.catch_up().unwrap();
 
+    source.refuses_records("scan", "only a part");
     assert!(matches!(backups.take(&source.client, &mut |_| {}), Err(BackupError::Syncing)));
     let exported = export(&source.client, &Span::default(), source.path("out").as_ref(), &mut |_| {});
     assert!(matches!(exported, Err(BackupError::Syncing)));

@@ -331,6 +331,26 @@ fn the_word_of_the_operator_counts_once() {
 }
 
 #[test]
+fn a_promoted_copy_takes_over_from_a_dead_master_but_not_from_a_live_one() {
+    for (seed, is_live) in [(0, true), (1, true), (0, false), (1, false)] {
+        let mut world = World::new(seed);
+        world.processes.truncate(1);
+        world.start_as(Origin::Copy, 1, world.processes[0].disk.kill_clone());
+        world.link();
+        world.settle(2);
+        world.promote_replica();
+        if is_live {
+            world.processes.swap(0, 1);
+            world.settle(15);
+            assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+        } else {
+            world.processes.truncate(1);
+            world.settle(14);
+        }
+    }
+}
+
+#[test]
 fn a_replica_that_restarts_as_a_master_takes_over_and_its_former_master_never_does() {
     for seed in 0..2 {
         let mut world = World::new(seed);

@@ -328,6 +328,7 @@ impl<V: Vfs> Claim<V> {
         match standing.is_replica {
             true if standing.replication_ids.is_empty() => Role::EmptyReplica,
             true => Role::Replica,
+            false if standing.promotions != self.promotions && self.origin.is_copy() => Role::PromotedCopy,
             false if standing.promotions != self.promotions => Role::Promoted,
             false => Role::Master,
         }

@@ -12,7 +12,8 @@
 //! | otherwise | watches it |
 //!
 //! Silence does not show that a writer is gone: it may be restarting. So only an *heir* acts on it, a server
-//! that is known to have all the writer's data, or that the operator has named. A copy is no heir.
+//! that is known to have all the writer's data, or that the operator has named. A copy is no heir, until it
+//! has followed the writer as a replica and was promoted.
 
 /// How a server relates to the last writer of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub(super) enum Role {
     Master,
     /// A master that was a replica in this process, and has not had the address since.
     Promoted,
+    /// The same on a copied directory. It may have been detached for a test, so it displaces no live master.
+    PromotedCopy,
     Replica,
     EmptyReplica,
 }
@@ -71,16 +74,16 @@ pub(super) enum Verdict {
 
 pub(super) const fn decide(role: Role, last: LastWriter, is_heir: bool, activity: Activity) -> Verdict {
     use LastWriter::{Follower, Itself, Nobody, Partner, Stranger};
-    use Role::{EmptyReplica, Master, Promoted, Replica};
+    use Role::{EmptyReplica, Master, Promoted, PromotedCopy, Replica};
 
     match (role, last, activity) {
         (EmptyReplica, Nobody, _) => Verdict::Wait(Wait::ForData),
         (_, Nobody | Itself, _) => Verdict::Take,
-        (Promoted, Partner, _) | (Master | Promoted, Follower, _) => Verdict::Succeed,
+        (Promoted, Partner, _) | (Master | Promoted | PromotedCopy, Follower, _) => Verdict::Succeed,
         // Until it has synced, a replica cannot tell its master from a stranger.
         (Replica, Partner, _) | (EmptyReplica, Partner | Stranger, _) => Verdict::Wait(Wait::ForPromotion),
         (_, Stranger, _) => Verdict::Wait(Wait::ForAnotherAddress),
-        _ if !is_heir => Verdict::Wait(Wait::ForOperator),
+        _ if !is_heir && !matches!((role, last), (PromotedCopy, Partner)) => Verdict::Wait(Wait::ForOperator),
         (_, _, Activity::Live) => Verdict::Wait(Wait::ForOperator),
         (_, _, Activity::Quiet) => Verdict::Take,
         (_, _, Activity::Unknown) => Verdict::Wait(Wait::ForQuiet),

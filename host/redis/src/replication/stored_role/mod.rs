@@ -200,15 +200,8 @@ impl State {
     }
 }
 
-/// What tells a directory from its copies, and stays the same when it is renamed or mounted elsewhere.
 fn identity(dir: &Path) -> String {
-    let metadata = dir.metadata().ok();
-    #[cfg(unix)]
-    let inode = metadata.as_ref().map_or(0, std::os::unix::fs::MetadataExt::ino);
-    #[cfg(not(unix))]
-    let inode = 0;
-    let created = metadata.and_then(|of| of.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok());
-    format!("{inode}-{}", created.unwrap_or_default().as_nanos())
+    nokv_db::origin::stamp(dir).unwrap_or_default()
 }
 
 fn read(dir: &Path) -> Answer<Option<Record>> {

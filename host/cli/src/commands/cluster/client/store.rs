@@ -18,6 +18,7 @@ use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
+use super::partial::refuse_partial;
 use super::past::Past;
 use super::waiting::Waiting;
 use crate::args::moment::Moment;
@@ -164,7 +165,7 @@ impl Clusters {
 impl Backend for Clusters {
     type Store = ClusterStore;
 
-    fn open(&self, addresses: &Path, _: Access) -> Result<ClusterStore> {
+    fn open(&self, addresses: &Path, access: Access) -> Result<ClusterStore> {
         let addresses = addresses.display().to_string();
         let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
         let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
@@ -182,13 +183,11 @@ impl Backend for Clusters {
                 .wait(client.cluster().declare(purpose))
                 .map_err(|error| Failure::new(error.to_string(), &addresses, next_step(&error)))?;
         }
-        // A token for a part of the keys cannot read the marker.
-        if self.purpose.is_some() && nokv_backup::is_being_restored(&client) == Ok(true) {
-            return Err(Failure::new(
-                "a restore into this cluster is not finished",
-                addresses,
-                "run nokv cluster restore again",
-            ));
+        // A token may be for a part of the keys, and each refusal would go to the audit log. A gateway checks
+        // for itself.
+        let has_token = nokv_net::Credentials::of_process().files().token.is_some();
+        if !self.is_server && (self.purpose.is_some() || !has_token) {
+            refuse_partial(&client, &addresses, access)?;
         }
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
