@@ -95,7 +95,7 @@ pub use reads::snapshots::Snapshot;
 pub use reads::versions::Versions;
 pub use reads::{Entries, InternalScan, prefix_end};
 #[doc(hidden)]
-pub use repair::REPAIRED_FILE;
+pub use repair::{REPAIRED_FILE, create_marker};
 pub use repair::{RepairPlan, RepairStep, apply_repair, plan_repair};
 pub(crate) use space::RESERVE_FILE;
 pub use stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons};

@@ -4,7 +4,8 @@ use super::counters::PREFIX;
 use super::{
     COLLECTION_PREFIX_BYTES, FAMILY_ELEMENTS, FAMILY_EXPIRIES, FAMILY_KEYS, FAMILY_SCORES, FAMILY_SYSTEM,
     SPACES, SYSTEM_BUILDING, SYSTEM_CHUNKS, SYSTEM_COUNTS, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_LOCAL_WRITES,
-    SYSTEM_MASTER, SYSTEM_NEXT, SYSTEM_REPAIRED, SYSTEM_SIZES, SYSTEM_SPACES, SYSTEM_STALE, SYSTEM_STARTED,
+    SYSTEM_MASTER, SYSTEM_NEXT, SYSTEM_SIZES, SYSTEM_SPACES, SYSTEM_STALE, SYSTEM_STARTED,
+    SYSTEM_UNCONFIRMED,
 };
 
 /// The families in the order of their creation, which gives them consecutive ids.
@@ -24,7 +25,7 @@ pub fn can_hold(key: &[u8]) -> [bool; 5] {
         SYSTEM_MASTER,
         SYSTEM_CHUNKS,
         SYSTEM_LOCAL_WRITES,
-        SYSTEM_REPAIRED,
+        SYSTEM_UNCONFIRMED,
     ];
     let is_system = names.contains(&key)
         || matches!(key, [PREFIX, _])

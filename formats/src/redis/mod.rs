@@ -31,7 +31,7 @@
 //! chunks := nothing            system "chunks": large strings of space 0 are split, unless a setting says otherwise
 //! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
 //!                              and the database that its stream has selected
-//! repaired := nothing          system "repaired": no replica has been given the data since a repair
+//! unconfirmed := why u8        system "unconfirmed": replicas may have better data; 0 after a repair, 1 after a restore
 //! function := bytes            system "function" + name: the text of a library of functions
 //! ```
 //! Integers within keys are big-endian, so that they sort; in values they are little-endian. A stored score
@@ -100,9 +100,9 @@ pub const SYSTEM_CHUNKS: &[u8] = b"chunks";
 pub const SYSTEM_LOCAL_WRITES: &[u8] = b"local";
 /// System entry: the position in the master's replication stream.
 pub const SYSTEM_MASTER: &[u8] = b"master";
-/// System entry: a repair may have lost writes that replicas still have. The value is empty.
+/// System entry: after a repair or a restore, replicas may have writes that the database lacks.
 #[doc(hidden)]
-pub const SYSTEM_REPAIRED: &[u8] = b"repaired";
+pub const SYSTEM_UNCONFIRMED: &[u8] = b"unconfirmed";
 /// System entries: libraries of functions by name.
 pub const SYSTEM_FUNCTION: &[u8] = b"function";
 

@@ -115,15 +115,19 @@ impl<'a, B: Backend> Session<'a, B> {
 
     /// Opens a database for record access. Rejects a cluster node's directory and a partly loaded RDB file.
     pub(crate) fn open_records(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
+        let store = self.open_standalone(dir, access)?;
+        match if access == Access::Serve { Ok(()) } else { store.check_loaded() } {
+            Ok(()) => Ok(store),
+            Err(failure) => store.close().and(Err(failure)),
+        }
+    }
+
+    /// Opens a database in any state. Rejects a cluster node's directory.
+    pub(crate) fn open_standalone(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
         let store = match access {
             Access::Read => self.backend.open(dir, access)?,
             _ => self.open(dir, access)?,
         };
-        if access != Access::Serve
-            && let Err(failure) = store.check_loaded()
-        {
-            return store.close().and(Err(failure));
-        }
         if store.is_cluster_node() { store.close().and(Err(db::node_failure(dir))) } else { Ok(store) }
     }
 

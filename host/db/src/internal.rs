@@ -9,7 +9,7 @@ pub use crate::options::size::{parse_size, show_size};
 pub use crate::options::toml::{code_only_setting, unknown_option};
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
-pub use crate::state::State;
+pub use crate::state::{RESTORED_FILE, State, mark_restored};
 pub use crate::stats::LatencyHistogram;
 pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, TransactionState};
 

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! ORIGIN := origin LF [stamp LF machine LF address LF path]
-//! origin := "original" | "successor" | "copy" | "restored"
+//! origin := "original" | "successor" | "copy"
 //! stamp  := inode "-" birth time in ns          of this file; 0 where the system has none
 //! ```
 //! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one.
@@ -13,7 +13,7 @@
 //! | is another one on this machine, and still has the record | a copy, such as a mounted snapshot |
 //! | had this stamp | the same |
 //! | had this machine, path and address | the same, on a new disk or on a file system without stable inodes |
-//! | was on this machine, and is gone | the same, moved to another file system |
+//! | was on this machine, and is gone, not renamed or unmounted | the same, moved to another file system |
 //! | otherwise | a copy |
 //!
 //! A block copy on another machine cannot be told from a moved disk. A node's peers and a backup's address
@@ -42,8 +42,6 @@ pub enum Origin {
     Successor,
     /// They belong to another directory.
     Copy,
-    /// A copy that a restore has made, and on which no server has run.
-    Restored,
 }
 
 impl Origin {
@@ -52,13 +50,12 @@ impl Origin {
             Self::Original => "original",
             Self::Successor => "successor",
             Self::Copy => "copy",
-            Self::Restored => "restored",
         }
     }
 
     /// Whether it must leave the ids and records to its original.
     pub const fn is_copy(self) -> bool {
-        matches!(self, Self::Copy | Self::Restored)
+        matches!(self, Self::Copy)
     }
 
     /// Finds out what `dir` is, and records that. A directory without a record is an original. `address` is
@@ -147,9 +144,23 @@ impl Site {
             let id = |dir: &Path| dir.metadata().ok().map(|dir| file_id(&dir));
             return cfg!(unix) && id(old) == id(here.path.as_ref());
         }
-        let is_gone = matches!(old.try_exists(), Ok(false)) && old.parent().is_some_and(Path::is_dir);
-        self.stamp == here.stamp || is_gone
+        self.stamp == here.stamp || is_gone(old, here.path.as_ref(), fs, record)
     }
+}
+
+/// Whether the directory that had `record` at the path `old` has ceased to exist. `new` has a copy of the record.
+fn is_gone(old: &Path, new: &Path, fs: &StdFs, record: &[u8]) -> bool {
+    /// With more neighbours, nobody looks for it, and it counts as present.
+    const NEIGHBOURS_MAX: usize = 4096;
+    let has_record = |dir: &Path| read(fs, &dir.to_string_lossy(), FILE).is_ok_and(|found| found == record);
+    let lacks_it = |parent: &Path| {
+        let entries = parent.read_dir().into_iter().flatten().take(NEIGHBOURS_MAX);
+        let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        // An empty parent may be the mount point of its disk.
+        (1..NEIGHBOURS_MAX).contains(&paths.len())
+            && !paths.iter().any(|path| path != new && has_record(path))
+    };
+    matches!(old.try_exists(), Ok(false)) && [old, new].iter().all(|dir| dir.parent().is_some_and(lacks_it))
 }
 
 /// A damaged record counts as that of a copy.
@@ -157,7 +168,7 @@ fn parse(bytes: &[u8]) -> (Origin, Option<Site>) {
     let text = String::from_utf8_lossy(bytes);
     let mut lines = text.splitn(5, '\n').map(str::to_owned);
     let name = lines.next().unwrap_or_default();
-    let known = [Origin::Original, Origin::Successor, Origin::Restored];
+    let known = [Origin::Original, Origin::Successor];
     let origin = known.into_iter().find(|origin| origin.name() == name).unwrap_or(Origin::Copy);
     let mut site = || {
         Some(Site {
@@ -168,10 +179,6 @@ fn parse(bytes: &[u8]) -> (Origin, Option<Site>) {
         })
     };
     (origin, site())
-}
-
-pub(crate) fn is_restored(fs: &impl Vfs, dir: &str) -> Result<bool> {
-    Ok(parse(&read(fs, dir, FILE)?).0 == Origin::Restored)
 }
 
 /// Whether the record of `dir` shows a cluster's node. It answers even if the database does not open.
@@ -268,6 +275,21 @@ mod tests {
         disk.copy("db", "moved");
         fs::remove_dir_all(disk.path("db")).unwrap();
         assert_eq!(disk.origin("moved", "a:2"), Origin::Original);
+    }
+
+    #[test]
+    fn a_copy_stays_one_if_its_original_is_renamed_or_unmounted() {
+        let disk = Disk::new();
+        disk.copy("db", "copy");
+        fs::rename(disk.path("db"), disk.path("real")).unwrap();
+        assert_eq!(disk.origin("copy", "a:1"), Origin::Copy);
+
+        fs::create_dir(disk.path("mount")).unwrap();
+        fs::rename(disk.path("real"), disk.path("mount/db")).unwrap();
+        assert_eq!(disk.origin("mount/db", "a:1"), Origin::Original);
+        disk.copy("mount/db", "second");
+        fs::remove_dir_all(disk.path("mount/db")).unwrap();
+        assert_eq!(disk.origin("second", "a:1"), Origin::Copy);
     }
 
     #[test]

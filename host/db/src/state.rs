@@ -5,21 +5,28 @@
 //!    the database still opens, and the server lifts the refusal with [`Db::allow_partial`].
 //! 2. No copy is made of partial data: the copy would not know what it lacks.
 
-use nokv_core::engine::{REPAIRED_FILE, ReadMode};
+use nokv_core::engine::{REPAIRED_FILE, ReadMode, backup_notes, create_marker};
 use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
 use nokv_core::formats::{KeyRef, Version};
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use crate::Db;
-use crate::origin;
+use crate::origin::Origin;
 use crate::sync::atomic::Ordering;
+
+/// An empty file, from a restore until a server has run on the database.
+pub const RESTORED_FILE: &str = "RESTORED";
+/// An empty file, while `nokv import` stores a dump.
+const IMPORTING_FILE: &str = "IMPORTING";
 
 /// What has happened to a database. If several apply, the first counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
     /// A Redis server has stored only a part of this file.
     Loading(String),
+    /// `nokv import` has stored only a part of a dump.
+    Importing,
     /// The engine's files are repaired, but the Redis keys that have lost rows are still there.
     Repairing,
     /// A repair has left out what it could not read.
@@ -41,17 +48,18 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         if let Some(file) = self.loading_file()? {
             return Ok(State::Loading(file));
         }
+        if self.has_marker(IMPORTING_FILE)? {
+            return Ok(State::Importing);
+        }
         if engine.repair_losses()?.is_some() {
             return Ok(State::Repairing);
         }
 
-        let marker = join(engine.dir(), REPAIRED_FILE);
-        match engine.fs().size(&marker) {
-            Ok(_) => return Ok(State::Repaired),
-            Err(error) if error.kind == IoErrorKind::NotFound => {}
-            Err(error) => return Err(Error::io("get size of", marker, error)),
-        }
-        Ok(if origin::is_restored(engine.fs(), engine.dir())? { State::Restored } else { State::Whole })
+        Ok(match () {
+            () if self.has_marker(REPAIRED_FILE)? => State::Repaired,
+            () if self.has_marker(RESTORED_FILE)? => State::Restored,
+            () => State::Whole,
+        })
     }
 
     /// Fails while a load or a repair is unfinished.
@@ -61,7 +69,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     #[doc(hidden)]
     pub fn require_finished(&self) -> Result<()> {
         match self.state()? {
-            State::Loading(file) => Err(half_loaded(&file)),
+            State::Loading(file) => Err(Error::InvalidArgument(format!(
+                "the Redis server has loaded only a part of {file}: run nokv redis on this directory; it loads the \
+                 file again, or says what to do"
+            ))),
+            State::Importing => Err(Error::InvalidArgument(format!(
+                "an import has stored only a part of a dump: run it again; to keep that part, delete {}",
+                join(self.engine().dir(), IMPORTING_FILE)
+            ))),
             State::Repairing => Err(Error::InvalidArgument(
                 "the repair of the Redis data is not finished: run nokv repair --apply".to_owned(),
             )),
@@ -77,9 +92,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     #[cold]
     pub fn require_loaded(&self) -> Result<()> {
         if self.inner.may_be_loading.load(Ordering::Relaxed)
-            && let Some(file) = self.loading_file()?
+            && matches!(self.state()?, State::Loading(_) | State::Importing)
         {
-            return Err(half_loaded(&file));
+            return self.require_finished();
         }
         self.allow_partial();
         Ok(())
@@ -91,6 +106,30 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.may_be_loading.store(false, Ordering::Relaxed);
     }
 
+    /// Records durably that an import of a dump begins, or that all its keys are stored.
+    ///
+    /// # Errors
+    /// A sync fails, or the marker cannot be written.
+    #[doc(hidden)]
+    pub fn set_importing(&self, is_importing: bool) -> Result<()> {
+        let (fs, dir) = (self.engine().fs(), self.engine().dir());
+        if is_importing {
+            return create_marker(fs, dir, IMPORTING_FILE);
+        }
+        // ORDER: the keys are durable before the marker goes.
+        self.sync()?;
+        backup_notes::remove(fs, dir, IMPORTING_FILE)
+    }
+
+    fn has_marker(&self, name: &str) -> Result<bool> {
+        let path = join(self.engine().dir(), name);
+        match self.engine().fs().size(&path) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind == IoErrorKind::NotFound => Ok(false),
+            Err(error) => Err(Error::io("get size of", path, error)),
+        }
+    }
+
     fn loading_file(&self) -> Result<Option<String>> {
         let Some(system) = self.cf(FAMILY_SYSTEM) else { return Ok(None) };
         let key = KeyRef::new(system, SYSTEM_LOAD);
@@ -99,9 +138,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-fn half_loaded(file: &str) -> Error {
-    Error::InvalidArgument(format!(
-        "the Redis server has loaded only a part of {file}: run nokv redis on this directory; it loads the file \
-         again, or says what to do"
-    ))
+/// Marks the database that a restore is building in `dir`.
+///
+/// # Errors
+/// A file cannot be written.
+pub fn mark_restored(fs: &impl Vfs, dir: &str) -> Result<()> {
+    Origin::Copy.record(fs, dir, "")?;
+    create_marker(fs, dir, RESTORED_FILE)
 }

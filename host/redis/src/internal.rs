@@ -7,6 +7,7 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::load_hints::is_failed_load;
+pub use crate::replication::unconfirmed::Directory;
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,

@@ -15,12 +15,12 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use nokv_core::table::TableShared;
-use nokv_db::internal::State;
+use nokv_db::internal::{RESTORED_FILE, State};
 use nokv_db::origin::Origin;
 use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
-use nokv_redis::internal::Connector;
+use nokv_redis::internal::{Connector, Directory};
 use nokv_redis::server::standing::SharedStanding;
 use nokv_redis::store::backend::Backend;
 use nokv_redis::{Bound, Config};
@@ -207,13 +207,11 @@ impl Server {
     /// Joins the sockets and the open store, and starts the backup. A gateway has no `db`.
     pub fn new(listening: Listening, db: Option<Db>, caches: Option<Arc<TableShared>>) -> Result<Self> {
         let Listening { mut listener, storage, master, backup, backup_bytes, .. } = listening;
-        if let Some(db) = &db {
-            admit_restored(db, master)?;
-        }
         let mut bound = listener.server(caches).map_err(|error| Error::new(error.to_string(), "", ""))?;
-        let backup = match (backup, &db) {
-            (Some(backup), Some(db)) => Some(backup.start(db.clone(), backup_bytes)?),
-            (None, Some(db)) => {
+        let origin = db.as_ref().map(|db| admit(db, master, &mut bound)).transpose()?;
+        let backup = match (backup, db.as_ref().zip(origin)) {
+            (Some(backup), Some((db, origin))) => Some(backup.start(db.clone(), origin, backup_bytes)?),
+            (None, Some((db, _))) => {
                 db.engine().release_unclaimed_backup().map_err(continuous::local_failure)?;
                 None
             }
@@ -269,28 +267,31 @@ impl Server {
     }
 }
 
-/// The first start on a restored database takes no role from the settings, which may be those of its original:
-/// the master's data would replace what was restored.
-fn admit_restored(db: &Db, master: Option<(String, u16)>) -> Result<()> {
-    let (fs, dir) = (db.engine().fs(), db.engine().dir());
-    let failure = |error: nokv_db::Error| Error::new(error.to_string(), dir, "run nokv check");
-    if db.state().map_err(failure)? != State::Restored {
-        return Ok(());
+/// Finds out what the database is, and tells the server. Fails if it must not be served with these settings.
+fn admit(db: &Db, master: Option<(String, u16)>, bound: &mut Bound) -> Result<Origin> {
+    let dir = db.engine().dir();
+    let failure = |error: nokv_db::Error| Error::new(error.to_string(), dir, "");
+    let mut restored_file = None;
+    match (db.state().map_err(failure)?, master) {
+        (State::Importing, _) => db.require_finished().map_err(failure)?,
+        // The settings may be those of its original.
+        (State::Restored, Some((host, port))) => {
+            return Err(Error::new(
+                "this database was just restored, and the data of its master would replace it",
+                dir,
+                format!(
+                    "start it without replicaof; to follow that master all the same, then send REPLICAOF {host} {port}"
+                ),
+            ));
+        }
+        (State::Restored, None) => restored_file = Some(Path::new(dir).join(RESTORED_FILE)),
+        // The server finishes a load or a repair itself.
+        (State::Loading(_) | State::Repairing | State::Repaired | State::Whole, _) => {}
     }
-    if let Some((host, port)) = master {
-        return Err(Error::new(
-            "this database was just restored, and the data of its master would replace it",
-            dir,
-            format!(
-                "start it without replicaof; to follow that master all the same, then send REPLICAOF {host} {port}"
-            ),
-        ));
-    }
-    match Origin::Copy.record(fs, dir, "") {
-        // A server must start on a full disk, so that keys can be deleted.
-        Err(error) if !error.is_no_space() => Err(failure(error)),
-        _ => Ok(()),
-    }
+
+    let origin = Origin::of(db.engine().fs(), dir, "").map_err(failure)?;
+    bound.declare_directory(Directory { owns_role: !origin.is_copy(), restored_file });
+    Ok(origin)
 }
 
 /// Runs `serve`, and meanwhile logs the conditions of `db`. That has its own thread, because it may wait for

@@ -154,7 +154,8 @@ fn a_restored_database_takes_no_master_from_its_first_settings() {
     run(dir, "restore bk --workdir new").unwrap();
     let master = nokv_testkit::reserve_address().port();
     let as_replica = format!("--workdir new --replicaof 127.0.0.1 {master}");
-    for _ in 0..2 {
+    for before in ["check", "take-over"] {
+        run(dir, &format!("{before} --workdir new")).unwrap();
         let refusal = run(dir, &format!("redis --addr 127.0.0.1:0 {as_replica}")).unwrap_err();
         assert!(refusal.contains(&format!("REPLICAOF 127.0.0.1 {master}")), "{refusal}");
     }
@@ -162,6 +163,53 @@ fn a_restored_database_takes_no_master_from_its_first_settings() {
     shut_down(serve(dir, "--workdir new"));
     let (_server, mut client) = serve(dir, &as_replica);
     assert!(client.ask("INFO replication").contains("role:slave"));
+}
+
+#[test]
+fn a_restored_master_replaces_the_data_of_a_newer_replica_only_on_request() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    store_order(dir, "db", "old");
+    run(dir, "restore bk --workdir restored").unwrap();
+    let follow = |replica: &mut Client, master: &mut Client| {
+        let info = master.ask("INFO server");
+        let port =
+            info.split("tcp_port:").nth(1).unwrap().split(|c: char| !c.is_ascii_digit()).next().unwrap();
+        assert_eq!(replica.ask(&format!("REPLICAOF 127.0.0.1 {port}")), "+OK");
+    };
+
+    let ((_master, mut master), (_replica, mut replica)) =
+        (serve(dir, "--workdir db"), serve(dir, "--workdir replica"));
+    follow(&mut replica, &mut master);
+    until(|| (replica.ask("GET order") == "old").then_some(()));
+    master.ask("SET order new");
+    until(|| (replica.ask("GET order") == "new").then_some(()));
+
+    shut_down(serve(dir, "--workdir restored"));
+    let (_restored, mut restored) = serve(dir, "--workdir restored");
+    follow(&mut replica, &mut restored);
+    until(|| replica.ask("INFO replication").contains("was restored").then_some(()));
+    assert_eq!(replica.ask("GET order"), "new");
+    assert_eq!(restored.ask("REPLICAOF NO ONE"), "+OK");
+    until(|| (replica.ask("GET order") == "old").then_some(()));
+}
+
+#[test]
+fn a_part_of_an_imported_dump_is_refused_until_an_import_finishes() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let mut server = serve(dir, "--workdir db");
+    assert_eq!(server.1.pipeline("SET order paid\nSAVE"), ["+OK", "+OK"]);
+    shut_down(server);
+    let db = nokv::Db::open(nokv::Options::new(dir.join("new"))).unwrap();
+    db.set_importing(true).and_then(|()| db.close()).unwrap();
+
+    for line in ["get order", "redis --addr 127.0.0.1:0", "checkpoint copy", "backup bk"] {
+        let refusal = run(dir, &format!("{line} --workdir new")).unwrap_err();
+        assert!(refusal.contains("only a part of a dump"), "{line}: {refusal}");
+    }
+    run(dir, "import --workdir new db/dump.rdb").unwrap();
+    assert_eq!(run(dir, "get order --workdir new").unwrap(), "paid\n");
 }
 
 #[test]

@@ -43,7 +43,7 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("manifest --workdir", INSPECTABLE, &[]),
     ("vlog --workdir", INSPECTABLE, &[]),
     ("regions --workdir", INSPECTABLE, &[]),
-    ("check --workdir", INSPECTABLE, &[]),
+    ("check --workdir", READABLE, &["finish the load first"]),
     ("compact --workdir", INSPECTABLE, &[]),
     ("checkpoint out --workdir", READABLE, &[]),
     ("repair --workdir", "database checkpoint server node loading damaged", &[]),

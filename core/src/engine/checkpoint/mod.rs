@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use nokv_formats::Seq;
 
 use crate::engine::checkpoint::pinned::{PinnedFiles, write_manifest};
-use crate::engine::{Engine, TABLE_DIR, list_or_empty, sync_parents};
+use crate::engine::{Engine, REPAIRED_FILE, TABLE_DIR, create_marker, list_or_empty, sync_parents};
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
@@ -94,6 +94,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             result?;
             left -= file.bytes;
+        }
+
+        // The copy lacks what a repair has lost.
+        let marker = self.directory.path(REPAIRED_FILE);
+        match self.fs().size(&marker) {
+            Ok(_) => {
+                created.push(join(target, REPAIRED_FILE));
+                create_marker(fs, target, REPAIRED_FILE)?;
+            }
+            Err(error) if error.kind == IoErrorKind::NotFound => {}
+            Err(error) => return Err(Error::io("get size of", marker, error)),
         }
 
         for dir in dirs.iter().rev().map(|dir| join(target, dir)).chain([target.to_string()]) {

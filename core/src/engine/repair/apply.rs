@@ -13,7 +13,7 @@ use super::log::read_log;
 use super::merge::merged_bytes;
 use super::survey::{plan_repair, repair_mark, table_path, tables_of};
 use super::values::Values;
-use super::{LogBounds, REPAIRED_FILE, RepairPlan, Work};
+use super::{LogBounds, REPAIRED_FILE, RepairPlan, Work, create_marker};
 use crate::engine::TABLE_DIR;
 use crate::engine::backup_notes::{self, NOTES_FILE, STORED_FILES_FILE};
 use crate::engine::checkpoint::copy_file;
@@ -64,7 +64,7 @@ impl<V: Vfs> Repair<'_, V> {
         let fs = self.fs;
         let dir = self.dir;
         // ORDER: the mark is durable before any entry is left out.
-        self.mark_repaired()?;
+        create_marker(fs, dir, REPAIRED_FILE)?;
 
         let mut state = work.state;
         let highest = tables_of(fs, dir)?.last().map_or(0, |(id, _)| id.0);
@@ -142,18 +142,6 @@ impl<V: Vfs> Repair<'_, V> {
             self.sync_dir(dir)?;
         }
         Ok(())
-    }
-
-    fn mark_repaired(&self) -> Result<()> {
-        let path = join(self.dir, REPAIRED_FILE);
-        let file = match self.fs.create(&path) {
-            Err(error) if error.kind == IoErrorKind::AlreadyExists => {
-                self.fs.open(&path, OpenMode::ReadWrite)
-            }
-            created => created,
-        };
-        file.at(IoOp::Create.name(), &path)?.sync().at(IoOp::Sync.name(), &path)?;
-        self.sync_dir(self.dir)
     }
 
     fn sync_dir(&self, dir: &str) -> Result<()> {

@@ -39,13 +39,29 @@ use alloc::vec::Vec;
 pub use apply::apply_repair;
 pub use survey::plan_repair;
 
+use crate::error::{IoContext, IoOp, Result};
 use crate::manifest::{CleanClose, ManifestState};
 use crate::sync::Arc;
+use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use crate::wal::Cut;
 use nokv_formats::TableMeta;
 
 /// Marks a database that may lack entries. A cluster's node must not vote or serve from it.
 pub const REPAIRED_FILE: &str = "REPAIRED";
+
+/// Creates an empty file durably, unless it exists.
+///
+/// # Errors
+/// I/O errors.
+pub fn create_marker(fs: &impl Vfs, dir: &str, name: &str) -> Result<()> {
+    let path = join(dir, name);
+    let file = match fs.create(&path) {
+        Err(error) if error.kind == IoErrorKind::AlreadyExists => fs.open(&path, OpenMode::ReadWrite),
+        created => created,
+    };
+    file.at(IoOp::Create.name(), &path)?.sync().at(IoOp::Sync.name(), &path)?;
+    if fs.capabilities().directory_sync { fs.sync_dir(dir).at(IoOp::SyncDir.name(), dir) } else { Ok(()) }
+}
 
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -34,7 +34,7 @@ pub(super) fn is_server_metadata(key: &[u8]) -> bool {
         redis::SYSTEM_SIZES,
         redis::SYSTEM_STARTED,
         redis::SYSTEM_CHUNKS,
-        redis::SYSTEM_REPAIRED,
+        redis::SYSTEM_UNCONFIRMED,
     ];
     NOTES.strip(key).is_some()
         || SYSTEM

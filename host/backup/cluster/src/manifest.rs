@@ -91,6 +91,11 @@ impl Backup {
         ClockOffset(self.clock_offset_ms).to_wall(nokv_client::unix_ms(self.timestamp))
     }
 
+    /// Whether a restore needs [`Backups::accepting_loss`].
+    pub const fn has_losses(&self) -> bool {
+        self.has_losses
+    }
+
     fn decode(bytes: &[u8], path: &str) -> nokv_db::Result<Self> {
         let damaged = |what| Error::corrupt(path, 0, what);
         let json = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();

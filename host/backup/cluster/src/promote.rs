@@ -19,6 +19,7 @@ use nokv_core::formats::cluster;
 use nokv_core::formats::current::NAME as CURRENT;
 use nokv_core::formats::shown::Shown;
 use nokv_core::vfs::{DirEntry, Vfs, join};
+use nokv_db::internal::RESTORED_FILE;
 use nokv_db::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch, origin};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Init, Request, StoreIdentity};
@@ -201,7 +202,8 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
 /// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not
 /// moved.
 fn is_of_engine(name: &str) -> bool {
-    matches!(name, "wal" | "tables" | "vlog" | REPAIRED_FILE | origin::FILE) || name.starts_with("MANIFEST-")
+    matches!(name, "wal" | "tables" | "vlog" | REPAIRED_FILE | RESTORED_FILE | origin::FILE)
+        || name.starts_with("MANIFEST-")
 }
 
 fn list(fs: &impl Vfs, dir: &str) -> nokv_db::Result<Vec<DirEntry>> {

@@ -15,7 +15,7 @@ use nokv_core::engine::{ReadMode, write_manifest};
 use nokv_core::formats::batch::{Op, Ops};
 use nokv_core::vfs::{Vfs, VfsFile, join};
 use nokv_core::write_back::WriteBack;
-use nokv_db::origin::Origin;
+use nokv_db::internal::mark_restored;
 use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
 
 use crate::Progress;
@@ -241,7 +241,7 @@ impl<D: Vfs> Archive<D> {
             db.close()?;
             drop(db);
 
-            Origin::Restored.record(fs, &staging, "")?;
+            mark_restored(fs, &staging)?;
             publish(fs, dir)?;
             Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
         })

@@ -151,7 +151,7 @@ Examples:
     ///
     /// If a key occurs more than once, the last record wins; the command reports the number of repeated keys.
     /// Exit code 0 means that all records are synced to disk. An interrupted import leaves a prefix of the
-    /// input in the database.
+    /// input in the database. After a part of a Redis dump, the database is refused until an import finishes.
     ///
     /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not
     /// part of the value.
@@ -324,7 +324,7 @@ Example:
     /// Check the database for corruption
     ///
     /// Verifies the checksums and invariants of all SSTables and of the unflushed part of the WAL. The exit
-    /// code is 1 if there is corruption. Writes nothing. Prints a note if the WAL has a torn tail that the
+    /// code is 1 if there is corruption, an unfinished load, or a repaired node. Writes nothing. Prints a note if the WAL has a torn tail that the
     /// next open will truncate.
     ///
     /// Also checks Redis data, and names the keys that disagree with their elements or expiries. With

@@ -457,11 +457,19 @@ pub trait Store {
         None
     }
 
-    /// Checks that the Redis server did not stop in the middle of loading a file.
+    /// Checks that no server or import has stopped in the middle of loading a file.
     ///
     /// # Errors
-    /// Fails if a load was interrupted. The keys are incomplete, and the server's next start replaces them.
+    /// Fails if a load was interrupted. The keys are incomplete.
     fn check_loaded(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Records that an import of a dump begins or is complete, so that nobody takes its part for the whole.
+    ///
+    /// # Errors
+    /// Fails if a server's load is unfinished, or on an I/O error.
+    fn set_importing(&self, _is_importing: bool) -> Result<()> {
         Ok(())
     }
 

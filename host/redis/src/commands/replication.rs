@@ -177,6 +177,8 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
             call.state.promote_on_request(call.keys)?;
             call.state.update_stored_role();
             call.state.warn_of_sentinels(call.client);
+        } else {
+            crate::replication::unconfirmed::confirm(call.keys)?;
         }
         return Ok(Reply::Ok);
     }

@@ -195,6 +195,9 @@ impl State {
 impl Server {
     /// Takes the next step of a failover once it is due.
     pub(crate) fn advance_failover(&mut self) {
+        if self.state.is_role_unwritten() {
+            self.state.write_stored_role();
+        }
         // A script that began before the pause has yet to commit.
         if self.is_busy() || self.state.is_committing() {
             return;

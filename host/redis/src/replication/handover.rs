@@ -9,7 +9,7 @@
 //!    refuses every request that is still on its way. This needs nothing that Redis lacks.
 //! 4. `REPLICAOF` ends a doubt by force.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::failover::Failover;
 use super::follow::{Followed, Wire};
@@ -221,7 +221,12 @@ pub(super) async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str
     if is_first {
         shared.server.borrow_mut().state.enter_phase(Phase::InDoubt);
     } else {
-        check_repeat(wire, &handover, from).await?;
+        check_repeat(shared, wire, &handover, from).await?;
+        // An abort may have arrived during that check.
+        let now = shared.server.borrow().state.handover().map(|handover| handover.phase);
+        if now != Some(handover.phase) {
+            return Err("the failover has changed meanwhile".to_owned());
+        }
     }
     let verdict = ask(wire, &handover.ids, from).await?;
     wire.timeout = timeout;
@@ -244,21 +249,48 @@ pub(super) async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str
 }
 
 /// Fails if another request could promote a target that must not take over now.
-async fn check_repeat(wire: &mut Wire, handover: &Handover, from: &str) -> Followed<()> {
+async fn check_repeat(shared: &Shared, wire: &mut Wire, handover: &Handover, from: &str) -> Followed<()> {
     let info = wire.info("replication").await?;
-    if field(&info, "role") == Some("master") {
+    let is_master = match field(&info, "role") {
+        Some(role) => role == "master",
+        // A replication user may lack `INFO`. No replica has this id, so the request promotes none.
+        None => {
+            let said = wire.call(&[b"PSYNC", new_id().as_bytes(), b"-1", b"FAILOVER"]).await?;
+            said.strip_prefix('-') == Some(IS_MASTER)
+        }
+    };
+    if is_master {
         return Ok(());
     }
     if handover.is_aborting() {
         return Err("the failover is being aborted, which the replica has yet to confirm".to_owned());
     }
 
-    let offset = field(&info, "master_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
-    let is_behind = offset.zip(from.parse::<u64>().ok()).is_some_and(|(offset, from)| offset + 1 < from);
-    if is_behind && !handover.is_forced {
+    let Some(from) = from.parse::<u64>().ok().filter(|_| !handover.is_forced) else { return Ok(()) };
+    let offset = match field(&info, "master_repl_offset").and_then(|offset| offset.parse::<u64>().ok()) {
+        Some(offset) => Some(offset),
+        None => next_acknowledgement(shared).await,
+    };
+    if offset.is_none_or(|offset| offset + 1 < from) {
         return Err("the replica has to catch up again before it takes over".to_owned());
     }
     Ok(())
+}
+
+/// The offset that the target acknowledges next on its own link. An earlier one may be from before a restart.
+async fn next_acknowledgement(shared: &Shared) -> Option<u64> {
+    const POLL: Duration = Duration::from_millis(50);
+    let since = Instant::now();
+    while since.elapsed() < REPLY_TIMEOUT {
+        tokio::time::sleep(POLL).await;
+        let state = &shared.server.borrow().state;
+        let target = state.config.replicated.master.as_ref()?;
+        let mut links = state.replicas().map(|(_, replica)| replica);
+        if let Some(link) = links.find(|link| link.is_at(target) && link.has_acked && link.heard > since) {
+            return Some(link.acked);
+        }
+    }
+    None
 }
 
 async fn ask(wire: &mut Wire, ids: &Ids, from: &str) -> Followed<Verdict> {

@@ -24,7 +24,6 @@ use crate::server::clients::client::Client;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
 use crate::server::state::State;
-use crate::store::position;
 
 /// The keepalive interval for a replica that waits for its dump.
 const DUMP_KEEPALIVE: Duration = Duration::from_secs(1);
@@ -129,7 +128,10 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     if wants_stream {
-        admit_after_repair(call)?;
+        // A Redis server that has never been part of a stream asks for offset 1.
+        let has_stream = matches!(call.args, [_, name, from, ..]
+            if parse_integer(from) > Some(1) && continued_offset(call.state, name, from).is_none());
+        super::unconfirmed::admit(call, has_stream)?;
         call.state.resync.lineage.note_replica();
     }
     if let [_, name, from, ..] = call.args
@@ -147,24 +149,6 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::None);
     }
     Ok(full_resync(&call.state.replication.id, call.state.replication.offset))
-}
-
-/// After a repair, refuses a replica that has followed a stream: it may have the writes that the repair lost,
-/// and a full sync would delete them. An empty replica shows that the operator has chosen the repaired data.
-fn admit_after_repair(call: &mut Call<'_>) -> Answer<()> {
-    let backend = call.keys.txn().backend();
-    if !position::is_repaired(&**backend)? {
-        return Ok(());
-    }
-    // A Redis server that has never been part of a stream asks for offset 1.
-    if call.args.get(2).and_then(|from| parse_integer(from)).is_some_and(|from| from > 1) {
-        // Replicas try again after this code, and fall back to `SYNC` after others.
-        return Err(Fail::of(
-            "NOMASTERLINK this master was repaired, and may lack writes that the replica has: make the replica the \
-             master, or start it with an empty directory",
-        ));
-    }
-    Ok(position::forget_repair(backend)?)
 }
 
 /// The reply to `PSYNC` that precedes a dump.

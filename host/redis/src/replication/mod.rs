@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! role      changes of the role and of the id; the stored position
+//!   unconfirmed  keeps a repaired or restored master from replacing a replica's data
 //! failover  a planned switch of the roles
 //!   handover     its request to take over, and what ends a doubt about the outcome
 //!   stored_role  the file that carries the new role over a restart
@@ -52,6 +53,7 @@ mod sentinels;
 mod spill;
 pub(crate) mod stored_role;
 pub(crate) mod temporary;
+pub(crate) mod unconfirmed;
 pub mod unsupported;
 mod wire;
 

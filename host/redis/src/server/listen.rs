@@ -34,6 +34,7 @@ use crate::fail::Fail;
 use crate::rdb::{start, unread};
 use crate::replication::stored_role::StoredRole;
 use crate::replication::temporary::remove_leftovers;
+use crate::replication::unconfirmed::Directory;
 use crate::replication::{follow, kept, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
@@ -92,6 +93,7 @@ pub struct Bound {
     host: Option<String>,
     backup: Option<Arc<std::sync::Mutex<String>>>,
     standing: Option<SharedStanding>,
+    directory: Directory,
 }
 
 /// An error that stops the server or prevents its start.
@@ -163,6 +165,12 @@ impl Bound {
         self.standing = Some(standing);
     }
 
+    /// Says what is known about the database's directory.
+    #[doc(hidden)]
+    pub fn declare_directory(&mut self, directory: Directory) {
+        self.directory = directory;
+    }
+
     /// Validates the settings. Resolves host names only once, so that the addresses checked are the addresses
     /// bound.
     fn checked(config: &Config) -> io::Result<Checked> {
@@ -222,6 +230,7 @@ impl Bound {
             host: None,
             backup: None,
             standing: None,
+            directory: Directory::default(),
         })
     }
 
@@ -310,7 +319,7 @@ impl Bound {
         let stored_role = if backend.is_shared() {
             StoredRole::default()
         } else {
-            StoredRole::recall(&mut self.config, start::is_new(&*backend)?)?
+            StoredRole::recall(&mut self.config, start::is_new(&*backend)?, self.directory.owns_role)?
         };
         let to_load = start::wanted_by(&*backend, &self.config)?;
         let mut keys = open_keyspace(&backend, &mut self.config)?;
@@ -354,6 +363,7 @@ impl Bound {
             state.resync.retention.backend = Some(backend.clone());
             state.resume_role(stored_role);
             state.recall_master(&mut keys)?;
+            self.directory.note_restore(&mut keys)?;
             kept::remove(&state.config.dir);
         }
         state.scripts.libraries.restore(backend.as_ref())?;

@@ -48,9 +48,11 @@ fn a_repaired_node_never_runs_and_a_recovery_prefers_a_whole_copy() {
     assert!(code == 1 && said.contains("replace the node") && !said.contains("nokv repair"), "{said}");
     let (code, _, said) = run(&format!("repair --apply --workdir {damaged}"));
     assert!(code == 0 && said.contains("cannot run again"), "{said}");
-    nodes.ok(&format!("take-over --workdir {damaged}"));
-    for flags in ["", " --trust-disks"] {
-        refuses(&format!("serve --workdir {damaged}{flags}"), "was repaired");
+    assert_eq!(run(&format!("check --workdir {damaged}")).0, 1);
+    refuses(&format!("take-over --workdir {damaged}"), "cannot run again");
+    nodes.ok(&format!("checkpoint {damaged}-copy --workdir {damaged}"));
+    for rest in ["", " --trust-disks", "-copy --trust-disks"] {
+        refuses(&format!("serve --workdir {damaged}{rest}"), "was repaired");
     }
     let (code, count, _) = run(&format!("scan --count --workdir {damaged}"));
     assert!(code == 1 && count.trim().parse::<usize>().expect("a count") < KEYS, "{code}: {count}");

@@ -9,7 +9,7 @@
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
 use nokv_core::write_back::WriteBack;
-use nokv_db::origin::Origin;
+use nokv_db::internal::mark_restored;
 use nokv_db::{Error, Result};
 
 use super::manifest::{File, Manifest, NAME, PIECE, PIECE_BYTES, hash, pieces, read};
@@ -103,7 +103,7 @@ pub fn download(
         })?;
     }
 
-    Origin::Restored.record(target, to, "")?;
+    mark_restored(target, to)?;
     directories.iter().map(String::as_str).chain([to]).try_for_each(|dir| sync_dir(target, dir))?;
     // ORDER: every file is durable before `CURRENT` makes them a database.
     target.rename(&new_current, &current).map_err(|e| Error::io("rename", &new_current, e))?;

@@ -169,7 +169,7 @@ impl World {
             _ => {
                 let restored = MemFs::new();
                 restore_to(&restored, &self.bucket.files, latest).unwrap().unwrap();
-                (Origin::Restored, restored)
+                (Origin::Copy, restored)
             }
         };
 

@@ -30,8 +30,7 @@ fn a_copy_adds_nothing_to_the_backups_of_its_original_until_it_takes_over() {
     let restored = MemFs::new();
     restore_to(&restored, &store, at).unwrap().unwrap();
 
-    let copies =
-        [(Origin::Copy, disk.kill_clone()), (Origin::Original, snapshot), (Origin::Restored, restored)];
+    let copies = [(Origin::Copy, disk.kill_clone()), (Origin::Original, snapshot), (Origin::Copy, restored)];
     for (origin, copy) in &copies {
         assert!(is_refused(back_up(&server, copy, &store, *origin)), "{origin:?}");
         back_up(&server, &copy.kill_clone(), &MemFs::new(), *origin).unwrap();
@@ -70,6 +69,21 @@ fn a_crash_at_any_call_leaves_the_address_to_its_database() {
     for [disk, store] in images {
         back_up(&server, &disk, &store, Origin::Original).unwrap();
     }
+}
+
+#[test]
+fn a_database_keeps_each_of_its_addresses_and_its_copy_gets_none() {
+    let server = server(HOURLY);
+    let (disk, stores) =
+        (server.disk.kill_clone(), [server.store.inner().kill_clone(), MemFs::new(), MemFs::new()]);
+    for index in [0, 1, 0, 2, 1, 2] {
+        back_up(&server, &disk, &stores[index], Origin::Original).unwrap();
+    }
+
+    let copy = disk.kill_clone();
+    back_up(&server, &copy, &MemFs::new(), Origin::Copy).unwrap();
+    assert!(stores.iter().all(|store| is_refused(back_up(&server, &copy, store, Origin::Original))));
+    Server::start(disk, stores[0].clone(), server.now() + 1000, HOURLY).unwrap();
 }
 
 #[test]

@@ -8,7 +8,7 @@ use nokv_db::origin::Origin;
 use nokv_db::{Db, Result, Vfs};
 
 use super::handover::{Handover, Side};
-use super::history::{History, random};
+use super::history::History;
 use super::holder::{End, Holder, Membership, host_of};
 use super::rule::{Activity, LastWriter, Role, Verdict, Wait, decide};
 use super::target::taken;
@@ -152,6 +152,7 @@ impl<V: Vfs> Claim<V> {
         self.check_mounted(archive)?;
         let bases = archive.checked_base_names()?;
         self.holder = archive.holder()?;
+        self.membership.turn_to(self.holder.as_ref());
         if self.holder.as_ref().is_none_or(|holder| !holder.awaits_lock) {
             self.handover.leave();
         }
@@ -516,7 +517,7 @@ impl<V: Vfs> Claim<V> {
     fn as_holder(&mut self, standing: &Standing, last: LastWriter, database: Option<u64>) -> Holder {
         if last != LastWriter::Itself || self.holder.is_none() {
             self.has_new_tenure = true;
-            self.membership.tenure = random();
+            self.membership.draw_tenure(self.origin);
             self.membership.save(&self.db);
         }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use nokv_db::origin::Origin;
 use nokv_db::{Db, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,7 @@ use crate::format::{Archive, BaseName, Format, SHARD_RUN, SHARDS, encode};
 const HOLDER_FILE: &str = "WRITER";
 const MEMBERSHIP_FILE: &str = "BACKUP-WRITER";
 const DATABASES_MAX: usize = 64;
+const TENURES_MAX: usize = 256;
 
 /// The last server, or `nokv backup`, that has taken an address. Releases up to 0.6 do not write it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,13 +53,16 @@ pub(super) struct End {
     pub stored_ms: u64,
 }
 
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Membership {
     /// As in the [`Holder`] that this database wrote last.
     pub tenure: u64,
     pub stop: Option<u64>,
     /// The database of the last writer that this one has shared a replication stream with.
     pub partner: Option<u64>,
+    /// Its tenures and stops at other addresses, the latest last.
+    #[serde(default)]
+    others: Vec<(u64, Option<u64>)>,
 }
 
 impl Holder {
@@ -81,6 +86,35 @@ impl Membership {
     /// Returns whether it has succeeded. If not, the next start may wait for the operator.
     pub fn save<V: Vfs>(&self, db: &Db<V>) -> bool {
         records::save(db, MEMBERSHIP_FILE, self)
+    }
+
+    /// Turns to the address whose record is `holder`.
+    pub fn turn_to(&mut self, holder: Option<&Holder>) {
+        let found = self.others.iter().position(|(tenure, _)| holder.is_some_and(|of| of.tenure == *tenure));
+        if let Some(index) = found {
+            let (tenure, stop) = self.others.remove(index);
+            self.set_aside();
+            self.tenure = tenure;
+            self.stop = stop;
+        }
+    }
+
+    /// Draws the tenure for an address that it takes. Unless it is an original, its earlier ones are not its
+    /// own.
+    pub fn draw_tenure(&mut self, origin: Origin) {
+        self.set_aside();
+        if origin != Origin::Original {
+            self.others.clear();
+        }
+        self.tenure = random();
+        self.stop = None;
+    }
+
+    fn set_aside(&mut self) {
+        if self.tenure != 0 {
+            self.others.push((self.tenure, self.stop));
+            self.others.drain(..self.others.len().saturating_sub(TENURES_MAX));
+        }
     }
 
     /// Draws the token of a clean stop. `None` if it cannot be kept: an unknown token shows a stale copy.

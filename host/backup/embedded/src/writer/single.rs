@@ -13,7 +13,6 @@
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Result, Vfs};
 
-use super::history::random;
 use super::holder::{Holder, Membership, host_of};
 use super::target::Target;
 use super::upload::Upload;
@@ -48,17 +47,25 @@ pub fn take_single_base<D: Vfs, V: Vfs>(
     db.require_finished()?;
     let mut membership = Membership::load(db);
     // On an object store, taking the lock stops the present writer. So check before it, and again under it.
-    admit(archive, db, origin, &membership)?;
+    admit(archive, db, origin, &mut membership.clone())?;
     let target = Target::open(archive, db.clone(), Destination { address: archive.dir.clone(), keys: 0 })?;
-    let holder = admit(&target.archive, db, origin, &membership)?;
+    let holder = admit(&target.archive, db, origin, &mut membership)?;
     let mut writer = Writer::on(target, Timeline::default(), policy)?;
 
-    membership.tenure = holder.tenure;
     // A tenure that the database cannot record would lock it out of its own address.
     let has_tenure = membership.save(db);
+    let become_original = || Origin::Original.record(db.engine().fs(), db.engine().dir(), "");
+    // ORDER: a copy may take only an address without a record, and a successor must not lose its right before
+    // it has the address.
+    if origin == Origin::Copy {
+        become_original()?;
+    }
     let unix_ms = writer.pruning_if_full(|writer| {
         if has_tenure {
             writer.target.archive.set_holder(&holder)?;
+        }
+        if origin == Origin::Successor {
+            become_original()?;
         }
         writer.upload_base(progress)
     })?;
@@ -74,11 +81,12 @@ fn admit<V: Vfs>(
     archive: &Archive<impl Vfs>,
     db: &Db<V>,
     origin: Origin,
-    membership: &Membership,
+    membership: &mut Membership,
 ) -> Result<Holder> {
     let database = db.engine().database_id();
     archive.check_owner(database)?;
     let last = archive.holder()?;
+    membership.turn_to(last.as_ref());
     let is_own = origin == Origin::Original
         && last.as_ref().is_some_and(|last| {
             last.tenure == membership.tenure && last.stop.is_none_or(|stop| Some(stop) == membership.stop)
@@ -86,7 +94,7 @@ fn admit<V: Vfs>(
     let is_free = match origin {
         Origin::Successor => true,
         Origin::Original => last.is_none() || !archive.has_base()?,
-        Origin::Copy | Origin::Restored => last.is_none() && !archive.has_base()?,
+        Origin::Copy => last.is_none() && !archive.has_base()?,
     };
     if !is_own && !is_free {
         let host = last.map_or_else(String::new, |last| format!(", {}", last.host.escape_debug()));
@@ -99,7 +107,10 @@ fn admit<V: Vfs>(
 
     let databases = Holder::databases_after(last.as_ref(), database, None);
     // Its replicas recognize their master by the ids of its last run.
-    let kept = last.filter(|_| is_own).unwrap_or_else(|| Holder { tenure: random(), ..Holder::default() });
+    let kept = last.filter(|_| is_own).unwrap_or_else(|| {
+        membership.draw_tenure(origin);
+        Holder { tenure: membership.tenure, ..Holder::default() }
+    });
     Ok(Holder {
         host: host_of(db),
         unix_ms: db.engine().wall_ms(),

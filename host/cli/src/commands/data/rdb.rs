@@ -110,8 +110,9 @@ impl<B: Backend> Session<'_, B> {
         let name = &input.name;
         let source = input.open()?;
         args.service.start_log()?;
-        let store = self.open_records(dir, Access::Create)?;
+        let store = self.open_standalone(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
+        store.set_importing(true)?;
 
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
@@ -125,6 +126,7 @@ impl<B: Backend> Session<'_, B> {
             let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
             return Err(failed(&trouble, name, &stored));
         }
+        store.set_importing(false)?;
         store.close()?;
         self.report_keys(&loaded, started.elapsed().as_secs_f64())
     }

@@ -115,14 +115,10 @@ impl<B: Backend> Session<'_, B> {
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
         let (fs, name) = (db.engine().fs(), db.engine().dir());
-        let local = |error| crate::store::db::failure(name, &error);
-        let origin = Origin::of(fs, name, "").map_err(local)?;
+        let origin = Origin::of(fs, name, "").map_err(|error| crate::store::db::failure(name, &error))?;
         let SingleBase { unix_ms: at, written_bytes: sent, pruned } =
             metered("uploaded", |progress| take_single_base(&place.archive, &db, origin, policy, progress))
                 .map_err(|error| place.fail(&error))?;
-        if origin != Origin::Original {
-            Origin::Original.record(fs, name, "").map_err(local)?;
-        }
         store.close()?;
 
         let mut text = format!("backup at {}: uploaded {}", exact_date(at), output::bytes(sent));

@@ -7,7 +7,7 @@ use nokv_db::{Db, Result};
 
 use super::failures::{NODE_DAMAGE_ADVICE, NODE_FAMILY, looks_like_node};
 use super::open_read_only;
-use crate::store::REPAIR_ADVICE;
+use crate::store::{Finding, REPAIR_ADVICE};
 
 /// False if the database does not open.
 fn has_family(dir: &str, name: &str) -> bool {
@@ -20,7 +20,12 @@ fn is_node(dir: &str) -> bool {
 
 /// The next step after `check` has found damage.
 pub(super) fn on_damage(dir: &str) -> &'static str {
-    if is_node(dir) { NODE_DAMAGE_ADVICE } else { REPAIR_ADVICE }
+    let state = || open_read_only(dir).and_then(|db| db.state());
+    match () {
+        () if is_node(dir) => NODE_DAMAGE_ADVICE,
+        () if matches!(state(), Ok(State::Loading(_) | State::Importing)) => "finish the load first",
+        () => REPAIR_ADVICE,
+    }
 }
 
 /// The note of a repair that has steps.
@@ -33,13 +38,14 @@ pub(super) fn before_repair(dir: &str) -> Option<String> {
     has_family(dir, FAMILY_SYSTEM).then(|| of_pair.to_owned())
 }
 
-/// The note of `check` on a database whose files are sound.
-pub(super) fn on_state(db: &Db) -> Result<Option<String>> {
-    Ok(match db.state()? {
-        State::Loading(_) | State::Repairing => db.require_finished().err().map(|error| error.to_string()),
-        State::Repaired if is_node(db.engine().dir()) => {
-            Some(format!("this node was repaired, and cannot run again: {NODE_DAMAGE_ADVICE}"))
-        }
-        State::Repaired | State::Restored | State::Whole => None,
-    })
+/// What `check` finds in a database whose files are sound, but that cannot be used as it is.
+pub(super) fn on_state(db: &Db) -> Result<Option<Finding>> {
+    let dir = db.engine().dir();
+    let what = match db.state()? {
+        State::Loading(_) | State::Importing => db.require_finished().err().map(|error| error.to_string()),
+        State::Repaired if is_node(dir) => Some("this node was repaired, and cannot run again".to_owned()),
+        // The check of the Redis data lists what an unfinished repair has left.
+        State::Repairing | State::Repaired | State::Restored | State::Whole => None,
+    };
+    Ok(what.map(|what| Finding { file: dir.to_owned(), offset: 0, what }))
 }

@@ -31,7 +31,9 @@ pub(crate) use nokv_server::directory::{is_database, locate};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
-use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord};
+use super::{
+    Access, Backend, CheckReport, Failure, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord,
+};
 use crate::output::progress::Progress;
 #[cfg(feature = "cluster")]
 pub(crate) use failures::{NODE_DAMAGE_ADVICE, announce};
@@ -109,6 +111,11 @@ pub(crate) fn take_over(dir: &Path) -> Result<()> {
     require_database(dir)?;
     let dir = text_of(dir)?;
     let fs = StdFs::private();
+    if failures::looks_like_node(dir)
+        && fs.size(&nokv_core::vfs::join(dir, nokv_core::engine::REPAIRED_FILE)).is_ok()
+    {
+        return Err(Failure::new("a repaired node cannot run again", dir, failures::NODE_DAMAGE_ADVICE));
+    }
     let path = nokv_core::vfs::join(dir, "LOCK");
     let _lock = fs
         .lock(&path)
@@ -204,7 +211,6 @@ impl Backend for Files {
             Err(error) => not_a_database(dir).map_or(Ok(Err(error)), Err)?,
         };
 
-        #[cfg_attr(not(feature = "redis"), expect(unused_mut, reason = "only the Redis check fills it"))]
         let mut of_redis = CheckReport { damage: Vec::new(), summary: json!({}), notes: Vec::new() };
         let report = opened.and_then(|db| {
             let total = db.stats().table_bytes();
@@ -222,7 +228,7 @@ impl Backend for Files {
             })?;
             // Damaged files would fail the reads.
             if report.problems.is_empty() {
-                notes.extend(advice::on_state(&db)?);
+                of_redis.damage.extend(advice::on_state(&db)?);
                 #[cfg(feature = "redis")]
                 redis_data::add_check(&mut of_redis, |report| redis_data::check(&db, report))?;
             }

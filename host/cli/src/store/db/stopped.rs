@@ -89,7 +89,9 @@ impl<B: Backend> Session<'_, B> {
         if lacks_data.get() {
             let what = "the result may lack keys or have old values: this node was repaired, or is no voter for all of them";
             let next = "read the running cluster, or pass all nodes to nokv cluster recover";
-            return Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Negative));
+            // For `get`, 1 means that the key does not exist.
+            let exit = if matches!(command, Command::Get(_)) { Exit::Error } else { Exit::Negative };
+            return Err(Failure::new(what, dir.display().to_string(), next).with_exit(exit));
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use nokv_core::formats::redis::value::{StoredValue, has_head};
 use nokv_core::formats::redis::{self, FAMILY_ELEMENTS};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
+use nokv_db::internal::State;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
@@ -159,9 +160,17 @@ impl Store for FileStore {
 
     fn check_loaded(&self) -> Result<()> {
         match self.db.state().map_err(|e| self.fail(&e))? {
-            nokv_db::internal::State::Loading(_) => self.db.require_finished().map_err(|e| self.fail(&e)),
+            State::Loading(_) | State::Importing => self.db.require_finished().map_err(|e| self.fail(&e)),
             _ => Ok(()),
         }
+    }
+
+    fn set_importing(&self, is_importing: bool) -> Result<()> {
+        // Another import may finish an interrupted one, but not a server's load.
+        if self.db.state().map_err(|e| self.fail(&e))? != State::Importing {
+            self.check_loaded()?;
+        }
+        self.db.set_importing(is_importing).map_err(|e| self.fail(&e))
     }
 
     fn mark(&self) -> Result<u64> {
@@ -381,6 +390,7 @@ impl Store for FileStore {
 
     fn checkpoint(&self, to: &Path, progress: &Progress) -> Result<Json> {
         let target = text_of(to)?;
+        self.db.require_finished().map_err(|e| self.fail(&e))?;
         let stats = self.db.stats();
         let total = stats.table_bytes() + stats.engine.space.value_log_bytes;
         let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint_private(target));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use nokv_core::formats::redis::{
-    SPACES, SYSTEM_LOCAL_WRITES, SYSTEM_MASTER, SYSTEM_REPAIRED, split_expiry_key,
+    SPACES, SYSTEM_LOCAL_WRITES, SYSTEM_MASTER, SYSTEM_UNCONFIRMED, split_expiry_key,
 };
 use nokv_core::{Error, Result};
 
@@ -17,16 +17,31 @@ pub fn has_local_writes(backend: &dyn Backend) -> Result<bool> {
     Ok(backend.get(Table::System, SYSTEM_LOCAL_WRITES)?.is_some())
 }
 
-/// Returns whether a repair has changed the data, and no replica has been given it since.
-pub fn is_repaired(backend: &dyn Backend) -> Result<bool> {
-    Ok(backend.get(Table::System, SYSTEM_REPAIRED)?.is_some())
+/// Why the data may lack writes that a replica has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unconfirmed {
+    /// A repair has left entries out.
+    Repaired = 0,
+    /// It comes from a backup.
+    Restored = 1,
 }
 
-/// Records, in a commit of its own, that the repaired data is what replicas get from now on.
-pub fn forget_repair(backend: &Arc<dyn Backend>) -> Result<()> {
+/// Returns why replicas must not get this data yet.
+pub fn unconfirmed(backend: &dyn Backend) -> Result<Option<Unconfirmed>> {
+    Ok(backend.get(Table::System, SYSTEM_UNCONFIRMED)?.map(|row| match row.value[..] {
+        [1] => Unconfirmed::Restored,
+        _ => Unconfirmed::Repaired,
+    }))
+}
+
+/// Stores that reason, or its end, in a commit of its own.
+pub fn set_unconfirmed(backend: &Arc<dyn Backend>, why: Option<Unconfirmed>) -> Result<()> {
     let mut txn = Txn::new(backend.clone());
     txn.note_command(false);
-    txn.delete(Table::System, SYSTEM_REPAIRED);
+    match why {
+        Some(why) => txn.set(Table::System, SYSTEM_UNCONFIRMED, vec![why as u8]),
+        None => txn.delete(Table::System, SYSTEM_UNCONFIRMED),
+    }
     commit(txn)
 }
 

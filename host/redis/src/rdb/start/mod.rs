@@ -315,7 +315,7 @@ fn clear(keys: &mut Keyspace) -> Answer<()> {
     keys.flush_all();
     keys.txn().delete(Table::System, SYSTEM_MASTER);
     keys.txn().delete(Table::System, nokv_core::formats::redis::SYSTEM_LOCAL_WRITES);
-    keys.txn().delete(Table::System, nokv_core::formats::redis::SYSTEM_REPAIRED);
+    keys.txn().delete(Table::System, nokv_core::formats::redis::SYSTEM_UNCONFIRMED);
     let mut libraries = keys.txn().backend().scan(Table::System, SYSTEM_FUNCTION, None, false)?;
     while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
         keys.txn().delete(Table::System, libraries.key());

@@ -10,8 +10,10 @@
 //! 1. Each item is a line, with words as in `redis.conf`. The file is replaced atomically and durably.
 //! 2. Without it, a restart after a switch would give two masters or none. It follows later changes of the
 //!    role, until `CONFIG REWRITE` stores that.
-//! 3. A start ignores and deletes it if the configuration names a third role, if the directory is a copy, or
-//!    if it would make a new database the master.
+//! 3. A start ignores and deletes it if the configuration names a third role, or if it would make a new
+//!    database the master.
+//! 4. A copy of the directory does not start on it. It may replace its original, which needs the role, or run
+//!    beside it, which must not have it: only the operator knows.
 
 use std::io;
 use std::path::Path;
@@ -88,25 +90,35 @@ pub(crate) struct StoredRole {
     configured: Option<Address>,
     /// `None` while the configuration alone decides.
     record: Option<Record>,
+    /// The file does not have `record`, because a write has failed.
+    is_unwritten: bool,
 }
 
 impl StoredRole {
     /// Reads the file at startup, and gives `config` its role. `is_new` says that the database is empty, and
-    /// has never been filled.
-    pub(crate) fn recall(config: &mut Config, is_new: bool) -> Answer<Self> {
+    /// has never been filled. `owns_role` says that the directory is no copy.
+    pub(crate) fn recall(config: &mut Config, is_new: bool, owns_role: bool) -> Answer<Self> {
         let configured = config.replicated.master.clone();
-        let Some(mut record) = read(&config.dir)? else { return Ok(Self { configured, record: None }) };
+        let Some(mut record) = read(&config.dir)? else { return Ok(Self { configured, ..Self::default() }) };
 
         // A new database as the master would empty its replicas.
-        let is_foreign = (is_new && record.master.is_none()) || record.directory != identity(&config.dir);
-        if is_foreign || !record.fits(&configured) {
-            if is_foreign {
-                tracing::warn!(
-                    "{FILE} is from another directory or database: the configuration decides the role"
-                );
-            }
+        let is_of_other_data = is_new && record.master.is_none();
+        if is_of_other_data {
+            tracing::warn!("{FILE} is from another database: the configuration decides the role");
+        }
+        let directory = identity(&config.dir);
+        let is_copied = record.directory != directory && !owns_role;
+        let changes_role = record.master != configured || record.handover.is_some();
+        if is_of_other_data || !record.fits(&configured) || (is_copied && !changes_role) {
             remove(&config.dir).map_err(|error| unusable(&config.dir, &error))?;
-            return Ok(Self { configured, record: None });
+            return Ok(Self { configured, ..Self::default() });
+        }
+        if is_copied {
+            let dir = config.dir.display();
+            return Err(Fail::text(format!(
+                "ERR {dir} is a copy of a server whose role has changed in a FAILOVER: if it replaces that server, \
+                 run nokv take-over --workdir {dir}; otherwise delete its file {FILE}"
+            )));
         }
 
         if record.master != configured {
@@ -117,11 +129,12 @@ impl StoredRole {
             tracing::warn!("this server starts as {role}, its role since a FAILOVER: REPLICAOF changes that");
         }
         config.replicated.master.clone_from(&record.master);
-        if record.configured != configured {
+        if record.configured != configured || record.directory != directory {
+            record.directory = directory;
             record.configured.clone_from(&configured);
             write(&config.dir, &record).map_err(|error| unusable(&config.dir, &error))?;
         }
-        Ok(Self { configured, record: Some(record) })
+        Ok(Self { configured, record: Some(record), is_unwritten: false })
     }
 }
 
@@ -130,8 +143,7 @@ impl Config {
     pub fn starts_as_replica(&self) -> bool {
         let configured = &self.replicated.master;
         let record = read(&self.dir).ok().flatten();
-        let record =
-            record.filter(|record| record.directory == identity(&self.dir) && record.fits(configured));
+        let record = record.filter(|record| record.fits(configured));
         record.map_or(configured.is_some(), |record| record.master.is_some())
     }
 }
@@ -142,6 +154,11 @@ impl State {
         let ids = stored.record.as_ref().and_then(|record| record.handover.clone());
         self.resync.failover = ids.map(|ids| Failover::InProgress(Handover::resumed(ids)));
         self.resync.stored_role = stored;
+    }
+
+    /// Returns whether a restart would undo the role, because its file cannot be written.
+    pub(crate) const fn is_role_unwritten(&self) -> bool {
+        self.resync.stored_role.is_unwritten
     }
 
     fn predecessor(&self) -> Option<&String> {
@@ -170,14 +187,24 @@ impl State {
             return;
         }
 
-        // A server with a failing disk must still be able to hand its role over.
-        if let Some(dir) = dir
-            && let Err(error) = record.as_ref().map_or_else(|| remove(&dir), |record| write(&dir, record))
+        self.resync.stored_role.record = record;
+        self.write_stored_role();
+    }
+
+    /// Brings the file up to date. A server with a full or failing disk must still be able to hand its role
+    /// over, so a failure is only noted, and each tick tries again.
+    pub(super) fn write_stored_role(&mut self) {
+        let Some(dir) = self.dir().ok().filter(|dir| !dir.as_os_str().is_empty()) else { return };
+        let stored = &mut self.resync.stored_role;
+        let written = stored.record.as_ref().map_or_else(|| remove(&dir), |record| write(&dir, record));
+        if let Err(error) = &written
+            && !stored.is_unwritten
         {
             tracing::error!(%error, "cannot write {FILE}: put the role into the configuration before a restart");
+            // An outdated role is worse than none.
             let _ = remove(&dir);
         }
-        self.resync.stored_role.record = record;
+        stored.is_unwritten = written.is_err();
     }
 
     /// Keeps the file up to date after a change of the role, if there is a file.
@@ -201,7 +228,7 @@ impl State {
 }
 
 fn identity(dir: &Path) -> String {
-    nokv_db::origin::stamp(dir).unwrap_or_default()
+    nokv_db::origin::stamp(dir).unwrap_or_else(|| "unknown".to_owned())
 }
 
 fn read(dir: &Path) -> Answer<Option<Record>> {

@@ -9,7 +9,7 @@ fn start(dir: &Path, configured: Option<Address>, is_new: bool) -> Answer<Option
     let mut config = Config { dir: dir.to_owned(), ..Config::default() };
     config.replicated.master = configured;
     let is_replica = config.starts_as_replica();
-    StoredRole::recall(&mut config, is_new)?;
+    StoredRole::recall(&mut config, is_new, false)?;
     assert!(is_new || is_replica == config.replicated.master.is_some());
     Ok(config.replicated.master)
 }
@@ -50,11 +50,14 @@ fn the_stored_role_wins_until_the_configuration_changes() {
 }
 
 #[test]
-fn a_copy_takes_no_role_but_a_renamed_directory_does() {
+fn a_copy_needs_the_operator_but_a_renamed_directory_does_not() {
     let dir = former_master();
     let top = tempfile::tempdir().expect("a directory");
     std::fs::copy(dir.path().join(FILE), top.path().join(FILE)).expect("a copy");
-    assert_eq!(start(top.path(), None, false).ok(), Some(None));
+    assert!(start(top.path(), None, false).is_err_and(|fail| fail.line().contains("nokv take-over")));
+    let mut config = Config { dir: top.path().to_owned(), ..Config::default() };
+    assert!(StoredRole::recall(&mut config, false, true).is_ok());
+    assert_eq!(start(top.path(), None, false).ok(), Some(at(1)));
 
     let renamed = top.path().join("renamed");
     std::fs::rename(dir.path(), &renamed).expect("a new name");
@@ -68,6 +71,23 @@ fn a_new_database_does_not_inherit_the_role_of_a_master() {
     write(dir.path(), &record).expect("a file");
     assert_eq!(start(dir.path(), at(1), false).ok(), Some(None));
     assert_eq!(start(dir.path(), at(1), true).ok(), Some(at(1)));
+}
+
+#[test]
+fn a_role_that_cannot_be_written_is_written_later() {
+    let top = tempfile::tempdir().expect("a directory");
+    let dir = top.path().join("dir");
+    let mut bench = crate::testing::Bench::new();
+    let state = &mut bench.server.state;
+    state.config.dir.clone_from(&dir);
+    state.config.replicated.master = at(1);
+    state.store_switched_role(None);
+    assert!(state.resync.stored_role.is_unwritten);
+
+    std::fs::create_dir(&dir).expect("a directory");
+    bench.server.advance_failover();
+    assert!(!bench.server.state.resync.stored_role.is_unwritten);
+    assert_eq!(read(&dir).ok().flatten().map(|record| record.master), Some(at(1)));
 }
 
 #[test]

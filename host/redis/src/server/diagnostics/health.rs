@@ -93,6 +93,14 @@ impl State {
                     )
                 }
             }),
+            self.is_role_unwritten().then(|| {
+                let action = "free space in dir, or put the role into the configuration";
+                warning(
+                    "failover",
+                    "a restart would undo this server's role: replica.role cannot be written",
+                    action,
+                )
+            }),
             self.shard_condition(),
             self.health.excess.condition(),
             self.ignores_backup()

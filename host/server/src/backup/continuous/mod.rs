@@ -176,14 +176,13 @@ impl Settings {
         })
     }
 
-    pub(crate) fn start(self, db: Db, memory_bytes: usize) -> Result<Running> {
+    pub(crate) fn start(self, db: Db, origin: Origin, memory_bytes: usize) -> Result<Running> {
         let wait = self.start_wait(db.engine().dir());
         let (keeps_writing, running) = channel();
         let (keeps_sampling, sampling) = channel();
         let (refuse, refusal) = channel();
         let status = Arc::new(Status::new(self.is_replica));
         let timeline = Timeline::resume(&db).map_err(local_failure)?;
-        let origin = Origin::of(db.engine().fs(), db.engine().dir(), "").map_err(local_failure)?;
         let claim = Claim::new(db.clone(), timeline.clone(), self.policy, memory_bytes, origin);
         let worker = Worker::new(self, db.clone(), claim, status.clone(), running, refuse);
         let watched = status.clone();

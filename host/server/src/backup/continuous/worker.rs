@@ -148,7 +148,9 @@ impl Worker {
             Wait::ForQuiet => Some(format!(
                 "{writer} wrote last to {address}; this server takes over once nothing is stored there for two minutes"
             )),
-            Wait::ForOperator => Some(format!("{writer} has the address {address}; {request}")),
+            Wait::ForOperator => {
+                Some(format!("another copy of this database, {writer}, has the address {address}; {request}"))
+            }
             Wait::ForAnotherAddress => {
                 Some(format!("{address} holds the backups of another database, of {writer}; {request}"))
             }

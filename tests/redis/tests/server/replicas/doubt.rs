@@ -140,16 +140,23 @@ fn a_new_master_that_crashes_in_doubt_keeps_its_role_and_its_writes() {
 
 #[test]
 fn a_target_that_has_lost_writes_catches_up_before_it_takes_over() {
-    let mut switch = Switch::in_doubt(Loss::Request);
+    // The former master may log in as a user without `INFO`.
+    for allows_info in [true, false] {
+        let mut switch = Switch::in_doubt(Loss::Request);
+        if !allows_info {
+            assert_eq!(switch.old.ask("CONFIG SET masteruser sync masterauth secret"), "+OK");
+        }
 
-    // At first it cannot reach its master.
-    switch.new.stop();
-    switch.new.disk = switch.earlier.kill_clone();
-    switch.new.start(&format!("{}\n{}", switch.new.as_master(), switch.relay.announcement()));
-    switch.relay.heal();
-    until("the master has looked", || switch.old.info("nokv_master_link_error").contains("catch up"));
-    switch.new.ask(&switch.old.as_master());
-    switch.ends_switched("1");
+        // At first it cannot reach its master.
+        switch.new.stop();
+        switch.new.disk = switch.earlier.kill_clone();
+        let user = "user sync on >secret +psync +replconf +ping";
+        switch.new.start(&format!("{}\n{}\n{user}", switch.new.as_master(), switch.relay.announcement()));
+        switch.relay.heal();
+        until("the master has looked", || switch.old.info("nokv_master_link_error").contains("catch up"));
+        switch.new.ask(&switch.old.as_master());
+        switch.ends_switched("1");
+    }
 }
 
 #[test]

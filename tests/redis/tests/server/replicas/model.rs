@@ -133,9 +133,8 @@ impl World {
         if replica.info("master_link_status") != "up" {
             // The operator chooses the repaired data.
             assert!(self.has_repaired);
-            replica.stop();
-            replica.disk = MemFs::new();
-            replica.start(&role);
+            assert_eq!(master.ask("REPLICAOF NO ONE"), "+OK");
+            replica.ask(&replica.as_master());
             replica.ask(&role);
         }
         replica.catch_up(master);

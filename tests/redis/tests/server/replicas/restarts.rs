@@ -47,7 +47,9 @@ fn a_repaired_master_replaces_no_replicas_data_until_the_operator_chooses() {
             assert_eq!(master.ask("REPLICAOF NO ONE"), "+OK");
         } else {
             master.start("");
-            Node::new(&master.as_master()).catch_up(&mut master);
+            let mut empty = Node::new(&master.as_master());
+            until("the refusal", || empty.is_refused_for_repair());
+            assert_eq!(master.ask("REPLICAOF NO ONE"), "+OK");
         }
         master.crash("");
         assert!(replica.ask(&master.as_master()).starts_with("+OK"));

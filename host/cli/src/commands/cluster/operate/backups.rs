@@ -325,6 +325,13 @@ impl<B: Backend> Session<'_, B> {
             }
         }
 
+        for backup in list.iter().filter(|backup| backup.has_losses()) {
+            self.note(&format!(
+                "backup {} is from a recovery that lost data: a restore needs --accept-loss",
+                backup.number
+            ))?;
+        }
+
         let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
         let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
         lines

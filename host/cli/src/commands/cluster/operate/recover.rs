@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use nokv_backup::{KeyRange, Losses, PartialTransaction, Recovery, UncheckedTransaction, UndecidedLock};
+use nokv_backup::{
+    BackupError, KeyRange, Losses, PartialTransaction, Recovery, UncheckedTransaction, UndecidedLock,
+};
 use nokv_client::{Bytes, space};
 use serde_json::{Value as Json, json};
 
@@ -32,7 +34,16 @@ impl<B: Backend> Session<'_, B> {
         }
         let survivors = open_survivors(dirs)?;
         let recovery = counted("rows", |progress| place.backups.recover(&survivors, progress));
-        let recovery = recovery.map_err(|error| place.fail(&error))?;
+        let recovery = recovery.map_err(|error| match &error {
+            BackupError::Files(damage) if damage.is_corrupt() => {
+                Failure::new(damage.to_string(), "", "leave that directory out, or repair a copy of it")
+            }
+            BackupError::Occupied(_) => Failure {
+                next: "restore the backup that is there, or use another directory".to_owned(),
+                ..place.fail(&error)
+            },
+            _ => place.fail(&error),
+        })?;
         let is_unaccepted = recovery.losses.is_known() && !accepts_loss;
         self.done(text_report(&recovery, out, is_unaccepted), json_report(&recovery))?;
         if is_unaccepted {
@@ -69,7 +80,10 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str, is
     section("ranges without a copy", missing.iter().map(range_text).collect(), 0);
     for (title, ranges) in [
         ("ranges with only an outdated copy, whose voters are all lost", &losses.outdated),
-        ("ranges whose newest copy was repaired (a whole copy is preferred)", &losses.repaired),
+        (
+            "ranges whose newest copy was repaired (an older whole copy is preferred; leave it out to use the repaired one)",
+            &losses.repaired,
+        ),
     ] {
         if !ranges.is_empty() {
             section(title, ranges.iter().map(range_text).collect(), 0);

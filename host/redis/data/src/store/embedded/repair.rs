@@ -26,6 +26,7 @@ use super::inspect::{Inspection, NO_SYSTEM_FAMILY, has_head_in, lacks_system_fam
 use super::layout::ColumnFamilies;
 use crate::store::backend::Table;
 use crate::store::check::{Finding, Remedy, Report, Row, Severity, Source};
+use crate::store::position::Unconfirmed;
 
 /// The maximum number of rounds of checking and fixing. Deleting a key leaves its expiry row to the second
 /// round, and deleting that row leaves others to the third.
@@ -79,7 +80,7 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
         let system = inspection.backend.location_of(Table::System).cf;
         db.del_cf(system, redis::SYSTEM_MASTER)?;
-        db.set_cf(system, redis::SYSTEM_REPAIRED, b"")?;
+        db.set_cf(system, redis::SYSTEM_UNCONFIRMED, &[Unconfirmed::Repaired as u8])?;
     }
 
     db.sync()?;
