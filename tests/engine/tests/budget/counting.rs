@@ -44,9 +44,14 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
+/// The bytes that are on the heap now.
+pub fn heap_bytes() -> usize {
+    NOW.load(Ordering::Relaxed)
+}
+
 /// The most bytes that were on the heap while `run` ran, above those that were there before.
 pub fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
-    let before = NOW.load(Ordering::Relaxed);
+    let before = heap_bytes();
     PEAK.store(before, Ordering::Relaxed);
     let result = run();
     (PEAK.load(Ordering::Relaxed).saturating_sub(before), result)

@@ -7,6 +7,10 @@ use nokv_harness::campaign::Scale;
 use nokv_harness::real;
 use nokv_testkit::sampled;
 
+#[path = "../budget/counting.rs"]
+#[allow(dead_code, reason = "the suite `budget` uses the rest")]
+mod counting;
+
 /// One campaign at a time: what one leaves open, another would count.
 static TURN: Mutex<()> = Mutex::new(());
 
@@ -46,8 +50,8 @@ fn a_full_disk_fails_writes_cleanly_until_space_returns() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+#[cfg(target_os = "linux")]
 fn kill_and_reopen_leave_nothing_behind() {
-    let cases = slice(real::resources);
+    let cases = slice(|scale| real::resources::resources_and_heap(scale, counting::heap_bytes));
     assert!(cases >= 10, "{cases}");
 }

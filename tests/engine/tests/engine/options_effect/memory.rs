@@ -107,7 +107,13 @@ fn sealed_mem_tables_max() {
 
 fn wal_segment_bytes() {
     let segments = |bytes| {
-        let options = Options { wal_segment_bytes: bytes, mem_table_bytes: 16 << 20, ..small() };
+        // A background thread may or may not have made the next segment by the time of the listing.
+        let options = Options {
+            wal_segment_bytes: bytes,
+            mem_table_bytes: 16 << 20,
+            background_threads: false,
+            ..small()
+        };
         let (fs, db) = open(options);
         fill(&db, 1000, 1000);
         let files = fs.list("db/wal").unwrap();
@@ -138,6 +144,8 @@ fn manifest_sync() {
             // Every flushed table moves down by an edit that deletes nothing.
             level0_compaction_tables: 1,
             wal_segment_bytes: 4 << 20,
+            // With threads, the number of edits and syncs depends on timing.
+            background_threads: false,
             ..small()
         };
         let db = open_db(noted.fs.clone(), options).unwrap();

@@ -72,6 +72,11 @@ impl Image {
         self.files.iter().map(|(_, bytes)| bytes.len() as u64).sum()
     }
 
+    /// The paths of its files, below the directory.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files.iter().map(|(path, _)| path.as_path())
+    }
+
     /// How many files there are.
     pub const fn files(&self) -> usize {
         self.files.len()

@@ -1,18 +1,19 @@
-//! Bounds of open files, threads, memory, space and number of files, measured after each of many rounds of
-//! open, work, kill and open again.
+//! Leaks of open files, threads, memory and space, sought after each of many rounds of open, work, kill and
+//! open again.
 //!
-//! A round has two halves. A child works on the database; stopped under way, its open files and threads are
-//! counted; then it is killed. This process opens what was left, works on it and closes it: then it must have
-//! exactly the open files and threads that it had before. What the directory takes is measured in between,
-//! when nothing is left to do. Memory is what a process has resident of its own, without maps of files: of
-//! the child while it is stopped, and of this process, which opens, checks and closes each database twice,
-//! behind each round. "Stays at its level" means that the most of the second half of all rounds is not above
-//! the most of the first half by more than a quarter; of memory, by more than an eighth and a MiB.
+//! How far a child gets before its kill depends on timing, so no figure is compared between rounds.
+//!
+//! 1. A child works on the database. Stopped under way, its open files, threads and resident memory must be
+//!    within fixed bounds. Then it is killed.
+//! 2. This process opens what was left, works on it and closes it. No open file or thread of the database may
+//!    remain, and no heap if the program counts its heap.
+//! 3. In a copy of the directory, all keys are deleted and compacted away. Only the files of an empty
+//!    database may remain.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nokv_db::{CfId, Db, Options, WriteBatch, WriteOptions};
+use nokv_db::{Db, IterOptions, Options};
 use nokv_testkit::Rng;
 
 use super::child::ChildArgs;
@@ -22,7 +23,7 @@ use super::model::Model;
 use super::options::{file_system, options};
 use super::process::Process;
 use super::record::Record;
-use super::script::{FAMILIES, Shape};
+use super::script::Shape;
 use super::verify::Question;
 use crate::campaign::Scale;
 
@@ -40,31 +41,18 @@ const FILES_OF_DB: u64 = 16;
 /// Most memory of a child, in KiB: the caches and memtables of these options, stacks, and what the allocator
 /// keeps.
 const MEMORY_OF_CHILD_KIB: u64 = 32 << 10;
-/// What an allocator may keep more or less of, in KiB.
-const MEMORY_SLACK_KIB: u64 = 1 << 10;
+/// The heap that a round may leave in this process: the test runner's other threads allocate too.
+const HEAP_SLACK_BYTES: usize = 4 << 10;
+/// The files of a closed database without keys, with `#` for a number. It may also have a `RESERVE`.
+const FILES_WHEN_EMPTY: [&str; 4] = ["CURRENT", "LOCK", "MANIFEST-#", "wal/#.wal"];
 
-/// A figure of a round: its name, where it stands, and how much more than so much may be there later.
-type Fact = (&'static str, fn(&Round) -> u64, fn(u64) -> u64);
-
-const fn a_quarter(before: u64) -> u64 {
-    before / 4 + 4
-}
-
-const fn memory_slack(before: u64) -> u64 {
-    before / 8 + MEMORY_SLACK_KIB
-}
-
-/// One round's figures.
+/// The most that a child had at any of its stops.
 #[derive(Debug, Clone, Copy, Default)]
 struct Round {
     child_files: u64,
     child_threads: u64,
     /// In KiB.
     child_memory: u64,
-    /// Of this process, in KiB.
-    memory: u64,
-    bytes: u64,
-    files: u64,
 }
 
 fn entries(path: &str) -> u64 {
@@ -111,11 +99,19 @@ fn threads_of_db() -> Vec<String> {
         .collect()
 }
 
-/// Rounds of open, work, kill and open again. Gives their number.
+/// Rounds of open, work, kill and open again. Gives their number. It does not look at this process's heap.
 ///
 /// # Panics
-/// When anything grows, or is not as it must be.
+/// When anything is left behind, or is not as it must be.
 pub fn resources(scale: Scale) -> u64 {
+    resources_and_heap(scale, || 0)
+}
+
+/// Like [`resources`], in a program whose allocator counts the `heap_bytes` in use.
+///
+/// # Panics
+/// When anything is left behind, or is not as it must be.
+pub fn resources_and_heap(scale: Scale, heap_bytes: fn() -> usize) -> u64 {
     let rounds = scale.pick(10, 100);
     let seed = super::entry::seed();
     let shape = Shape { seed, threads: 2, keys: 60, large: 6000, large_one_in: 8 };
@@ -123,47 +119,26 @@ pub fn resources(scale: Scale) -> u64 {
     let dir = temp_dir.path().join("db");
     let mut model = Model::new(shape);
     let mut first = vec![1; shape.threads as usize + 1];
-    let mut figures = Vec::new();
     for round in 0..rounds {
-        let result = one(&mut model, &mut first, temp_dir.path(), &dir, round);
-        let round = result.unwrap_or_else(|error| {
+        let result = work_and_kill(&mut model, &first, temp_dir.path(), &dir, round)
+            .and_then(|()| reopen(&mut model, &mut first, &dir, round, heap_bytes))
+            .and_then(|()| check_emptied_copy(&dir, seed, round));
+        if let Err(error) = result {
             panic!(
                 "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns resources"
-            )
-        });
-        figures.push(round);
-    }
-    let (early, late) = figures.split_at(figures.len() / 2);
-    let most = |rounds: &[Round], what: fn(&Round) -> u64| rounds.iter().map(what).max().unwrap_or(0);
-    let facts: [Fact; 6] = [
-        ("open files of a child, beyond tables and segments", |r| r.child_files, a_quarter),
-        ("threads of a child", |r| r.child_threads, a_quarter),
-        ("KiB of memory of a child", |r| r.child_memory, memory_slack),
-        ("KiB of memory behind a close", |r| r.memory, memory_slack),
-        ("bytes of the directory", |r| r.bytes, a_quarter),
-        ("files in it", |r| r.files, a_quarter),
-    ];
-    for (what, of, slack) in facts {
-        let (before, after) = (most(early, of), most(late, of));
-        println!(
-            "resources: {what}: at most {before} in the first half of {rounds} rounds, {after} in the second"
-        );
-        assert!(
-            after <= before + slack(before),
-            "{what} grow: {before}, then {after}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example \
-             campaigns resources"
-        );
+            );
+        }
     }
     rounds
 }
 
-fn one(
+fn work_and_kill(
     model: &mut Model,
-    first: &mut Vec<u64>,
+    first: &[u64],
     temp_dir: &Path,
     dir: &Path,
     n: u64,
-) -> Result<Round, String> {
+) -> Result<(), String> {
     let shape = model.shape;
     let mut rng = Rng::new(mix(mix(shape.seed, 8), n));
     let record_path = temp_dir.join("record");
@@ -174,7 +149,7 @@ fn one(
         record: record_path,
         shape,
         generation: n,
-        first: first.clone(),
+        first: first.to_vec(),
         ballast: Vec::new(),
     };
     let mut child = Process::start(&child_args.to_args(), &temp_dir.join("errors"));
@@ -199,26 +174,33 @@ fn one(
     child.kill()?;
     model.follow(&record, first).map_err(|e| e.to_string())?;
     let child_options = options(dir, shape.seed, n * 2);
-    check_child(&figures, &child_options, (segments, log))?;
-    // The table cache differs between rounds, and the number of segments depends on how far background work
-    // lags.
-    let expected = child_options.open_files_max as u64 + segments + log;
-    figures.child_files = figures.child_files.saturating_sub(expected).max(FILES_OF_PROCESS + FILES_OF_DB);
+    check_child(&figures, &child_options, (segments, log))
+}
+
+/// Checks the contents of what the child has left, and that nothing of the database outlives its close.
+fn reopen(
+    model: &mut Model,
+    first: &mut Vec<u64>,
+    dir: &Path,
+    n: u64,
+    heap_bytes: fn() -> usize,
+) -> Result<(), String> {
+    let heap_before = heap_bytes();
     let resolved = Question { dir, model, n }.verify()?;
-    model.resolve(&resolved);
-    *first = model.threads.iter().map(|reach| reach.acked + 1).collect();
-    first.push(resolved.unlogged + 1);
-    settle(dir, shape.seed, n)?;
     let (files, threads) = (open_below(dir), threads_that_stay());
     if !files.is_empty() || !threads.is_empty() {
         return Err(format!("left behind by a closed database: {files:?} {threads:?}"));
     }
-    let image = Image::take(dir).map_err(|e| e.to_string())?;
-    figures.bytes = image.bytes();
-    figures.files = image.files() as u64;
-    drop(image);
-    figures.memory = memory_kib("self");
-    Ok(figures)
+    let leaked = heap_bytes().saturating_sub(heap_before);
+    // The first database also sets up what all databases of the process share.
+    if n > 0 && leaked > HEAP_SLACK_BYTES {
+        return Err(format!("left behind by a closed database: {leaked} bytes of heap"));
+    }
+
+    model.resolve(&resolved);
+    *first = model.threads.iter().map(|reach| reach.acked + 1).collect();
+    first.push(resolved.unlogged + 1);
+    Ok(())
 }
 
 fn files_below(dir: &Path) -> Result<u64, String> {
@@ -247,36 +229,38 @@ fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) 
     Ok(())
 }
 
-/// Brings the database to rest: everything merged and collected, and all tables cut to the same size in each
-/// round.
-///
-/// Children differ in their options. A table of the last level stays as a child cut it until something newer
-/// overlaps it: how many of those are left tells when the kill came, not whether anything grows.
-fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
-    let with_context = |what: &'static str| move |e: nokv_db::Error| format!("{what}: {e}");
-    let options = Options { value_log_gc_interval: Duration::ZERO, ..options(dir, seed, 0) };
-    let db = Db::open_on(file_system(seed, n), options).map_err(with_context("open"))?;
-    // Two keys around all others come and go. Behind the first merge everything is in the last level; the
-    // second rewrites it.
-    for comes in [true, false] {
-        let mut batch = WriteBatch::new();
-        for (cf, key) in [(CfId::DEFAULT, b"!"), (CfId(FAMILIES - 1), b"~")] {
-            if comes { batch.put(cf, key, b"") } else { batch.delete(cf, key) }
-                .map_err(with_context("batch"))?;
-        }
-        db.write(batch, &WriteOptions::default()).map_err(with_context("write"))?;
-        for cf in 0..FAMILIES {
-            db.compact_range(CfId(cf), None, None).map_err(with_context("compact"))?;
+/// Checks that all space of the database comes back with its keys. The original keeps them for the next round.
+fn check_emptied_copy(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
+    let copy = temp_dir("nokv-real-emptied-");
+    Image::take(dir).and_then(|image| image.put(copy.path())).map_err(|e| format!("copy: {e}"))?;
+    delete_all(copy.path(), seed, n).map_err(|e| format!("emptying a copy: {e}"))?;
+
+    let image = Image::take(copy.path()).map_err(|e| e.to_string())?;
+    let mut names: Vec<String> =
+        image.paths().map(without_numbers).filter(|name| name != "RESERVE").collect();
+    names.sort_unstable();
+    if names != FILES_WHEN_EMPTY {
+        return Err(format!("left behind after all keys were deleted: {:?}", Vec::from_iter(image.paths())));
+    }
+    Ok(())
+}
+
+fn delete_all(dir: &Path, seed: u64, n: u64) -> nokv_db::Result<()> {
+    let db = Db::open_on(file_system(seed, n), options(dir, seed, 0))?;
+    for (_, cf) in db.cfs() {
+        for item in db.iter(IterOptions { cf, ..IterOptions::default() })? {
+            db.del_cf(cf, &item?.0)?;
         }
     }
-    // Not before: a value is dead when a merge has dropped its pointer.
-    for _ in 0..200 {
-        match db.run_value_log_gc(0.05) {
-            Ok(_) => {}
-            Err(nokv_db::Error::NothingToCollect) => break,
-            Err(error) => return Err(format!("collect: {error}")),
-        }
-    }
-    db.wait_idle().map_err(with_context("wait"))?;
-    db.close().map_err(with_context("close"))
+    db.compact()?;
+    db.wait_idle()?;
+    db.close()
+}
+
+/// Replaces each run of digits by `#`.
+fn without_numbers(path: &Path) -> String {
+    let mut name: Vec<char> =
+        path.to_string_lossy().chars().map(|c| if c.is_ascii_digit() { '#' } else { c }).collect();
+    name.dedup_by(|a, b| *a == '#' && *b == '#');
+    String::from_iter(name)
 }
