@@ -1,15 +1,23 @@
 //! The version number of each stored format.
 //!
+//! # The promise
+//! Data that any release has stored opens whole in every later release, unchanged or through a tested
+//! migration. `tests/compat/golden` keeps data of each release, up to the current one: 0.8.0, commit
+//! `641c239b`. The other promise, to programs that follow the user docs, is in `.github/CONTRIBUTING.md`.
+//! Right and safe defaults come before both: a wrong result, a loss or a leak under default settings is a
+//! fault to fix, whatever was promised.
+//!
 //! # Changing a format
 //! 1. Give every change of the bytes a new number here, even if older code would happen to read them
 //!    correctly. A decoder rejects an unknown number as `Unsupported`. Do not use reserved fields or unknown
 //!    section kinds to avoid a new number.
-//! 2. Keep reading every released number. A number can be retired only if the changelog announced it two
-//!    minor versions earlier and a `nokv` command rewrites the old data. A retired number stays listed here.
-//! 3. Convert nothing in place or at open. Data moves to the new format when its file is next written: tables
-//!    by compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both formats may coexist.
+//! 2. Keep every released number readable, in one reader or one migration. The rest of the code knows only
+//!    the current format.
+//! 3. Prefer to convert nothing in place or at open. Data moves to the new format when its file is next
+//!    written: tables by compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both
+//!    formats may coexist. A migration must survive a crash at any step.
 //! 4. Write the new format only when an option enables it, so that a downgrade stays possible until then.
-//!    Change the default one minor version later.
+//!    Change the default one minor version later. A format that fixes a fault is the default at once.
 //! 5. In the same commit, add golden files in a new directory `tests/compat/golden/vN` (written with
 //!    `NOKV_GOLDEN=write`), a test that opens them, and a fuzz target for the decoder. Never rewrite existing
 //!    golden files.
