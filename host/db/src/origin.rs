@@ -2,15 +2,16 @@
 //! on them until the operator has said that it replaces the original.
 //!
 //! ```text
-//! ORIGIN := origin LF [stamp LF machine LF address LF path]
+//! ORIGIN := origin LF [id LF stamp LF machine LF address LF path]
 //! origin := "original" | "successor" | "copy"
+//! id     := the stamp of the directory's first record
 //! stamp  := inode "-" birth time in ns          of this file; 0 where the system has none
 //! ```
 //! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one.
 //!
 //! | the directory that the record names | this directory is |
 //! |---|---|
-//! | is another one on this machine, and still has the record | a copy, such as a mounted snapshot |
+//! | is another one on this machine, and still has the id | a copy, such as a mounted snapshot |
 //! | had this stamp | the same |
 //! | had this machine, path and address | the same, on a new disk or on a file system without stable inodes |
 //! | was on this machine, and is gone, not renamed or unmounted | the same, moved to another file system |
@@ -65,12 +66,13 @@ impl Origin {
     /// The record cannot be read or written. A full disk is no error: the next call finds the same.
     pub fn of(fs: &StdFs, dir: &str, address: &str) -> Result<Self> {
         let bytes = read(fs, dir, FILE)?;
-        let here = Site::of(dir, FILE, address);
-        let origin = match parse(&bytes) {
+        let (origin, site) = parse(&bytes);
+        let here = Site::of(dir, FILE, address, site.as_ref());
+        let origin = match (origin, site) {
             _ if here.is_none() => Self::Original,
             (origin, _) if origin.is_copy() => return Ok(origin),
             (origin, site) if site == here => return Ok(origin),
-            (origin, Some(site)) if here.is_some_and(|here| site.has_become(&here, fs, &bytes)) => origin,
+            (origin, Some(site)) if here.is_some_and(|here| site.has_become(&here, fs)) => origin,
             _ => Self::Copy,
         };
         origin
@@ -84,6 +86,7 @@ impl Origin {
     /// # Errors
     /// The file cannot be written. The old record is then unchanged, or the new one complete.
     pub fn record(self, fs: &impl Vfs, dir: &str, address: &str) -> Result<()> {
+        let (_, last) = parse(&read(fs, dir, FILE)?);
         let temporary = format!("{FILE}.tmp");
         let path = join(dir, &temporary);
         let written = match fs.unlink(&path) {
@@ -92,7 +95,7 @@ impl Origin {
         }
         .and_then(|file| {
             // The rename keeps the stamp of the temporary file.
-            let site = if self.is_copy() { None } else { Site::of(dir, &temporary, address) };
+            let site = if self.is_copy() { None } else { Site::of(dir, &temporary, address, last.as_ref()) };
             let text = format!("{}\n{}", self.name(), site.map(|site| site.text()).unwrap_or_default());
             file.write_at(text.as_bytes(), 0)?;
             file.sync()
@@ -107,6 +110,7 @@ impl Origin {
 /// Where a record was written.
 #[derive(Debug, PartialEq, Eq)]
 struct Site {
+    id: String,
     stamp: String,
     machine: String,
     address: String,
@@ -114,11 +118,14 @@ struct Site {
 }
 
 impl Site {
-    /// The present site of the file `name` in `dir`; `None` if there is no such file.
-    fn of(dir: &str, name: &str, address: &str) -> Option<Self> {
+    /// The present site of the file `name` in `dir`; `None` if there is no such file. `last` is that of the
+    /// directory's last record.
+    fn of(dir: &str, name: &str, address: &str, last: Option<&Self>) -> Option<Self> {
         let dir = Path::new(dir).canonicalize().ok()?;
+        let stamp = stamp(&dir.join(name))?;
         Some(Self {
-            stamp: stamp(&dir.join(name))?,
+            id: last.map_or(&stamp, |last| &last.id).clone(),
+            stamp,
             machine: machine().to_owned(),
             address: address.to_owned(),
             path: dir.to_string_lossy().into_owned(),
@@ -126,11 +133,11 @@ impl Site {
     }
 
     fn text(&self) -> String {
-        [&self.stamp, &self.machine, &self.address, &self.path].map(String::as_str).join("\n")
+        [&self.id, &self.stamp, &self.machine, &self.address, &self.path].map(String::as_str).join("\n")
     }
 
-    /// Whether the directory that wrote `record` at this site is now at `here`. The header has the table.
-    fn has_become(&self, here: &Self, fs: &StdFs, record: &[u8]) -> bool {
+    /// Whether the directory of this site is now at `here`. The header has the table.
+    fn has_become(&self, here: &Self, fs: &StdFs) -> bool {
         if self.machine != here.machine {
             return self.stamp == here.stamp;
         }
@@ -138,40 +145,48 @@ impl Site {
             return self.stamp == here.stamp || self.address == here.address;
         }
 
-        let old = Path::new(&self.path);
-        if read(fs, &self.path, FILE).is_ok_and(|found| found == record) {
+        let (old, new) = (Path::new(&self.path), Path::new(&here.path));
+        if self.is_in(fs, old) {
             // A bind mount shows one directory at two paths.
             let id = |dir: &Path| dir.metadata().ok().map(|dir| file_id(&dir));
-            return cfg!(unix) && id(old) == id(here.path.as_ref());
+            return cfg!(unix) && id(old) == id(new);
         }
-        self.stamp == here.stamp || is_gone(old, here.path.as_ref(), fs, record)
+        self.stamp == here.stamp || self.is_gone(fs, new)
     }
-}
 
-/// Whether the directory that had `record` at the path `old` has ceased to exist. `new` has a copy of the record.
-fn is_gone(old: &Path, new: &Path, fs: &StdFs, record: &[u8]) -> bool {
-    /// With more neighbours, nobody looks for it, and it counts as present.
-    const NEIGHBOURS_MAX: usize = 4096;
-    let has_record = |dir: &Path| read(fs, &dir.to_string_lossy(), FILE).is_ok_and(|found| found == record);
-    let lacks_it = |parent: &Path| {
-        let entries = parent.read_dir().into_iter().flatten().take(NEIGHBOURS_MAX);
-        let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-        // An empty parent may be the mount point of its disk.
-        (1..NEIGHBOURS_MAX).contains(&paths.len())
-            && !paths.iter().any(|path| path != new && has_record(path))
-    };
-    matches!(old.try_exists(), Ok(false)) && [old, new].iter().all(|dir| dir.parent().is_some_and(lacks_it))
+    /// Whether `dir` has a record with this id.
+    fn is_in(&self, fs: &StdFs, dir: &Path) -> bool {
+        let record = read(fs, &dir.to_string_lossy(), FILE);
+        record.is_ok_and(|bytes| parse(&bytes).1.is_some_and(|site| site.id == self.id))
+    }
+
+    /// Whether the directory of this site has ceased to exist. `new` has a copy of its record.
+    fn is_gone(&self, fs: &StdFs, new: &Path) -> bool {
+        /// With more neighbours, nobody looks for it, and it counts as present.
+        const NEIGHBOURS_MAX: usize = 4096;
+        let lacks_it = |parent: &Path| {
+            let entries = parent.read_dir().into_iter().flatten().take(NEIGHBOURS_MAX);
+            let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+            // An empty parent may be the mount point of its disk.
+            (1..NEIGHBOURS_MAX).contains(&paths.len())
+                && !paths.iter().any(|path| path != new && self.is_in(fs, path))
+        };
+        let old = Path::new(&self.path);
+        matches!(old.try_exists(), Ok(false))
+            && [old, new].iter().all(|dir| dir.parent().is_some_and(lacks_it))
+    }
 }
 
 /// A damaged record counts as that of a copy.
 fn parse(bytes: &[u8]) -> (Origin, Option<Site>) {
     let text = String::from_utf8_lossy(bytes);
-    let mut lines = text.splitn(5, '\n').map(str::to_owned);
+    let mut lines = text.splitn(6, '\n').map(str::to_owned);
     let name = lines.next().unwrap_or_default();
     let known = [Origin::Original, Origin::Successor];
     let origin = known.into_iter().find(|origin| origin.name() == name).unwrap_or(Origin::Copy);
     let mut site = || {
         Some(Site {
+            id: lines.next()?,
             stamp: lines.next()?,
             machine: lines.next()?,
             address: lines.next()?,
@@ -281,8 +296,11 @@ mod tests {
     fn a_copy_stays_one_if_its_original_is_renamed_or_unmounted() {
         let disk = Disk::new();
         disk.copy("db", "copy");
+        disk.copy("db", "later");
         fs::rename(disk.path("db"), disk.path("real")).unwrap();
         assert_eq!(disk.origin("copy", "a:1"), Origin::Copy);
+        assert_eq!(disk.origin("real", "a:1"), Origin::Original);
+        assert_eq!(disk.origin("later", "a:1"), Origin::Copy);
 
         fs::create_dir(disk.path("mount")).unwrap();
         fs::rename(disk.path("real"), disk.path("mount/db")).unwrap();
