@@ -105,7 +105,7 @@ fn recover_and_restore(disks: &[&MemFs]) -> (Losses, Books) {
     let scratch = MemFs::new();
     let dirs: Vec<(MemFs, &str)> = disks.iter().map(|disk| ((*disk).clone(), "db")).collect();
     disks.iter().for_each(|disk| disk.set_call_hook(Box::new(|_, _, _| panic!("a survivor is changed"))));
-    let backups = Backups::on(MemFs::new(), "recovered");
+    let backups = Backups::on(MemFs::new(), "recovered").accepting_loss(true);
     let survivors = Survivors::open_on(&dirs, (scratch, "")).expect("the survivors open");
     let losses = backups.recover(&survivors, &mut |_| {}).expect("a backup").losses;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

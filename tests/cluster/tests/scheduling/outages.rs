@@ -137,6 +137,19 @@ fn a_minority_with_the_same_wrong_clock_serves_nothing_although_it_has_elected_a
 }
 
 #[test]
+fn the_clock_of_a_removed_store_has_no_say() {
+    let mut site = Site::new(4, 3, 1);
+    let admin = site.clients.client(ClusterOptions::default());
+    site.clients.wait(60_000, async move { admin.set_store(4, StoreState::Gone).await }).unwrap().unwrap();
+    site.clients.run(20_000);
+    site.cut_power(18_000);
+    site.clients.world.skew(3, HOUR_MS);
+    site.clients.world.skew(4, HOUR_MS);
+    assert_eq!(site.start(&[1, 3, 4], 20_000), 0);
+    assert!(site.start(&[2], 10_000) > 0);
+}
+
+#[test]
 fn two_clocks_that_disagree_settle_the_outage_once_one_is_corrected() {
     for skew_ms in [HOUR_MS, -HOUR_MS, -18_000] {
         let mut site = Site::new(3, 3, 1);

@@ -20,7 +20,10 @@ const EXEMPT_METHODS: &[(&str, &str)] = &[
         "they decide only when a write runs",
     ),
     ("wal raft_status regions set_region set_regions remove_region", "Raft state: the cluster's simulation"),
-    ("allow_partial", "a Redis load, above the modelled calls: `half_loaded` in the engine suite"),
+    (
+        "state require_finished require_loaded allow_partial set_importing",
+        "loads and restores, above the modelled calls: `half_loaded` in the engine suite",
+    ),
     ("open_table drop_table table_names is_chunked", "encodings above the modelled calls"),
 ];
 

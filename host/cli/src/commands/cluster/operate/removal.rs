@@ -19,8 +19,12 @@ fn may_hold(store: &StoreView, view: &RegionView) -> bool {
 /// Whether the region would go from several voters to one, because all other nodes but one are given up.
 fn leaves_one_voter(survey: &Survey, view: &RegionView, id: u64) -> bool {
     let votes = view.replica_on(id).is_some_and(ReplicaView::is_voter);
-    let remains =
-        |store: &&StoreView| store.id() != id && store.state != StoreState::Gone && may_hold(store, view);
+    // A drained node gets no new vote.
+    let may_vote = |store: &StoreView| match store.state {
+        StoreState::Leaving => view.replica_on(store.id()).is_some_and(ReplicaView::is_voter),
+        state => state != StoreState::Gone,
+    };
+    let remains = |store: &&StoreView| store.id() != id && may_vote(store) && may_hold(store, view);
     votes && view.voters() > 1 && survey.replicas != 1 && survey.stores.iter().filter(remains).count() < 2
 }
 

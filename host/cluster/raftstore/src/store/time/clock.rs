@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::features::Feature;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{ClockReading, StoreState, TimeWindow};
+use nokv_proto::v1::{ClockReading, Peer, StoreState, TimeWindow};
 
 use super::wall_clocks::{SKEW_MS, WITNESS_MS, WallClocks};
 use crate::data::Data;
@@ -144,12 +144,16 @@ impl Clock {
     }
 }
 
-/// Counts the in-service stores that are not among `wall_clocks`.
-fn absent(wall_clocks: &WallClocks, data: &dyn Data) -> Result<usize> {
+/// The clocks that decide the length of an outage: those of the stores in service, heard or missing. A removed
+/// or drained store has no say, unless it is still one of the control region's `peers`.
+fn witnesses(heard: &WallClocks, peers: &[Peer], data: &dyn Data) -> Result<WallClocks> {
     let states = control::map::states(data)?;
-    let counts = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
+    let is_in_service = |id: &u64| states.get(id).is_none_or(|state| *state == StoreState::Good);
+    let mut by_store = heard.by_store.clone();
+    by_store.retain(|id, _| is_in_service(id) || peers.iter().any(|peer| peer.store == *id));
     let ids = control::map::stores(data)?.into_iter().map(|store| store.id);
-    Ok(ids.filter(|id| counts(id) && !wall_clocks.by_store.contains_key(id)).count())
+    let missing = ids.filter(|id| is_in_service(id) && !by_store.contains_key(id)).count();
+    Ok(WallClocks { by_store, missing })
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -189,8 +193,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // A forward jump in cluster time is irreversible, so a majority of all stores' wall clocks must
             // confirm it. When a new cluster first starts its TSO, only the control region's voters can be
             // counted.
-            let missing = if last.term == 0 { wall_clocks.missing } else { absent(&wall_clocks, &self.db)? };
-            let all = WallClocks { missing, ..wall_clocks.clone() };
+            let all = match last.term {
+                0 => wall_clocks.clone(),
+                _ => witnesses(&wall_clocks, &group.region().peers, &self.db)?,
+            };
             let waited_ms = group.wait_for_clocks(now);
             if let Some(time_ms) = self.clock.start_time(now.mono_ms, waited_ms, &last, &all) {
                 self.clock.start(now.mono_ms, term, time_ms);
