@@ -29,6 +29,7 @@ mod index;
 #[doc(hidden)]
 pub mod internal;
 mod iter;
+mod kept_copies;
 mod lifecycle;
 mod limit;
 mod mailbox;

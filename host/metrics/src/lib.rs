@@ -11,8 +11,8 @@
 //! | `/live` | 200 unless the process needs a restart; never depends on other processes |
 //!
 //! 1. The server listens only on loopback unless [`MetricsOptions::allow_remote`] is set, because the
-//!    statistics reveal hot keys and there is no authentication. Without that option, a `Host` header other
-//!    than `localhost` or an IP address gets 403.
+//!    endpoint has no authentication. It names keys only if `hot_ring_enabled` is set. Without `allow_remote`,
+//!    a `Host` header other than `localhost` or an IP address gets 403.
 //! 2. One dedicated thread serves one request per connection, so a slow or hostile client cannot block the
 //!    database. Limits: 128 open connections (the oldest is closed for a new one), 16 concurrent responses,
 //!    64 headers in 16 KiB within 5 s, and 30 s per connection. Only `GET` and `HEAD` are allowed.

@@ -8,9 +8,13 @@ use serde_json::{Value as Json, json};
 use super::histogram;
 use super::prometheus::sample;
 
-/// The value of `NoKV.Redis` in `/debug/vars`.
-pub fn redis_json(redis: &dyn RedisMetrics) -> Json {
-    let mut shown = json!(redis.commands());
+/// The value of `NoKV.Redis` in `/debug/vars`. Slow commands have their keys only with `shows_keys`.
+pub fn redis_json(redis: &dyn RedisMetrics, shows_keys: bool) -> Json {
+    let mut commands = redis.commands();
+    for slow in commands.slow.iter_mut().filter(|_| !shows_keys) {
+        slow.hidden += std::mem::take(&mut slow.keys).len() as u64;
+    }
+    let mut shown = json!(commands);
     if let Some(keyspace) = redis.keyspace() {
         shown["keyspace"] = json!(keyspace);
     }
@@ -185,7 +189,7 @@ mod tests {
             assert!(text.contains(&format!("\nnokv_redis_{line}\n")), "{line}: {text}");
         }
         assert!(!text.contains("maxmemory_used_bytes"), "{text}");
-        assert_eq!(redis_json(&Unlimited)["keyspace"]["keys"], 5);
+        assert_eq!(redis_json(&Unlimited, false)["keyspace"]["keys"], 5);
     }
 
     struct Master;
@@ -203,7 +207,7 @@ mod tests {
     #[test]
     fn the_page_gets_the_lag_of_replicas() {
         let wanted = json!({"replicas": 2, "replica_lag_bytes": 300, "replica_lag_seconds": 4});
-        assert_eq!(redis_json(&Master)["replication"], wanted);
-        assert_eq!(redis_json(&Unlimited).get("replication"), None);
+        assert_eq!(redis_json(&Master, false)["replication"], wanted);
+        assert_eq!(redis_json(&Unlimited, false).get("replication"), None);
     }
 }

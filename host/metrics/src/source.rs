@@ -151,6 +151,7 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
 
     fn more(&self) -> Vec<(&'static str, Json)> {
         let redis = self.db.info().redis_metrics();
-        redis.map(|redis| (REDIS_KEY, super::redis::redis_json(&*redis))).into_iter().collect()
+        let shows_keys = self.db.options().hot_ring_enabled;
+        redis.map(|redis| (REDIS_KEY, super::redis::redis_json(&*redis, shows_keys))).into_iter().collect()
     }
 }

@@ -15,7 +15,7 @@ pub use crate::pem::{explain_handshake, server_identity, x509};
 #[cfg(any(feature = "grpc", feature = "tls"))]
 pub use crate::reloaded;
 #[cfg(any(feature = "grpc", feature = "tls"))]
-pub use crate::shared_ca::{SHARED_CA_WARNING, is_ca_shared, shared_ca_condition};
+pub use crate::shared_ca::{SHARED_CA_WARNING, is_ca_shared, require_own_ca, shared_ca_condition};
 
 pub mod units {
     pub use crate::units::*;

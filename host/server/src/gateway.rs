@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use crate::backup::continuous;
 use crate::listener::Listener;
 use crate::memory::{self, Budget, Parts, Shares};
+use crate::native_port::{Owner, Port};
 use crate::{Error, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
@@ -52,8 +53,8 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
         (true, None) => config.is_protected = false,
         (true, Some(_)) => tracing::warn!(
             target: LOG_TARGET,
-            "--insecure has no effect on a node with TLS: to open its Redis gateway, set protected-mode = false below \
-             [redis]"
+            "--insecure lets one port of this node be weaker than another; to open the Redis gateway of a node with TLS \
+             to other machines, set protected-mode = false below [redis]"
         ),
         (false, _) => {}
     }
@@ -87,15 +88,33 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
     Ok(Some(config))
 }
 
-/// Binds the gateway of a local cluster, which has default settings. Its dumps go to `dir`.
-pub fn bind_local(addr: &str, dir: &Path, budget: Budget) -> Result<(Listener, Bound)> {
-    let mut config = memory::redis_defaults();
-    crate::settings::set_address(&mut config, addr)?;
-    config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-    let shares = Parts::default().redis(&config).divide(budget)?;
-    let mut listener = Listener::bind(config, &shares)?;
-    let bound = listener.server(None).map_err(|error| Error::new(error.to_string(), addr, ""))?;
-    Ok((listener, bound))
+/// The gateway of a local cluster, which has default settings.
+pub struct LocalGateway {
+    pub listener: Listener,
+    native: Port,
+}
+
+impl LocalGateway {
+    /// Listens at `addr`. Its dumps go to `dir`.
+    pub fn bind(addr: &str, password: Option<String>, dir: &Path, budget: Budget) -> Result<Self> {
+        let mut config = Config { password, ..memory::redis_defaults() };
+        crate::settings::set_address(&mut config, addr)?;
+        config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+        let shares = Parts::default().redis(&config).divide(budget)?;
+        Ok(Self { listener: Listener::bind(config, &shares)?, native: Port::of_local_cluster(dir) })
+    }
+
+    /// Returns the server, and closes the nodes' ports if it has a password. The caller has locked the
+    /// directory.
+    pub fn server(mut self) -> Result<Bound> {
+        self.native.set_owner(Owner::LocalCluster);
+        self.listener.close(Arc::new(self.native)).map_err(weaker_port)?;
+        self.listener.server(None).map_err(|error| Error::new(error.to_string(), self.listener.address(), ""))
+    }
+}
+
+fn weaker_port(why: String) -> Error {
+    Error::new(why, "", "")
 }
 
 /// Returns the number of file descriptors that a node needs for its files and connections.
@@ -146,6 +165,8 @@ struct Running {
 /// A node's gateway. [`Gateway::step`] starts it and keeps it running.
 pub(crate) struct Gateway {
     listener: Listener,
+    /// `None` under `--insecure`, which opens nothing that would bypass tokens.
+    native: Option<Arc<Port>>,
     /// The file descriptors that its clients must leave to the node.
     descriptors_kept: usize,
     running: Option<Running>,
@@ -162,12 +183,24 @@ impl Gateway {
         let mut listener = Listener::bind(config, shares)?;
         let address = if node.address.is_empty() { node.listen.to_string() } else { node.address.clone() };
         listener.choose_host(Some(&address), &node.join.join(","));
+        let native = (!node.insecure || node.tokens.is_some()).then(|| Arc::new(Port::of_node(node)));
+        if let Some(native) = &native {
+            listener.close(native.clone()).map_err(weaker_port)?;
+        }
         Ok(Self {
             listener,
+            native,
             descriptors_kept: descriptors_of(node, memory),
             running: None,
             next_start: Instant::now(),
         })
+    }
+
+    /// Closes the port of a node that has just opened its directory.
+    pub(crate) fn attach(&mut self, node: &Node) -> std::result::Result<(), String> {
+        let Some(native) = &self.native else { return Ok(()) };
+        native.set_owner(Owner::Node(node.db().clone()));
+        self.listener.close(native.clone())
     }
 
     /// The startup line.

@@ -6,6 +6,7 @@
 //! | `settings` | reads each source once, and resolves them in one pure function |
 //! | `redis` | the assembly of a Redis server: standalone, or a gateway in a process of its own |
 //! | `node`, `gateway` | the assembly of a cluster's node, and the gateway inside it |
+//! | `native_port` | closes a node's own port when its gateway asks for credentials |
 //! | `listener`, `host` | the sockets of all Redis servers, and the name under which a gateway is listed |
 //! | `memory`, `backup`, `monitor` | the memory budget, the continuous backup, metrics and health |
 //! | `role` | a standalone server's role and master, for the status page |
@@ -32,6 +33,8 @@ pub mod listener;
 pub mod memory;
 #[doc(hidden)]
 pub mod monitor;
+#[cfg(all(feature = "cluster", feature = "redis"))]
+mod native_port;
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 pub mod node;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use nokv_core::table::TableShared;
+use nokv_redis::internal::NativePort;
 use nokv_redis::{Bound, Config};
 
 use crate::memory::Shares;
@@ -21,6 +22,8 @@ pub struct Listener {
     /// The first TCP address.
     address: Option<SocketAddr>,
     is_encrypted: bool,
+    /// The native port of its process, unless the user leaves that open.
+    native: Option<Arc<dyn NativePort>>,
     /// The sockets, until the first start.
     bound: Option<Bound>,
 }
@@ -50,6 +53,7 @@ impl Listener {
             host: None,
             address,
             is_encrypted,
+            native: None,
             bound: Some(bound),
         })
     }
@@ -58,6 +62,13 @@ impl Listener {
     /// addresses of the cluster, separated by commas.
     pub(crate) fn choose_host(&mut self, node: Option<&str>, seeds: &str) {
         self.host = self.address.and_then(|at| host::choose(&self.config, at.ip(), node, seeds));
+    }
+
+    /// Closes `native` as far as the settings demand. The running server then follows its users.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn close(&mut self, native: Arc<dyn NativePort>) -> std::result::Result<(), String> {
+        self.native = Some(native.clone());
+        nokv_redis::internal::Ports::beside(native, &self.config).map(drop)
     }
 
     pub const fn tcp_address(&self) -> Option<SocketAddr> {
@@ -83,6 +94,9 @@ impl Listener {
         let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
         bound.limit_requests(self.request_bytes);
         bound.set_host(self.host.clone());
+        if let Some(native) = &self.native {
+            bound.run_beside(native.clone());
+        }
         if let Some(caches) = caches
             && self.lends
         {

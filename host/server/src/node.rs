@@ -95,10 +95,17 @@ impl Plan {
             }
         };
 
+        #[cfg(feature = "redis")]
+        let mut gateway = self.gateway;
+        #[cfg(feature = "redis")]
+        if let Some(Err(why)) = gateway.as_mut().map(|gateway| gateway.attach(&node)) {
+            return node.stop().and(Err(NodeError::Credentials(std::io::Error::other(why))));
+        }
+
         Ok(Some(Running {
             node,
             #[cfg(feature = "redis")]
-            gateway: self.gateway,
+            gateway,
             has_tokens: options.tokens.is_some(),
             reporter: Reporter::default(),
             storage: StorageLog::default(),

@@ -121,6 +121,17 @@ impl Plan {
             shares.size_engine(&mut options);
         }
 
+        // The nodes are other processes, whose ports this one cannot close.
+        #[cfg(feature = "cluster")]
+        if is_gateway
+            && *nokv_net::Credentials::of_process().files() == Default::default()
+            && config.is_protected
+            && nokv_redis::acl::Acl::new(&config).is_ok_and(|acl| acl.has_passwords())
+        {
+            let next = "start them, and this gateway, with TLS or with the same --token-file";
+            tracing::warn!(target: LOG_TARGET, "this gateway has a password, but its nodes admit anyone: {next}");
+        }
+
         let master = config.replicated.master.clone();
         let mut listener = Listener::bind(config, &shares)?;
         if is_gateway {
@@ -176,7 +187,9 @@ fn adapt_options(options: &mut Options, is_gateway: bool) {
         }
         return;
     }
-    for field in OPTION_FIELDS.iter().filter(|field| field.value(options) != field.default_value()) {
+    // `hot_ring_enabled` lets its metrics name keys.
+    let unused = OPTION_FIELDS.iter().filter(|field| field.name != "hot_ring_enabled");
+    for field in unused.filter(|field| field.value(options) != field.default_value()) {
         tracing::warn!(target: LOG_TARGET, "the option {} has no effect: a gateway has no database", field.name);
     }
 }

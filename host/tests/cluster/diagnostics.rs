@@ -24,9 +24,15 @@ fn value(text: &str, series: &str) -> u64 {
 fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
     let mut nodes = Nodes::new("127.0.0.141");
     let (of_node, of_gateway) = (nodes.expand("@8"), nodes.expand("@9"));
-    nodes.start(1, "--metrics-addr @8");
+    let file = nodes.workdir(1).with_extension("toml").display().to_string();
+    std::fs::write(&file, "hot_ring_enabled = true\n").expect("a file");
+    nodes.start(1, &format!("--metrics-addr @8 --config {file}"));
     nodes.ok("cluster init --replicas 1 --pd-addr @1");
-    let server = Server::with_settings("--pd-addr", &nodes.expand("@1"), &["--metrics-addr", &of_gateway]);
+    let server = Server::with_settings(
+        "--pd-addr",
+        &nodes.expand("@1"),
+        &["--metrics-addr", &of_gateway, "--config", &file],
+    );
     let (mut client, mut sent) = (server.connect(), 0);
     // The figures cover only the last seconds, so every look follows new writes.
     let mut write = || {
@@ -64,6 +70,26 @@ fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
     assert!(value(&text, "nokv_node_events_total{event=\"election\"}") >= 1);
     let series = format!("nokv_redis_command_duration_seconds_count{{command=\"incr\"}} {sent}\n");
     until("the gateway has counted every command", || metrics(&of_gateway).contains(&series).then_some(()));
+}
+
+#[test]
+fn only_the_native_port_names_a_hot_key_by_default() {
+    let mut nodes = Nodes::new("127.0.3.141");
+    let (of_node, of_gateway) = (nodes.expand("@8"), nodes.expand("@9"));
+    nodes.start(1, "--metrics-addr @8");
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let server = Server::with_settings("--pd-addr", &nodes.expand("@1"), &["--metrics-addr", &of_gateway]);
+    let mut client = server.connect();
+    until("top has the key before and after a look at the metrics", || {
+        (0..100).for_each(|_| assert!(client.ask("INCR session4711").starts_with(':')));
+        let is_hot = || nodes.ok("top --once --pd-addr @1").contains("session4711");
+        let was_hot = is_hot();
+        for at in [&of_node, &of_gateway] {
+            let shown = metrics(at) + &get(at, "/debug/vars").1.to_string();
+            assert!(!shown.contains("session4711"), "{shown}");
+        }
+        (was_hot && is_hot()).then_some(())
+    });
 }
 
 #[test]

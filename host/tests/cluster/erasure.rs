@@ -59,6 +59,45 @@ fn bgrewriteaof_leaves_no_deleted_value_in_the_files_of_a_server() {
 }
 
 #[test]
+fn bgrewriteaof_fails_while_a_dump_or_a_file_of_a_repair_remains() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start("--workdir", &dir.path().display().to_string());
+    let mut redis = server.connect();
+    assert_eq!(redis.pipeline("SET a 1\nSAVE\nDEL a"), ["+OK", "+OK", ":1"]);
+    let mut erases = || {
+        redis.ask("BGREWRITEAOF");
+        wait_until("the erasure ends", || {
+            redis.ask("INFO persistence").contains("aof_rewrite_in_progress:0")
+        });
+        redis.ask("INFO persistence").contains("aof_last_bgrewrite_status:ok")
+    };
+    assert!(!erases());
+    let damaged = dir.path().join("wal/00001.wal.damaged");
+    std::fs::rename(dir.path().join("dump.rdb"), &damaged).expect("the dump");
+    assert!(!erases());
+    std::fs::remove_file(damaged).expect("it is kept");
+    assert!(erases());
+}
+
+#[test]
+fn cluster_erase_fails_and_names_the_database_that_a_promotion_has_kept() {
+    let mut nodes = Nodes::new("127.0.2.231");
+    let dir = nodes.workdir(1);
+    nodes.ok(&format!("set customer cJiHgFeDcBaYxWvU --workdir {}", dir.display()));
+    nodes.ok(&format!("cluster promote --workdir {}", dir.display()));
+    nodes.start(1, "");
+    nodes.ok("del customer --cluster @1");
+    let refusal = nodes.run("cluster erase --cluster @1 --timeout 5m").expect_err("a copy remains");
+    let kept = dir.join("nokv-embedded");
+    assert!(refusal.contains(&kept.display().to_string()), "{refusal}");
+
+    // All else is erased, and the copy is whole.
+    nodes.kill_all();
+    let left = files_with(&dir, &["cJiHgFeDcBaYxWvU".to_owned()]);
+    assert!(!left.is_empty() && left.iter().all(|(path, _)| dir.join(path).starts_with(&kept)), "{left:?}");
+}
+
+#[test]
 fn cluster_erase_needs_every_node_and_leaves_no_deleted_value_on_any() {
     let mut nodes = Nodes::new("127.0.0.231");
     (1..=3).for_each(|id| nodes.start(id, "--join @1,@2,@3"));

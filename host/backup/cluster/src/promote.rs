@@ -36,9 +36,9 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_f
 /// The store id of the promoted node.
 pub const PROMOTED_STORE: u64 = 1;
 /// The subdirectory in which promotion keeps the original embedded database.
-pub const EMBEDDED_DIR: &str = "nokv-embedded";
+pub const EMBEDDED_DIR: &str = nokv_db::internal::EMBEDDED_DIR;
 /// The staging subdirectory in which the store is built.
-const NEW_DIR: &str = "nokv-promotion";
+const NEW_DIR: &str = nokv_db::internal::PROMOTION_DIR;
 /// The marker in `CURRENT` while the old database's files are moved out.
 const MOVING_OUT: &[u8] = b"Run nokv cluster promote again: the old files are moving out.\n";
 /// The marker in `CURRENT` while the store's files are moved in.

@@ -25,7 +25,7 @@ pub struct ServiceArgs {
 
     /// Allow a non-loopback --metrics-addr; there is no authentication
     ///
-    /// The statistics reveal hot keys, the keys of slow commands and the database directory.
+    /// The statistics reveal the load and the database directory, and keys if hot_ring_enabled is set.
     #[arg(long, requires = "metrics_addr", help_heading = "Metrics and log")]
     pub metrics_allow_remote: bool,
 

@@ -17,6 +17,7 @@ pub mod local;
 mod node;
 mod own_store;
 mod resolver;
+mod secret;
 mod survey;
 mod tinykv;
 pub mod tokens;
@@ -31,6 +32,10 @@ pub mod internal {
     pub use crate::local::node_count;
     pub use crate::node::{MEM_TABLE_BYTES_MIN, database, self_address};
     pub use crate::tinykv::keys::meta as region_meta;
+
+    pub mod secret {
+        pub use crate::secret::*;
+    }
 
     pub mod survey {
         pub use crate::survey::*;

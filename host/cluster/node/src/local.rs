@@ -286,9 +286,14 @@ impl Local {
             command.args(["--peer", &format!("{}={}", other.id, other.addr)]);
         }
 
-        let nokv_net::CredentialFiles { ca, cert, key, .. } =
+        let nokv_net::CredentialFiles { ca, cert, key, token } =
             nokv_net::Credentials::of_process().files().clone();
-        let files = [("NOKV_CLUSTER_CA", ca), ("NOKV_CLUSTER_CERT", cert), ("NOKV_CLUSTER_KEY", key)];
+        let files = [
+            ("NOKV_CLUSTER_CA", ca),
+            ("NOKV_CLUSTER_CERT", cert),
+            ("NOKV_CLUSTER_KEY", key),
+            ("NOKV_TOKEN_FILE", token),
+        ];
         command.envs(files.into_iter().filter_map(|(name, path)| Some((name, path?))));
 
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);

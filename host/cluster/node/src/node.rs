@@ -20,7 +20,7 @@ use nokv_raftstore::server::{NodeThreads, Server, ServerOptions, SnapshotCounter
 
 use super::join::{Joining, Seeds};
 use super::own_store::OwnStore;
-use super::{resolver, tokens};
+use super::{resolver, secret, tokens};
 
 const LOG_TARGET: &str = "nokv::cluster::node";
 
@@ -76,10 +76,10 @@ pub struct NodeOptions {
     pub first_id: u64,
     /// Options of the node's storage engine. Options that could make replicas diverge are overridden.
     pub database: Options,
-    /// Allows listening on a non-loopback address without TLS or authentication.
+    /// Allows listening on a non-loopback address without TLS, and ignores the directory's file `SECRET`.
     pub insecure: bool,
     /// The node's TLS files: CA certificates, certificate and key. Default: those of
-    /// [`Credentials::of_process`]. Nodes do not use a token.
+    /// [`Credentials::of_process`]. Without TLS, a token is a secret that all nodes and clients must present.
     pub credentials: CredentialFiles,
     /// The path of the [`tokens`] file that clients authenticate against. Without one, a node with TLS
     /// requires client certificates.
@@ -134,14 +134,17 @@ impl NodeOptions {
         let tokens =
             self.tokens.clone().map(|path| TokenFile { path, parse: tokens::parse, needs_certificate });
         let gate = Authenticator::load(self.credentials.clone(), tokens).map_err(NodeError::Credentials)?;
-        if gate.is_open() && needs_certificate {
+        if !gate.has_tls() && needs_certificate {
             let what = "client certificates need TLS, but no CA certificate is configured";
             return Err(NodeError::Credentials(std::io::Error::other(what)));
         }
-        if gate.is_open() && !self.listen.ip().is_loopback() && !self.insecure {
+        if self.insecure {
+            return Ok(gate);
+        }
+        if !gate.has_tls() && !self.listen.ip().is_loopback() {
             return Err(NodeError::Unprotected(self.listen));
         }
-        Ok(gate)
+        gate.or_secret(secret::of_node(&self.database.work_dir)).map_err(NodeError::Credentials)
     }
 }
 

@@ -31,12 +31,16 @@ pub struct NewToken {
 pub fn make(name: &str, rights: &[impl AsRef<str>]) -> Result<NewToken, String> {
     let rights: Vec<&str> = rights.iter().map(AsRef::as_ref).collect();
     grant(name, &rights)?;
+    let secret = random_secret()?;
+    let line = format!("{name} sha256:{} {}", hex(&hash_token(&secret)), rights.join(" "));
+    Ok(NewToken { secret, line })
+}
+
+pub(crate) fn random_secret() -> Result<String, String> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)
         .map_err(|error| format!("the system's random number generator failed: {error}"))?;
-    let secret = format!("nokv_{}", hex(&random));
-    let line = format!("{name} sha256:{} {}", hex(&hash_token(&secret)), rights.join(" "));
-    Ok(NewToken { secret, line })
+    Ok(format!("nokv_{}", hex(&random)))
 }
 
 /// Parses the contents of a token file.

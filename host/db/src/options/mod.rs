@@ -290,7 +290,7 @@ options! {
 
     ["Hot keys"]
     /// Count reads and writes per key in hot-key trackers (hot rings). Costs a clock read and a shared
-    /// counter update per operation.
+    /// counter update per operation. The metrics endpoint then shows keys, without credentials.
     hot_ring_enabled: bool = false, "HotRingEnabled";
     /// Each tracker has 2^bits hash buckets: at most 24; 0 = default.
     hot_ring_bits: u8 = 12, "HotRingBits";

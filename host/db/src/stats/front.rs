@@ -1,6 +1,6 @@
 //! The Redis server's command statistics: the most frequent commands and recent slow ones.
 //!
-//! Reading statistics needs no password, so they contain keys but never values.
+//! They contain no values. The metrics endpoint also leaves out the keys, unless `hot_ring_enabled` is set.
 
 #[cfg(not(nokv_lite))]
 use serde::{Deserialize, Serialize};

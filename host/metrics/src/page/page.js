@@ -261,6 +261,7 @@ function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown)
     table(caption, titles, busiest.map((region) => [
       region.id,
       region.id === 1 ? "control region: timestamps and region metadata" :
+        region.start === undefined ? h("span", { class: "quiet" }, "see nokv cluster regions") :
         !region.start && !region.end ? "all" : [border(region.start, "first"), " to ", border(region.end, "last")],
       region.nodes.join(", "),
       region.leader ? `node ${region.leader}` : badge("bad", "none"),
@@ -280,6 +281,7 @@ function activity({ nodes, busy_keys }) {
   return [
     compare("Latency, p99", timings, ({ latency }, id) => (latency[id] ? nanos(latency[id].p99_ns) : "–")),
     compare("Events", events, (recent, id) => count(recent.events[id] ?? 0)),
+    !busy_keys ? empty("Keys are shown only with the option ", h("code", null, "hot_ring_enabled"), ", or by ", h("code", null, "nokv top --cluster"), ".") :
     busy_keys.length === 0 ? empty("No key is busy.") :
       table(null, [["Busiest keys", "wrap"], ["region"], ["accesses/s"]], busy_keys.map((busy) =>
         [h("code", null, name(busy)), busy.region, count(busy.per_second)])),
@@ -405,7 +407,7 @@ function slowest(redis) {
     [h("code", null, [called(command.command), ...command.keys.map((key) => name({ key }))].join(" ")),
       command.hidden > 0 && h("span", { class: "quiet" }, ` +${command.hidden}`)],
     nanos(command.micros * 1000), time(Math.max(0, state.at / 1000 - command.at_unix))])),
-  h("p", { class: "quiet" }, `Commands that took ${limit} or longer. Values are left out (+1: one argument); `, h("code", null, "SLOWLOG GET"), " shows them.")];
+  h("p", { class: "quiet" }, `Commands that took ${limit} or longer. Values are left out, and keys unless hot_ring_enabled is set (+1: one argument); `, h("code", null, "SLOWLOG GET"), " shows them.")];
 }
 
 function work({ cache, compaction, engine, flush, redis }) {

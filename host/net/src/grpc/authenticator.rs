@@ -4,6 +4,7 @@
 //! | store configuration | store certificate | other certificate | no certificate |
 //! |---|---|---|---|
 //! | no TLS | | | [`Caller::Store`] |
+//! | no TLS, but a secret | | | [`Caller::Store`] with the secret |
 //! | TLS | [`Caller::Store`] | [`Caller::Client`] | refused |
 //! | TLS and tokens | [`Caller::Store`] | by its token | by its token, unless certificates are required |
 
@@ -22,6 +23,9 @@ use super::tls::revocation_version;
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
 use crate::audit::{Actor, Port};
 use crate::reloaded::{self, Reloaded};
+
+const NEEDS_SECRET: &str = "the node requires its secret as --token-file: the file SECRET in the directory of the \
+    node or the local cluster, unless the node has a --token-file itself";
 
 /// The SHA-256 of a token.
 pub type TokenHash = [u8; 32];
@@ -65,6 +69,8 @@ pub(super) struct Peer {
     /// Its address and the name in its certificate.
     pub actor: Arc<Actor>,
     identity: PeerIdentity,
+    /// The hash of the secret that held when it connected. It is closed when that changes.
+    secret: Option<TokenHash>,
     /// The tokens used on this connection, with the permissions they had at first use.
     used: Mutex<Tokens>,
     /// Notified once the peer is authenticated, which cancels the authentication timeout.
@@ -72,13 +78,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn new(address: SocketAddr, identity: PeerIdentity) -> Self {
+    pub fn new(address: SocketAddr, identity: PeerIdentity, authenticator: &Authenticator) -> Self {
         let user = match &identity {
             PeerIdentity::Tls(Some(certificate)) => Some(format!("certificate {}", certificate.name())),
             PeerIdentity::Tls(None) | PeerIdentity::Plain => None,
         };
         let actor = Arc::new(Actor::new(Port::Native, user.as_deref(), &address.to_string()));
-        Self { actor, identity, used: Mutex::default(), authenticated: Notify::new() }
+        let secret = authenticator.secret();
+        Self { actor, identity, secret, used: Mutex::default(), authenticated: Notify::new() }
     }
 }
 
@@ -89,7 +96,8 @@ impl Authenticator {
     /// Fails if a file is missing or invalid, the certificate is not a store certificate, or tokens are
     /// configured without TLS.
     pub fn load(files: CredentialFiles, tokens: Option<TokenFile>) -> io::Result<Self> {
-        let credentials = Credentials::load_as(CredentialFiles { token: None, ..files }, true)?;
+        let secret = files.token.clone().filter(|_| files.ca.is_none());
+        let credentials = Credentials::load_as(CredentialFiles { token: secret, ..files }, true)?;
         let Some(TokenFile { path, parse, needs_certificate }) = tokens else {
             return Ok(Self { credentials, tokens: None, needs_certificate: true });
         };
@@ -109,16 +117,44 @@ impl Authenticator {
         &self.credentials
     }
 
-    /// Returns whether authentication is disabled, which is the case without TLS.
-    pub const fn is_open(&self) -> bool {
-        self.credentials.tls.is_none()
+    /// Unless the store has other credentials, requires the secret in `file` from the moment that it exists.
+    #[doc(hidden)]
+    pub fn or_secret(self, file: PathBuf) -> io::Result<Self> {
+        Ok(Self { credentials: self.credentials.or_secret(file)?, ..self })
+    }
+
+    /// Returns whether the store accepts only TLS.
+    pub const fn has_tls(&self) -> bool {
+        self.credentials.tls.is_some()
+    }
+
+    /// The hash of the header that a store without TLS requires.
+    fn secret(&self) -> Option<TokenHash> {
+        let header = self.credentials.token.as_ref()?.get();
+        Option::as_ref(&header).map(|header| Sha256::digest(header.as_bytes()).into())
+    }
+
+    /// Reads the file of the secret again, so that it holds for the next connection.
+    pub(super) async fn refresh(&self) {
+        if let Some(secret) = &self.credentials.token {
+            secret.fresh().await;
+        }
+    }
+
+    /// Returns whether `peer` needs no credentials.
+    pub(super) const fn is_open_to(&self, peer: &Peer) -> bool {
+        !self.has_tls() && peer.secret.is_none()
     }
 
     /// Identifies the caller of a request with these headers, or returns the reason for rejecting it.
     pub(super) fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, &'static str> {
         match &peer.identity {
-            PeerIdentity::Plain if self.is_open() => return Ok(Caller::Store),
-            PeerIdentity::Plain => return Err("the node accepts only TLS"),
+            PeerIdentity::Plain if self.has_tls() => return Err("the node accepts only TLS"),
+            PeerIdentity::Plain => {
+                let given = || headers.get("authorization").map(|header| Sha256::digest(header).into());
+                let is_admitted = peer.secret.is_none() || peer.secret == given();
+                return if is_admitted { Ok(Caller::Store) } else { Err(NEEDS_SECRET) };
+            }
             PeerIdentity::Tls(Some(certificate)) if certificate.is_store() => return Ok(Caller::Store),
             PeerIdentity::Tls(None) if self.needs_certificate => {
                 return Err("the node requires a client certificate");
@@ -139,9 +175,12 @@ impl Authenticator {
         Ok(Caller::Token(used.entry(hash).or_insert(grant).clone()))
     }
 
-    /// Returns whether the peer's certificate is still trusted, and all tokens it has used still have the
-    /// same permissions.
+    /// Returns whether the peer's certificate is still trusted, the secret is the same, and all tokens it has
+    /// used still have the same permissions.
     pub(super) fn is_still_valid(&self, peer: &Peer) -> bool {
+        if peer.secret != self.secret() {
+            return false;
+        }
         if let (PeerIdentity::Tls(Some(certificate)), Some(tls)) = (&peer.identity, &self.credentials.tls)
             && !tls.get().trusts(certificate)
         {
@@ -153,7 +192,7 @@ impl Authenticator {
 
     /// Polls the certificate and token files, and signals `changed` after each reload or revocation.
     pub(super) async fn watch(self, changed: watch::Sender<()>) {
-        let Some(tls) = &self.credentials.tls else { return };
+        let Some(tls) = &self.credentials.tls else { return self.watch_secret(changed).await };
         let mut last_tls = tls.get();
         let mut last_tokens = self.tokens.as_ref().map(|tokens| tokens.get());
         let mut last_revocations = revocation_version();
@@ -168,6 +207,18 @@ impl Authenticator {
             let revocations = revocation_version();
             is_changed |= std::mem::replace(&mut last_revocations, revocations) != revocations;
             if is_changed {
+                changed.send_replace(());
+            }
+        }
+    }
+
+    async fn watch_secret(&self, changed: watch::Sender<()>) {
+        // Dropping `changed` would close the connections.
+        let Some(secret) = &self.credentials.token else { return std::future::pending().await };
+        let mut last = secret.get();
+        loop {
+            reloaded::next_check().await;
+            if has_changed(secret, &mut last).await {
                 changed.send_replace(());
             }
         }

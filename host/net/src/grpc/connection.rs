@@ -120,7 +120,7 @@ impl Server {
         let connection = &mut closing.0;
 
         // Without authentication, the handshake alone lifts the timeout for a new connection.
-        if self.authenticator.is_open() {
+        if self.authenticator.is_open_to(peer) {
             peer.authenticated.notify_one();
         }
 

@@ -1,11 +1,13 @@
 //! A process's TLS identity, trusted CAs and access token. All connections to stores are opened here.
 //!
 //! 1. The credential files are checked for changes before every connection.
-//! 2. A token is sent only over TLS, and only to a server that has presented a store certificate.
+//! 2. A token is sent only to a server that has presented a store certificate or, without TLS, to this
+//!    machine. There it is the secret that the nodes share.
 
 use std::future::{Ready, ready};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
@@ -40,7 +42,7 @@ pub struct CredentialFiles {
     pub cert: Option<PathBuf>,
     /// The private key of `cert` (PEM).
     pub key: Option<PathBuf>,
-    /// A file that contains an access token.
+    /// A file that contains an access token or, without `ca`, the secret of a cluster on this machine.
     pub token: Option<PathBuf>,
 }
 
@@ -50,8 +52,11 @@ pub struct CredentialFiles {
 pub struct Credentials {
     files: CredentialFiles,
     pub(super) tls: Option<Arc<Reloaded<Tls>>>,
-    token: Option<Arc<Reloaded<AsciiMetadataValue>>>,
+    pub(super) token: Option<Arc<Token>>,
 }
+
+/// The `authorization` header. `None` while the file of [`Credentials::or_secret`] does not exist.
+pub(super) type Token = Reloaded<Option<AsciiMetadataValue>>;
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -109,14 +114,14 @@ impl Credentials {
     }
 
     pub(super) fn load_as(files: CredentialFiles, is_store: bool) -> io::Result<Self> {
-        if files == CredentialFiles::default() {
-            return Ok(Self::default());
-        }
         let CredentialFiles { ca, cert, key, token } = files.clone();
+        let token = token.map(|path| Reloaded::new(vec![path.clone()], move || read_token(&path).map(Some)));
+        if ca.is_none() && cert.is_none() && key.is_none() {
+            return Ok(Self { files, tls: None, token: token.transpose()? });
+        }
+
         let paths = [&ca, &cert, &key].into_iter().flatten().cloned().collect();
-        let ca = ca.ok_or_else(|| {
-            invalid("certificates and tokens need TLS, but no CA certificate is configured")
-        })?;
+        let ca = ca.ok_or_else(|| invalid("certificates need TLS, but no CA certificate is configured"))?;
         if cert.is_some() != key.is_some() {
             return Err(invalid("a certificate and its key must be configured together"));
         }
@@ -125,8 +130,22 @@ impl Credentials {
         }
         let tls =
             Reloaded::new(paths, move || Tls::load(&ca, cert.as_deref().zip(key.as_deref()), is_store))?;
-        let token = token.map(|path| Reloaded::new(vec![path.clone()], move || read_token(&path)));
         Ok(Self { files, tls: Some(tls), token: token.transpose()? })
+    }
+
+    /// Unless there are other credentials, uses the secret in `file` from the moment that it exists.
+    #[doc(hidden)]
+    pub fn or_secret(self, file: PathBuf) -> io::Result<Self> {
+        if self.files != CredentialFiles::default() {
+            return Ok(self);
+        }
+        // Deleting the file must not open a running node.
+        let has_existed = AtomicBool::new(false);
+        let token = Reloaded::new(vec![file.clone()], move || {
+            has_existed.fetch_or(file.exists(), Ordering::Relaxed);
+            has_existed.load(Ordering::Relaxed).then(|| read_token(&file)).transpose()
+        })?;
+        Ok(Self { token: Some(token), ..self })
     }
 
     /// Fails if every store would refuse the certificate, for example because it has expired. Loading does
@@ -194,18 +213,22 @@ impl Credentials {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
 
         let socket = dial(address).await.map_err(unreachable)?;
+        let token = match &self.token {
+            Some(token) => Option::clone(&*token.fresh().await),
+            None => None,
+        };
+        let is_local = socket.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
         let (endpoint, io): (_, Box<dyn Io>) = match &self.tls {
+            None if token.is_some() && !is_local => {
+                let why = "a token for another machine needs TLS, but no CA certificate is configured";
+                return Err(ConnectError::Denied(why.to_owned()));
+            }
             None => (endpoint, Box::new(socket)),
             Some(tls) => {
                 let shaken = timeout(HANDSHAKE, async { tls.fresh().await.connect(socket).await }).await;
                 let origin = format!("https://{address}").parse().map_err(unreachable)?;
                 (endpoint.origin(origin), shaken.map_err(|_| unreachable("the TLS handshake timed out"))??)
             }
-        };
-
-        let token = match &self.token {
-            Some(token) => Some(token.fresh().await),
-            None => None,
         };
 
         let channel = endpoint.connect_with_connector(Once(Some(io))).await;
@@ -229,12 +252,12 @@ async fn dial(address: &str) -> io::Result<TcpStream> {
 
 /// Adds the token to each request.
 #[derive(Clone)]
-pub struct Bearer(Option<Arc<AsciiMetadataValue>>);
+pub struct Bearer(Option<AsciiMetadataValue>);
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(header) = &self.0 {
-            request.metadata_mut().insert("authorization", (**header).clone());
+            request.metadata_mut().insert("authorization", header.clone());
         }
         Ok(request)
     }

@@ -3,7 +3,7 @@
 //! 1. Within [`AUTH_TIMEOUT`], a connection must complete the HTTP/2 handshake and, with TLS, send an
 //!    authenticated request. A limited number may call a public service instead.
 //! 2. A connection is closed, with all its streams, when its certificate is no longer trusted, one of its
-//!    tokens is revoked or changed, or the [`ConnectionQuota`] evicts it.
+//!    tokens is revoked or changed, the store gets a new secret, or the [`ConnectionQuota`] evicts it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -149,6 +149,7 @@ async fn handshake(
 ) -> io::Result<(Box<dyn Io>, PeerIdentity)> {
     socket.set_nodelay(true)?;
     let Some(tls) = &authenticator.credentials().tls else {
+        authenticator.refresh().await;
         return Ok((Box::new(socket), PeerIdentity::Plain));
     };
     let mut first = [0];
@@ -179,12 +180,12 @@ async fn serve_connection(
             }
         })?;
 
-    let peer = Peer::new(from, identity);
+    let peer = Peer::new(from, identity, &server.authenticator);
     let revoked =
         async { while changes.changed().await.is_ok() && server.authenticator.is_still_valid(&peer) {} };
     tokio::select! {
         biased;
-        () = revoked, if !server.authenticator.is_open() => {
+        () = revoked => {
             peer.actor.denied("stay connected", "the certificate or token is no longer valid");
             Err(io::ErrorKind::PermissionDenied.into())
         }

@@ -50,7 +50,7 @@ pub struct Grant {
 /// The authenticated sender of a request.
 #[derive(Debug, Clone)]
 pub enum Caller {
-    /// Another store, or any caller if TLS is off. It has all permissions.
+    /// Another store, or any admitted caller if TLS is off. It has all permissions.
     Store,
     /// A client with a certificate, on a store without tokens. It may send everything except store-to-store
     /// requests.

@@ -111,7 +111,7 @@ impl Tls {
         };
 
         client.alpn_protocols = vec![HTTP_2.to_vec()];
-        pem::record_expiry((if is_store { "node" } else { "client" }, "CA"), loaded.as_deref(), &trusted);
+        pem::record_expiry((if is_store { "node" } else { "client" }, "CA"), loaded.as_deref(), &trusted)?;
         Ok(Self { connector: Arc::new(client).into(), acceptor, verifier, identity: loaded })
     }
 

@@ -242,6 +242,17 @@ impl Acl {
         self.users.values().all(|user| !user.is_on || !user.takes_any_password)
     }
 
+    /// Returns whether a client without a password has fewer rights than one with a password could have.
+    pub fn has_passwords(&self) -> bool {
+        let has_other = || self.users.values().any(|user| user.is_on && !user.takes_any_password);
+        self.at_start().is_none_or(|anonymous| !anonymous.is_unrestricted() && has_other())
+    }
+
+    /// A copy without the log, on which to try a change.
+    pub(crate) fn copy_of_users(&self) -> Self {
+        Self { users: self.users.clone(), ..Self::empty(self.all_channels) }
+    }
+
     /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last
     /// minute if that is among the newest ten.
     pub fn note(&mut self, mut refusal: Refusal, max: usize) {

@@ -161,7 +161,9 @@ fn auth(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
-    let Some(user) = call.state.acl.log_in(user, password) else {
+    let needs_password = call.state.needs_password(&call.client.borrow());
+    let found = call.state.acl.log_in(user, password);
+    let Some(user) = found.filter(|user| !(needs_password && user.takes_any_password)) else {
         call.state.counters.auth_denied += 1;
         // A name that no user has may be a password in the wrong place.
         let name = std::str::from_utf8(user).ok().filter(|name| call.state.acl.get(name).is_some());
@@ -206,6 +208,6 @@ fn reset(call: &mut Call<'_>) -> Answer<Reply> {
     client.reply_mode = ReplyMode::On;
     client.no_evict = false;
     client.no_touch = false;
-    client.user = call.state.acl.at_start();
+    call.state.log_in_by_default(&mut client);
     Ok(Reply::Status("RESET".into()))
 }

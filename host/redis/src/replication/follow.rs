@@ -108,6 +108,10 @@ pub(crate) async fn run(shared: Rc<Shared>) {
         }
 
         let lacks_space = shared.server.borrow().state.resync.lacks_space;
+        let logged = match &ended {
+            Ended::Rejected(error, _) => shared.server.borrow().state.loggable(error).to_owned(),
+            Ended::Link(error) => error.clone(),
+        };
         let wait = {
             let link = &mut shared.server.borrow_mut().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
@@ -122,7 +126,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
                     tracing::error!(
                         host,
                         port,
-                        error,
+                        error = logged,
                         wait_seconds,
                         "this replica stops following its master"
                     );
@@ -138,7 +142,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
                     if link.failure.as_ref() != Some(&error) {
                         let wait_seconds = wait.as_secs();
                         let said = "the connection to the master ended; it is tried again";
-                        tracing::warn!(host, port, error, wait_seconds, "{said}");
+                        tracing::warn!(host, port, error = logged, wait_seconds, "{said}");
                     }
                     (wait, error)
                 }

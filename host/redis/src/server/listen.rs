@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
+use super::access::ports::{NativePort, Ports};
 use super::background::syncer::Syncer;
 use super::clients::client::Close;
 use super::connection::Shared;
@@ -94,6 +95,7 @@ pub struct Bound {
     backup: Option<Arc<std::sync::Mutex<String>>>,
     standing: Option<SharedStanding>,
     directory: Directory,
+    native: Option<Arc<dyn NativePort>>,
 }
 
 /// An error that stops the server or prevents its start.
@@ -171,6 +173,12 @@ impl Bound {
         self.directory = directory;
     }
 
+    /// Names the native port of this process, which must be as closed as the server's own ports.
+    #[doc(hidden)]
+    pub fn run_beside(&mut self, native: Arc<dyn NativePort>) {
+        self.native = Some(native);
+    }
+
     /// Validates the settings. Resolves host names only once, so that the addresses checked are the addresses
     /// bound.
     fn checked(config: &Config) -> io::Result<Checked> {
@@ -231,6 +239,7 @@ impl Bound {
             backup: None,
             standing: None,
             directory: Directory::default(),
+            native: None,
         })
     }
 
@@ -340,6 +349,10 @@ impl Bound {
             tracing::warn!(
                 "requirepass has no effect{result}, because a `user default` line overrides it: change or delete that line"
             );
+        }
+
+        if let Some(native) = self.native {
+            state.ports = Ports::beside(native, &state.config).map_err(ServeError::Store)?;
         }
 
         state.ledger.request_bytes_min = self.request_bytes;
@@ -517,6 +530,7 @@ impl Server {
         self.state.watch_requests();
         self.state.resume_tasks();
         self.tick_remote();
+        self.state.check_ports();
         let size = self.limited_size();
         self.state.report_with_size(size);
         self.serve_waiting();

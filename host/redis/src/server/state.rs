@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::access::ports::Ports;
 use super::background::expiry::CleanupLog;
 use super::background::jobs::Jobs;
 use super::background::syncer::SyncHandle;
@@ -102,6 +103,7 @@ pub struct State {
     pub tcp_port: u16,
     /// The plaintext TCP listeners.
     pub listeners: Listeners,
+    pub(crate) ports: Ports,
     /// The number of `MONITOR` clients.
     pub monitors: usize,
     /// Scripts and functions.
@@ -186,6 +188,7 @@ impl State {
             common: Common::new(config.output_limits()),
             tcp_port: config.port,
             listeners: Listeners::default(),
+            ports: Ports::default(),
             config,
             clients: BTreeMap::new(),
             pubsub: PubSub::default(),

@@ -148,7 +148,7 @@ fn the_manuals_application_is_refused_for_every_native_call() {
     deployment.run(&format!("cluster split m {ADMIN}")).expect("a split");
     let log = certs.read("log");
     assert!(
-        log.lines().any(|line| line.contains("certificate client") && line.contains("action=\"split ")),
+        log.lines().any(|line| line.contains("certificate client") && line.contains("action=\"split\"")),
         "{log}"
     );
     assert!(!log.contains(certs.read("app.password").trim()));
@@ -177,7 +177,7 @@ fn a_tokens_missing_right_is_in_the_audit_log() {
 }
 
 #[test]
-fn one_ca_for_both_ports_keeps_working_and_is_warned_of_until_it_is_removed() {
+fn a_file_with_one_ca_for_both_ports_is_not_loaded_and_is_warned_of_until_it_is_corrected() {
     let deployment = Deployment::start("127.0.74.3");
     let (certs, own) = (&deployment.certs, deployment.certs.read("redis-ca.pem"));
     let is_warned =
@@ -185,7 +185,7 @@ fn one_ca_for_both_ports_keeps_working_and_is_warned_of_until_it_is_removed() {
     certs.write("redis-ca.pem", &format!("{own}{}", certs.read("ca.pem")));
     wait_until("the status warns", is_warned);
     wait_until("the log warns", || certs.read("log").contains(WARNING));
-    wait_until("the Redis port opens", || deployment.redis("client", "PING").contains("-NOAUTH"));
+    assert!(!deployment.redis("client", "PING").contains("-NOAUTH"), "the Redis port has opened");
     certs.write("redis-ca.pem", &own);
     wait_until("the warning ends", || {
         deployment.run(&format!("cluster status {ADMIN}")).is_ok_and(|status| !status.contains(WARNING))

@@ -1,10 +1,7 @@
 //! The command line and the Redis server with TLS and tokens.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-
 use super::*;
-use crate::fixture::{NOKV, Supervisor};
+use crate::fixture::{NOKV, Redis, Supervisor};
 
 /// Runs a command in the directory: what it printed, or its error.
 fn run(certs: &CertDir, line: &str) -> Result<String, String> {
@@ -39,10 +36,11 @@ fn a_local_cluster_and_its_redis_server_use_tls() {
     let certs = CertDir::new();
     let flags = [("ca", "ca.pem"), ("cert", "node.pem"), ("key", "node.key")]
         .map(|(flag, file)| format!("--cluster-{flag}={}", certs.path(file).display()));
-    let cluster = Supervisor::start_with(&certs.path("cluster"), &flags.each_ref().map(String::as_str), 4);
-    let mut redis = TcpStream::connect(cluster.redis()).expect("a connection");
-    redis.write_all(b"SET a one\r\n").expect("a command");
-    assert_eq!(BufReader::new(redis).lines().next().expect("a reply").expect("text"), "+OK");
+    certs.write("password", "secret");
+    let password = format!("--redis-password-file={}", certs.path("password").display());
+    let flags = Vec::from_iter(flags.iter().chain([&password]).map(String::as_str));
+    let cluster = Supervisor::start_with(&certs.path("cluster"), &flags, 4);
+    assert_eq!(Redis::new(&cluster.redis()).pipeline("AUTH secret\nSET a one"), ["+OK", "+OK"]);
     let line =
         format!("get a --pd-addr {} --cluster-cert client.pem --cluster-key client.key", cluster.addresses());
     assert_eq!(run(&certs, &line).as_deref(), Ok("one\n"));

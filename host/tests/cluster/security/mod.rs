@@ -15,6 +15,7 @@ use crate::fixture::{addresses_of, init, start_nodes, with_network};
 
 mod applications;
 mod certificates;
+mod closed;
 mod commands;
 mod formats;
 mod gateway;

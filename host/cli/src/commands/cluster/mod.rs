@@ -68,6 +68,13 @@ pub struct ClusterArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
     pub redis_addr: String,
 
+    /// Require the password in this file from Redis clients
+    ///
+    /// Once Redis clients need a password, other clients need the file SECRET of the cluster's directory as
+    /// --token-file.
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub redis_password_file: Option<PathBuf>,
+
     /// The memory budget.
     #[command(flatten)]
     pub budget: MemoryArgs,
@@ -179,7 +186,7 @@ pub struct NodeArgs {
     #[arg(long = "cluster-version", visible_alias = "level", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub level: Option<u32>,
 
-    /// Allow a non-loopback address without TLS or authentication
+    /// Allow a non-loopback address without TLS, and one port to be weaker than another
     #[arg(long)]
     pub insecure: bool,
 
@@ -261,11 +268,15 @@ pub struct GatewayArgs {
 
     /// Accept only TLS from Redis clients, with the certificate of the node
     ///
-    /// Clients need a certificate from the cluster's CA, unless tls-auth-clients is set to no.
+    /// Clients need a certificate, unless tls-auth-clients is set to no. It is from the CA of tls-ca-cert-file,
+    /// or else from the cluster's, which is refused if Redis users restrict the clients.
     #[arg(long, help_heading = GATEWAY)]
     pub redis_tls: bool,
 
     /// Require the password in this file from Redis clients
+    ///
+    /// Without TLS, other clients then need the file SECRET of the node's directory as --token-file. Several
+    /// nodes need the same --token-file themselves.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = GATEWAY)]
     pub redis_password_file: Option<PathBuf>,
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ClusterError, ClusterOptions};
-use nokv_node::internal::node_count;
+use nokv_node::internal::{node_count, secret};
 use nokv_node::local::{FILE, Local, read_nodes};
 use nokv_proto::v1::StoreInfo;
 use nokv_server::directory::contents;
@@ -14,6 +14,7 @@ use nokv_server::memory::Budget;
 
 use super::client::store::Clusters;
 use super::monitor::page;
+use super::security::install_secret;
 use super::{ClusterArgs, hints, takes_cluster};
 use crate::args::{Cli, Command};
 use crate::process::signals::{self, Signals};
@@ -177,6 +178,8 @@ impl<B: Backend> Session<'_, B> {
         {
             return done;
         }
+        let secret_file = dir.join(secret::FILE);
+        install_secret(secret_file.clone())?;
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);
         }
@@ -195,11 +198,30 @@ impl<B: Backend> Session<'_, B> {
         let program = std::env::current_exe().map_err(system)?;
         let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
         #[cfg(feature = "redis")]
-        let (listener, bound) = nokv_server::gateway::bind_local(&args.redis_addr, dir, budgets.gateway)?;
+        let unstarted = {
+            let password = args.redis_password_file.as_deref().map(nokv_server::settings::read_password);
+            nokv_server::gateway::LocalGateway::bind(
+                &args.redis_addr,
+                password.transpose()?,
+                dir,
+                budgets.gateway,
+            )?
+        };
+        #[cfg(not(feature = "redis"))]
+        if args.redis_password_file.is_some() {
+            let next = "build nokv with the feature redis";
+            return Err(Failure::new(
+                "this build of nokv has no Redis gateway",
+                "--redis-password-file",
+                next,
+            ));
+        }
         let configs: Vec<&Path> = self.config_paths.iter().map(AsRef::<Path>::as_ref).collect();
         let mut local =
             Local::start_within(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
                 .map_err(system)?;
+        #[cfg(feature = "redis")]
+        let (at, bound) = (unstarted.listener.address(), unstarted.server()?);
 
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
@@ -211,13 +233,14 @@ impl<B: Backend> Session<'_, B> {
         let mut text = format!("nokv cluster: {nodes} nodes in {}; Ctrl-C stops them\n", dir.display());
         #[cfg(feature = "redis")]
         {
-            let at = listener.address();
             let (host, port) = at.rsplit_once(':').unwrap_or((&at, ""));
-            text += &format!("  redis-cli -h {host} -p {port} set hello world\n");
+            let login = if args.redis_password_file.is_some() { " --askpass" } else { "" };
+            text += &format!("  redis-cli -h {host} -p {port}{login} set hello world\n");
             local.set_redis(at.clone()).map_err(system)?;
         }
         // Scripts read the address from this line, so it keeps the flag's older name.
-        text += &format!("  nokv get --pd-addr {first} hello\n");
+        let token = secret_file.is_file().then(|| format!(" --token-file {}", secret_file.display()));
+        text += &format!("  nokv get --pd-addr {first}{} hello\n", token.unwrap_or_default());
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
 
         #[cfg(feature = "redis")]
@@ -230,8 +253,9 @@ impl<B: Backend> Session<'_, B> {
         #[cfg(not(feature = "redis"))]
         let counters: page::Counters = Box::new(|| None);
 
-        let page =
-            page.map(|listener| page::serve_cluster(listener, dir, &addresses, counters)).transpose()?;
+        let shows_keys = self.config.as_ref().is_some_and(|options| options.hot_ring_enabled);
+        let serve = |listener| page::serve_cluster(listener, dir, &addresses, counters, shows_keys);
+        let page = page.map(serve).transpose()?;
         if let Some(server) = &page {
             text += &format!("  http://{} shows it in a browser\n", server.local_addr());
         }

@@ -39,6 +39,8 @@ pub struct CredentialArgs {
     pub cluster_key: Option<PathBuf>,
 
     /// File that contains this client's access token [env: NOKV_TOKEN_FILE]
+    ///
+    /// Without TLS, it is a secret that the nodes and clients on one machine share.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     #[arg(help_heading = HEADING, hide_short_help = true)]
     pub token_file: Option<PathBuf>,
@@ -98,6 +100,14 @@ impl CredentialArgs {
         .set_for_process();
         Ok(())
     }
+}
+
+/// Makes this process present the secret in `file` once that exists, unless it has other credentials.
+#[cfg(feature = "cluster")]
+pub(super) fn install_secret(file: PathBuf) -> Result<()> {
+    let credentials = Credentials::of_process().or_secret(file);
+    credentials.map_err(|error| Failure::new(error.to_string(), "credentials", ""))?.set_for_process();
+    Ok(())
 }
 
 /// The hint shown with credential errors.

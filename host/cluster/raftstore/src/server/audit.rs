@@ -118,7 +118,8 @@ fn arguments(caller: &Caller, command: &Command) -> Option<String> {
         }
         Command::PrepareFlush(flush) if is_client => format!("spaces {:#x}", flush.spaces),
         Command::ClearSpaces(clear) if is_client => format!("spaces {:#x}", clear.spaces),
-        Command::SplitAt(split) => format!("at {}", word(&split.key)),
+        // The log names no key.
+        Command::SplitAt(_) => String::new(),
         Command::Merge(merge) => format!("region {}", merge.region),
         Command::MoveReplica(to) => {
             format!("region {} from node {} to node {}", to.region, to.from_store, to.to_store)

@@ -533,12 +533,12 @@ pub trait Backend: Send + Sync {
     }
 
     /// Removes what has been deleted or overwritten so far from the store's files. Blocks until that is done,
-    /// or `is_cancelled` returns true.
+    /// or `is_cancelled` returns true. Returns the paths of the copies that it has left.
     ///
     /// # Errors
     /// A storage error.
     #[doc(hidden)]
-    fn erase(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+    fn erase(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<Vec<String>> {
         Err(Error::InvalidArgument("this backend cannot erase deleted data".to_owned()))
     }
 

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_net::internal::audit::word;
 use nokv_redis_executor::replication::effects::is_propagated_read;
 
 use super::clients::client::{Client, ClientRef};
@@ -14,6 +13,11 @@ use crate::acl::{Denied, Refusal};
 use crate::commands::{Command, Entry, Flags, clients};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Protocol;
+
+pub(crate) mod ports;
+
+const SHUT_OUT: &str = "NOAUTH Another port of this server asks for a certificate or a secret, so this one asks for a \
+    password. Set requirepass, or open this port with --insecure (protected-mode no).";
 
 /// Why a request does not run.
 pub(super) enum Objection {
@@ -28,8 +32,10 @@ fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection
     let command = entry.command;
     let flags = entry.command.flags;
     let Some(user) = &client.user else {
-        let fail = Fail::of("NOAUTH Authentication required.");
-        return (!flags.has(Flags::NO_AUTH)).then_some(Objection::State(fail));
+        // Where no password is set, probes expect an answer to `PING`.
+        let is_free = flags.has(Flags::NO_AUTH) || (client.is_shut_out && command.name == "ping");
+        let fail = Fail::of(if client.is_shut_out { SHUT_OUT } else { "NOAUTH Authentication required." });
+        return (!is_free).then_some(Objection::State(fail));
     };
     if client.queue.is_some() && flags.has(Flags::NO_MULTI) && !is_of_multi(command) {
         return Some(Objection::State(Fail::of("ERR Command not allowed inside a transaction")));
@@ -207,6 +213,12 @@ impl State {
         denied.map_err(|denied| self.refuse(caller, entry, &denied, "lua"))
     }
 
+    /// What the log may say of a failure of replication. The failure can quote the master's data, which a
+    /// server with passwords shows only to its users.
+    pub fn loggable<'f>(&self, failure: &'f str) -> &'f str {
+        if self.acl.has_passwords() { "its data was refused: see INFO replication" } else { failure }
+    }
+
     /// Records a denial in the ACL log and the counters, and returns the error for the client.
     fn refuse(&mut self, client: &ClientRef, entry: &Entry, denied: &Denied, context: &'static str) -> Fail {
         let client = client.borrow();
@@ -216,7 +228,8 @@ impl State {
             Denied::Key(name) | Denied::Channel(name) => name.clone(),
         };
 
-        let reason = format!("NOPERM for the {} {} ({context})", denied.reason(), word(&object));
+        // Only `ACL LOG` names the key or the channel.
+        let reason = format!("NOPERM for the {} ({context})", denied.reason());
         audit::actor(&client).denied(&entry.full, &reason);
         self.counters.acl_denied[match denied {
             Denied::Command => 0,

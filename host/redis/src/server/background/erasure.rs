@@ -1,8 +1,11 @@
 //! `BGREWRITEAOF`: a background thread removes deleted and overwritten data from the database's files.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+
+use nokv_db::internal::remaining_copies;
 
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
@@ -94,6 +97,7 @@ impl Server {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let backlog = self.state.erase_backlog();
+        let dump = self.state.config.dir.join(&self.state.config.dump_file);
         let run = move || {
             if let Some(deleted) = backlog {
                 let deleted =
@@ -103,7 +107,17 @@ impl Server {
                 })?;
             }
             sweep.map_or(Ok(()), |sweep| sweep())?;
-            Ok(backend.erase(&|| stopped.load(Ordering::Relaxed))?)
+            let mut copies = backend.erase(&|| stopped.load(Ordering::Relaxed))?;
+            // The dump may have any name, and lie above the database.
+            let has_name = |copy: &String| Path::new(copy).file_name() == dump.file_name();
+            if dump.is_file() && !copies.iter().any(has_name) {
+                copies.push(dump.display().to_string());
+            }
+            if copies.is_empty() {
+                Ok(())
+            } else {
+                Err(Fail::text(format!("ERR {}", remaining_copies(&copies))))
+            }
         };
 
         let thread = std::thread::Builder::new().name("nokv-redis-erase".to_owned()).spawn(run);

@@ -210,6 +210,8 @@ pub struct Client {
     pub is_tls: bool,
     /// The connection uses a Unix socket.
     pub is_unix: bool,
+    /// The default user has no password, but this connection's port asks for one.
+    pub is_shut_out: bool,
     /// The client's next command is held back by `CLIENT PAUSE`.
     pub is_postponed: bool,
     /// The client is the replication master of this server.
@@ -291,6 +293,7 @@ impl Client {
             fd: -1,
             is_tls: false,
             is_unix: false,
+            is_shut_out: false,
             is_postponed: false,
             is_master: false,
             expects_master: false,

@@ -95,9 +95,9 @@ pub(in crate::server) fn start(
     state.counters.connections += 1;
     let id = state.next_client();
     let mut client = Client::new(id, peer, local, state.common.clone());
-    client.user = state.acl.at_start();
     client.fd = socket.number();
     client.is_tls = tls.is_some();
+    state.log_in_by_default(&mut client);
     client.socket = (tls.is_none() && thread.is_none()).then(|| socket.clone());
     client.request.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));

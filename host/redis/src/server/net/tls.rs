@@ -74,7 +74,7 @@ impl Tls {
             (Some(pem::verifier(roots, config.clients == TlsClients::Optional)?), trusted)
         };
         let config = pem::server(identity.clone(), clients)?;
-        pem::record_expiry(("Redis", "Redis CA"), Some(&*identity), &trusted);
+        pem::record_expiry(("Redis", "Redis CA"), Some(&*identity), &trusted)?;
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 

@@ -79,7 +79,9 @@ impl UnixSocket {
                 continue;
             }
             if let Some(client) = accept::start(&shared, stream.into(), name.clone(), name.clone(), None) {
-                client.borrow_mut().is_unix = true;
+                let mut client = client.borrow_mut();
+                client.is_unix = true;
+                shared.server.borrow().state.log_in_by_default(&mut client);
             }
         }
     }

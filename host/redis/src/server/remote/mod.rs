@@ -315,6 +315,7 @@ impl Call<'_> {
     /// Changes users, settings or scripts: for the whole cluster on a gateway, and otherwise here.
     pub(crate) fn change(&mut self, change: Change<'_>) -> Answer<()> {
         if let Some(gateway) = self.state.gateway() {
+            self.state.admit_change(&change)?;
             return gateway.change(self, change);
         }
 

@@ -65,6 +65,8 @@ pub struct ClusterStore {
     past: Option<Past>,
     /// The counters of the Redis server, once it has started.
     counters: Arc<OnceLock<page::Counters>>,
+    /// Whether its metrics name keys.
+    shows_keys: bool,
 }
 
 /// Returns whether every address refuses connections. Timeouts and other errors do not count as refusals.
@@ -165,6 +167,17 @@ impl Clusters {
 impl Backend for Clusters {
     type Store = ClusterStore;
 
+    fn open_with(
+        &self,
+        addresses: &Path,
+        access: Access,
+        options: &nokv_db::Options,
+    ) -> Result<ClusterStore> {
+        let mut store = self.open(addresses, access)?;
+        store.shows_keys = options.hot_ring_enabled;
+        Ok(store)
+    }
+
     fn open(&self, addresses: &Path, access: Access) -> Result<ClusterStore> {
         let addresses = addresses.display().to_string();
         let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
@@ -192,8 +205,14 @@ impl Backend for Clusters {
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
 
-        let store =
-            ClusterStore { client, addresses: addresses.clone(), waiting, past, counters: Arc::default() };
+        let store = ClusterStore {
+            client,
+            addresses: addresses.clone(),
+            waiting,
+            past,
+            counters: Arc::default(),
+            shows_keys: false,
+        };
         if self.is_server {
             store.wait_until_served()?;
         }
@@ -431,7 +450,13 @@ impl Store for ClusterStore {
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
         let listener = Listener::bind(addr, options).map_err(|error| not_served(&error))?;
         let counters = self.counters.clone();
-        page::serve_client(listener, &self.client, &self.addresses, Box::new(move || counters.get()?()))
+        page::serve_client(
+            listener,
+            &self.client,
+            &self.addresses,
+            Box::new(move || counters.get()?()),
+            self.shows_keys,
+        )
     }
 
     #[cfg(feature = "redis")]

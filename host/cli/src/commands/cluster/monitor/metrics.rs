@@ -147,8 +147,14 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
         loads.iter().take(BUSIEST_REGIONS).map(|(id, rate)| (*id, *rate as f64)).collect();
     let help = "Commands that the region serves, for the ten busiest regions.";
     gauge(text, "nokv_cluster_region_commands_per_second", help, "region", &busiest);
+}
 
+/// Appends the metrics that name keys.
+pub(crate) fn render_keys(survey: &Survey, text: &mut String) {
+    if survey.control_leader().is_none() {
+        return;
+    }
     let keys = survey.busy_keys().into_iter().map(|busy| (boundary(&busy.key), busy.per_second as f64));
-    let help = "An estimate of the accesses to the key, for up to ten keys with at least five per second.";
+    let help = "An estimate of the accesses to the key, for up to ten keys with at least five per second; only with hot_ring_enabled.";
     gauge(text, "nokv_cluster_key_accesses_per_second", help, "key", &keys.collect::<Vec<_>>());
 }

@@ -65,7 +65,8 @@ impl Progress {
 
 /// Serves the metrics of `node`.
 pub(crate) fn serve_node(listener: Listener, node: &Node, progress: Arc<Progress>) -> Result<MetricsServer> {
-    let view = View::new(&[node.own_address()], 0, Box::new(Vec::new)).map_err(no_client)?;
+    let shows_keys = node.db().options().hot_ring_enabled;
+    let view = View::new(&[node.own_address()], 0, Box::new(Vec::new), shows_keys).map_err(no_client)?;
     start(
         listener,
         NodeSource {
@@ -86,10 +87,11 @@ pub(crate) fn serve_cluster(
     dir: &Path,
     addresses: &[String],
     redis: Counters,
+    shows_keys: bool,
 ) -> Result<MetricsServer> {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let name = dir.display().to_string();
-    let view = View::new(addresses, 0, Box::new(move || read_nodes(&dir))).map_err(no_client)?;
+    let view = View::new(addresses, 0, Box::new(move || read_nodes(&dir)), shows_keys).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
 }
 
@@ -99,12 +101,13 @@ pub(crate) fn serve_client(
     client: &Client,
     addresses: &str,
     redis: Counters,
+    shows_keys: bool,
 ) -> Result<MetricsServer> {
     // The client follows the cluster as its nodes are replaced, also while nobody asks for metrics.
     let cluster = client.cluster().clone();
     let known = client.cluster().store_addresses();
     let members = move || cluster.store_addresses().into_iter().map(|at| json!({"addr": at})).collect();
-    let view = View::new(&known, client.cluster().id(), Box::new(members)).map_err(no_client)?;
+    let view = View::new(&known, client.cluster().id(), Box::new(members), shows_keys).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: addresses.to_owned(), since: Instant::now(), redis })
 }
 
@@ -279,7 +282,8 @@ impl Source for ClusterSource {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let redis = (self.redis)().map(|redis| (REDIS_KEY, nokv_metrics::internal::redis_json(&*redis)));
+        let redis = (self.redis)()
+            .map(|redis| (REDIS_KEY, nokv_metrics::internal::redis_json(&*redis, self.view.shows_keys)));
         redis.into_iter().chain([(CLUSTER_KEY, self.view.to_json())]).collect()
     }
 }

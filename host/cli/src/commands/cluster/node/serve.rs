@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_core::manifest::probe;
 use nokv_db::{Error, Options, StdFs};
+use nokv_node::internal::secret;
 use nokv_node::{NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::server::NodeThreads;
@@ -21,6 +22,7 @@ use super::launch::{self, Launch};
 use crate::args::Cli;
 use crate::commands::cluster::monitor::page;
 use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
+use crate::commands::cluster::security::install_secret;
 use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
 use crate::session::Session;
 use crate::store::db::{NODE_DAMAGE_ADVICE, failure, locate, not_a_database};
@@ -183,6 +185,9 @@ impl<B: Backend> Session<'_, B> {
         };
         let options = &mut launch.options;
         advertise::complete(options)?;
+        if !args.insecure {
+            install_secret(secret::of_node(&dir))?;
+        }
         let settings = self.settings_with_gateway(redis)?;
         let plan = Plan::new(options, settings, redis.redis_tls, Budget::new(args.budget.memory))?;
 

@@ -83,6 +83,8 @@ impl<B: Backend> Session<'_, B> {
         drop(bar);
         let erase = Erase { up_to, collected };
 
+        // A node that fails does not keep the others from erasing.
+        let mut failures = Vec::new();
         for store in &stores {
             self.note(&format!("rewriting the files of node {}", store.id))?;
             let bar = Progress::on_stderr("files", Unit::Bytes);
@@ -93,12 +95,8 @@ impl<B: Backend> Session<'_, B> {
                 };
                 let progress = admin.ask_to_erase(store, erase.clone())?.unwrap_or_else(silent);
                 if !progress.error.is_empty() {
-                    let what = format!("the erasure has failed on node {}: {}", store.id, progress.error);
-                    return Err(Failure::new(
-                        what,
-                        store.address.clone(),
-                        "see its log, and run the command again",
-                    ));
+                    failures.push(format!("node {} at {}: {}", store.id, store.address, progress.error));
+                    break;
                 }
                 if progress.is_done {
                     break;
@@ -111,6 +109,14 @@ impl<B: Backend> Session<'_, B> {
                     if progress.waits_for.is_empty() { "it is rewriting files" } else { &progress.waits_for };
                 admin.pause(&format!("node {}: {what}", store.id))?;
             }
+        }
+
+        if !failures.is_empty() {
+            return Err(Failure::new(
+                format!("the erasure has failed on {}", failures.join("; on ")),
+                "",
+                "",
+            ));
         }
 
         for store in &skipped {

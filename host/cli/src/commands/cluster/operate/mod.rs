@@ -187,8 +187,9 @@ impl<B: Backend> Session<'_, B> {
             ),
             error => admin.fail(&error),
         })?;
-        // Wait until every given node knows the cluster, so that the next command can use any of them.
-        for address in &admin.addresses {
+        // Wait until every given node knows the cluster, so that the next command can use any of them. A single
+        // node does, and may ask for its secret from now on.
+        for address in admin.addresses.iter().filter(|_| ids.len() > 1) {
             admin.status(address, |status| status.cluster != 0)?;
         }
         let text = format!("a cluster of {}", output::plural(ids.len() as u64, "node"));

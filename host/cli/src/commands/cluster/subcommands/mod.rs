@@ -179,7 +179,8 @@ Examples:
     ///
     /// Covers all that was deleted before the command, also in logs. It drops old versions up to that moment,
     /// except for open snapshots, for which it waits. One node at a time then rewrites its files, and rests
-    /// half of the time. The cluster keeps serving. Every node must be up. Backups and dumps are not changed.
+    /// half of the time. The cluster keeps serving. Every node must be up. Backups are not changed. The
+    /// command fails, and names it, if a node's directory has a dump, or a copy from a promotion or a repair.
     Erase(EraseArgs),
 
     /// Backups, the change feed, export and promotion.

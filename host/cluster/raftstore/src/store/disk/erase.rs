@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nokv_db::core::engine::{Erasure, ErasureStep, prefix_end};
+use nokv_db::internal::{kept_copies, remaining_copies};
 use nokv_db::{Db, IterOptions, MemIndex, Vfs};
 use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress};
 
@@ -75,6 +76,13 @@ impl State {
             step => step,
         };
         let progress = &mut self.progress;
+        if step == ErasureStep::Done {
+            let copies = kept_copies(db.engine().fs(), db.engine().dir())?;
+            if !copies.is_empty() {
+                progress.error = remaining_copies(&copies);
+                return Ok(());
+            }
+        }
         progress.remaining_bytes = db.engine().bytes_to_erase(erasure);
         progress.total_bytes = progress.total_bytes.max(progress.remaining_bytes);
         progress.is_done = step == ErasureStep::Done;

@@ -156,6 +156,10 @@ impl Follower {
         drop(stop);
         self.task.is_following.set(false);
 
+        let logged = match &ended {
+            Ended::Rejected(error, _) => self.task.server().state.loggable(error).to_owned(),
+            Ended::Link(error) => error.clone(),
+        };
         let (wait, error) = {
             let link = &mut self.task.server().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
@@ -164,7 +168,7 @@ impl Follower {
                 Ended::Link(error) => (pause.after(link.state, copied), error),
             };
             if link.failure.as_ref() != Some(&error) {
-                tracing::warn!(target: LOG_TARGET, error, "this gateway has stopped following the cluster's master");
+                tracing::warn!(target: LOG_TARGET, error = logged, "this gateway has stopped following the cluster's master");
             }
             link.state = LinkState::Down;
             link.failure = Some(error.clone());

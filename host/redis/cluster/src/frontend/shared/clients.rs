@@ -37,7 +37,7 @@ impl Frontend {
 
     fn log_in_by_default(&self, state: &mut State, client: &ClientRef, is_current: bool) {
         let mut client = client.borrow_mut();
-        client.user = state.acl.at_start();
+        state.log_in_by_default(&mut client);
         // Protected mode has admitted the client by the cached state.
         let is_known = client.is_tls && state.config.tls.clients == TlsClients::Yes;
         let peer = client.peer.parse::<SocketAddr>().ok();

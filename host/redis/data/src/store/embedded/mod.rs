@@ -418,7 +418,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.db.checkpoint_private(target).map(|seq| seq.0)
     }
 
-    fn erase(&self, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+    fn erase(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Vec<String>> {
         use nokv_core::engine::ErasureStep;
         const PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
         let mut erasure = self.db.engine().begin_erasure()?;
@@ -429,7 +429,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
                 ErasureStep::Done => break,
             }
         }
-        Ok(())
+        nokv_db::internal::kept_copies(self.db.engine().fs(), self.db.engine().dir())
     }
 
     fn files_max(&self) -> usize {

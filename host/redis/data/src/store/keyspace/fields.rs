@@ -160,7 +160,7 @@ impl Keyspace {
         let mut cursor = self.fields_by_time(of, 0..=u64::MAX)?;
         if !cursor.advance()? {
             // An error would fail every write to the key, including `DEL`, and stop active expiry at it.
-            tracing::warn!(key = %of.key.escape_ascii(), "a hash has lost field expiries: run nokv check");
+            tracing::warn!("a hash has lost field expiries: run nokv check");
             of.head.ends = None;
             self.set_resume(of, None);
             return Ok(());

@@ -48,6 +48,8 @@ pub(crate) struct View {
     is_restoring: Mutex<bool>,
     restore_checks: Shared<()>,
     members: Members,
+    /// Whether the operator has asked for keys with `hot_ring_enabled`. The endpoint has no credentials.
+    pub(super) shows_keys: bool,
     /// The surveys of each [`Need`].
     surveys: [Shared<Arc<Report>>; 4],
     glances: Shared<Json>,
@@ -72,24 +74,32 @@ async fn vars_of(id: u64, address: String) -> Option<(u64, Json)> {
     Some((id, tokio::time::timeout(Duration::from_millis(NODE_TIMEOUT_MS), asked).await.ok()??))
 }
 
-fn region_json(view: &RegionView) -> Json {
+fn region_json(view: &RegionView, shows_keys: bool) -> Json {
     let region = &view.region;
     let behind = view.replicas.iter().filter(|replica| view.is_behind(replica));
-    json!({
+    let mut shown = json!({
         "id": region.id,
-        "start": space::describe(&region.start),
-        "end": (!region.end.is_empty()).then(|| space::describe(&region.end)),
         "nodes": region.peers.iter().map(|peer| peer.store).collect::<Vec<_>>(),
         "leader": view.leader,
         "commands_per_second": view.commands_per_second(),
         "behind": behind.map(|replica| replica.store).collect::<Vec<_>>(),
         "lag": view.lag(),
-    })
+    });
+    if shows_keys {
+        shown["start"] = space::describe(&region.start).into();
+        shown["end"] = (!region.end.is_empty()).then(|| space::describe(&region.end)).into();
+    }
+    shown
 }
 
 impl View {
     /// `cluster` is the cluster id, or 0 for that of the first of `addresses` to answer.
-    pub(crate) fn new(addresses: &[String], cluster: u64, members: Members) -> Result<Self, ClusterError> {
+    pub(crate) fn new(
+        addresses: &[String],
+        cluster: u64,
+        members: Members,
+        shows_keys: bool,
+    ) -> Result<Self, ClusterError> {
         let client = Client::new(addresses, ClusterOptions { cluster, ..ClusterOptions::default() })?;
         Ok(Self {
             surveyor: Surveyor::new(client.cluster().clone(), NODE_TIMEOUT_MS),
@@ -97,6 +107,7 @@ impl View {
             is_restoring: Mutex::default(),
             restore_checks: Shared::default(),
             members,
+            shows_keys,
             surveys: Default::default(),
             glances: Shared::default(),
             report: Mutex::default(),
@@ -203,7 +214,11 @@ impl View {
 
     /// Appends the cluster metrics from the last survey.
     pub(crate) fn add_metrics(&self, text: &mut String) {
-        metrics::render(&self.report().0, text);
+        let report = self.report();
+        metrics::render(&report.0, text);
+        if self.shows_keys {
+            metrics::render_keys(&report.0, text);
+        }
     }
 
     fn node_json(&self, survey: &Survey, store: &StoreView, members: &[Json]) -> Json {
@@ -234,9 +249,9 @@ impl View {
         let members = (self.members)();
         let survey = &report.0;
         json!({
-            "regions": survey.regions.iter().map(region_json).collect::<Vec<_>>(),
+            "regions": survey.regions.iter().map(|view| region_json(view, self.shows_keys)).collect::<Vec<_>>(),
             "nodes": survey.members().map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
-            "busy_keys": report.busy_keys_json(),
+            "busy_keys": self.shows_keys.then(|| report.busy_keys_json()),
             "unavailable": survey.why_unavailable(),
             "troubles": survey.problems(),
             "tolerated_failures": survey.tolerated_failures(),

@@ -1,0 +1,218 @@
+//! No port of a process is weaker than its strictest one. [`demands`] is the rule for all of them. It runs at
+//! the start, before a command changes a user, and on each tick.
+//!
+//! | a port that asks for | makes | ask for |
+//! |---|---|---|
+//! | a certificate, or a secret that the user gave | the other Redis ports | a password |
+//! | a token | all Redis ports | a password |
+//! | a Redis password or certificate | a native port without TLS | a secret |
+//! | a Redis password | a native port with certificates | a CA that Redis clients do not have |
+//!
+//! The metrics port asks for nothing, and shows no keys.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nokv_net::conditions::{Condition, Reporter, Severity};
+
+use crate::acl::{Acl, User};
+use crate::config::{Config, TlsClients};
+use crate::fail::{Answer, Fail};
+use crate::server::clients::client::Client;
+use crate::server::remote::Change;
+use crate::server::state::State;
+
+/// The pause before a native port that could not be closed is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the user has configured a native port to ask of its clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Native {
+    /// No credentials.
+    Nothing,
+    /// The secret of `--token-file`, without TLS.
+    Secret,
+    /// A certificate of the cluster's CA.
+    Certificate,
+    /// One of its `--tokens`.
+    Token,
+}
+
+/// What a native port needs besides.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Demand {
+    /// It is strict enough.
+    #[default]
+    Nothing,
+    /// A secret of its own.
+    Secret,
+    /// No certificate of a Redis client may open it.
+    OwnCa,
+}
+
+/// The native port that leads to the same data as the Redis ports.
+pub trait NativePort: Send + Sync {
+    /// What it asks for by the user's settings.
+    fn configured(&self) -> Native;
+
+    /// Makes it ask for `demand` too.
+    ///
+    /// # Errors
+    /// The port stays weaker. The message says what to do.
+    fn meet(&self, demand: Demand) -> Result<(), String>;
+}
+
+/// What a Redis client needs, whatever the users say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Login {
+    Nothing,
+    PasswordOrCertificate,
+    Password,
+}
+
+/// What each kind of port must ask for. `has_passwords` is [`Acl::has_passwords`].
+fn demands(config: &Config, has_passwords: bool, native: Option<Native>) -> (Login, Demand) {
+    let has_certificates = config.tls.port != 0 && config.tls.clients == TlsClients::Yes;
+    let login = match native {
+        Some(Native::Token) => Login::Password,
+        _ if !config.is_protected => Login::Nothing,
+        Some(Native::Secret | Native::Certificate) => Login::PasswordOrCertificate,
+        _ if has_certificates => Login::PasswordOrCertificate,
+        _ => Login::Nothing,
+    };
+    let demand = match native {
+        Some(Native::Nothing) if has_passwords || has_certificates => Demand::Secret,
+        Some(Native::Certificate) if has_passwords => Demand::OwnCa,
+        _ => Demand::Nothing,
+    };
+    (login, demand)
+}
+
+/// The native port of a server's process, and what was last asked of it.
+#[derive(Default)]
+pub struct Ports {
+    native: Option<Arc<dyn NativePort>>,
+    asked: Demand,
+    /// Set while `asked` is not met.
+    retry_at: Option<Instant>,
+    reporter: Reporter,
+}
+
+impl Ports {
+    /// Closes `native` as far as the server's own settings need it.
+    ///
+    /// # Errors
+    /// It stays weaker, or the users are invalid.
+    pub fn beside(native: Arc<dyn NativePort>, config: &Config) -> Result<Self, String> {
+        let (_, asked) = demands(config, Acl::new(config)?.has_passwords(), Some(native.configured()));
+        native.meet(asked)?;
+        Ok(Self { native: Some(native), asked, ..Self::default() })
+    }
+
+    fn configured(&self) -> Option<Native> {
+        self.native.as_ref().map(|native| native.configured())
+    }
+}
+
+impl State {
+    /// Whether the port of `client` refuses users without a password, because another port is stricter.
+    pub(crate) fn needs_password(&self, client: &Client) -> bool {
+        // The permissions of its file guard a Unix socket.
+        if client.is_unix && self.config.unix_socket_mode & 0o002 == 0 {
+            return false;
+        }
+        match demands(&self.config, false, self.ports.configured()).0 {
+            Login::Nothing => false,
+            Login::PasswordOrCertificate => !client.is_tls || self.config.tls.clients != TlsClients::Yes,
+            Login::Password => true,
+        }
+    }
+
+    /// Logs a new or reset client in as the default user, if that needs no password on its port.
+    pub fn log_in_by_default(&self, client: &mut Client) {
+        let user = self.acl.at_start();
+        client.is_shut_out = user.is_some() && self.needs_password(client);
+        client.user = user.filter(|_| !client.is_shut_out);
+    }
+
+    /// Closes the native port before a command makes `change` to the users, or refuses the command.
+    pub(crate) fn admit_change(&mut self, change: &Change<'_>) -> Answer<()> {
+        let Some(native) = &self.ports.native else { return Ok(()) };
+        let mut changed = self.acl.copy_of_users();
+        match change {
+            Change::CheckUser(user) => drop(changed.insert(User::clone(user))),
+            Change::LoadUsers(file, wrong) => changed.load(file).map_err(wrong)?,
+            _ => return Ok(()),
+        }
+        let (_, demand) = demands(&self.config, changed.has_passwords(), Some(native.configured()));
+        // The command may still fail, so only the tick lowers the demand. If the port is weaker already, a
+        // refusal would only keep an old password in force.
+        if demand != Demand::Nothing && demand != self.ports.asked {
+            native.meet(demand).map_err(|why| Fail::text(format!("ERR {why}")))?;
+            self.ports.asked = demand;
+        }
+        Ok(())
+    }
+
+    /// Follows the users, which other gateways and restores change too.
+    pub(crate) fn check_ports(&mut self) {
+        let Some(native) = &self.ports.native else { return };
+        let (_, demand) = demands(&self.config, self.acl.has_passwords(), Some(native.configured()));
+        if demand == self.ports.asked && self.ports.retry_at.is_none_or(|at| Instant::now() < at) {
+            return;
+        }
+
+        let failure = native.meet(demand).err();
+        self.ports.asked = demand;
+        self.ports.retry_at = failure.is_some().then(|| Instant::now() + RETRY_INTERVAL);
+        let condition = |why| Condition::new("open_port", Severity::Degraded, why, "close the native port");
+        self.ports.reporter.report(failure.map(condition));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_counts_if_it_gives_more_rights_than_none() {
+        for (lines, expected) in [
+            (&[][..], false),
+            (&["default on >p ~* &* +@all"], true),
+            (&["default off"], true),
+            (&["app on >p ~app:* +@all"], false),
+            (&["default on nopass ~* &* +@all -flushall"], false),
+            (&["default on nopass ~public:* +@read", "admin on >p ~* +@all"], true),
+            (&["default on nopass ~public:* +@read", "admin off >p ~* +@all"], false),
+        ] {
+            let words = |line: &&str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+            let acl = Acl::new(&Config { users: lines.iter().map(words).collect(), ..Config::default() });
+            assert_eq!(acl.unwrap().has_passwords(), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn each_port_rises_to_the_strictest() {
+        use Login::{Password, PasswordOrCertificate as Either};
+        for (native, has_passwords, has_certificates, expected) in [
+            (None, false, false, (Login::Nothing, Demand::Nothing)),
+            (None, false, true, (Either, Demand::Nothing)),
+            (Some(Native::Nothing), false, false, (Login::Nothing, Demand::Nothing)),
+            (Some(Native::Nothing), true, false, (Login::Nothing, Demand::Secret)),
+            (Some(Native::Nothing), false, true, (Either, Demand::Secret)),
+            (Some(Native::Secret), false, false, (Either, Demand::Nothing)),
+            (Some(Native::Certificate), false, true, (Either, Demand::Nothing)),
+            (Some(Native::Certificate), true, true, (Either, Demand::OwnCa)),
+            (Some(Native::Token), true, true, (Password, Demand::Nothing)),
+        ] {
+            let mut config = Config::default();
+            config.tls.port = has_certificates.into();
+            assert_eq!(demands(&config, has_passwords, native), expected, "{native:?}");
+
+            // `protected-mode no` opens only Redis ports, and none that would bypass tokens.
+            config.is_protected = false;
+            let login = if expected.0 == Password { Password } else { Login::Nothing };
+            assert_eq!(demands(&config, has_passwords, native), (login, expected.1), "{native:?}");
+        }
+    }
+}
