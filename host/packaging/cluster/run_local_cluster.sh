@@ -43,7 +43,7 @@ if [ -z "$stores" ] || [ -z "$("$nokv" config regions --config "$config")" ]; th
   exit 2
 fi
 pd=${pd:-$("$nokv" config pd --config "$config" 2>/dev/null || echo 127.0.0.1:2379)}
-mkdir -p "$workdir"
+(umask 077 && mkdir -p "$workdir")
 cd "$(dirname "$config")"
 
 names=() pids=()
@@ -52,6 +52,7 @@ start() {
   local name=$1 dir=$2
   shift 2
   if [ -n "$given" ] || [ "$dir" = - ]; then set -- "$@" --workdir "$workdir/$name"; fi
+  (umask 077 && : >>"$workdir/$name.log")
   "$nokv" "$@" --insecure="$insecure" >>"$workdir/$name.log" 2>&1 &
   names+=("$name") pids+=($!)
 }

@@ -6,6 +6,7 @@ tool is missing.
 1. Helm installs and upgrades the chart on a real API server, in a namespace with the Pod Security level `restricted`.
 2. The pods that the stored objects describe run as processes, each with a loopback address and a directory in place of
    its name and its volumes. They go through the init job, a rolling restart and the loss of a volume.
+3. A release with default values and one with a password and tokens must both be closed: see closed.py.
 
 Everything listens on loopback, and the tools get an environment that names only this test's API server.
 """
@@ -29,11 +30,44 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import closed
+
 CHART = str(Path(__file__).parents[3] / "host/packaging/cluster/helm")
 NAMESPACE = "data"
 HOSTS = ["127.0.72.1", "127.0.72.2", "127.0.72.3"]
 TIMEOUT_SECONDS = 300
 KEYS = 200
+PASSWORD = secrets.token_hex()
+USERS = f"default off,app on #{'0' * 64} ~app:* +@all"
+# Values that `helm template` accepts, and values that it refuses with these words.
+ACCEPTED = [
+    "tls.enabled=false,config.insecure=true",
+    "tls.enabled=false,config.insecure=true,redis.passwordSecretName=redis",
+    "redis.enabled=false,nodes=5,spread=false,storage.className=fast",
+    "redis.tls=false,redis.passwordSecretName=redis",
+    f"redis.tls=false,redis.settings.user={{{USERS}}}",
+    "redis.settings.tls-auth-clients=no,redis.passwordSecretName=redis",
+    "redis.ca=ca.pem,tokens.secretName=tokens,redis.passwordSecretName=redis",
+]
+REFUSED = {
+    "nodes=0": "nodes",
+    "node=3": "node",
+    "tls.enabled=false": "config.insecure=true",
+    "tls.enabled=false,redis.passwordSecretName=redis": "config.insecure=true",
+    "redis.tls=false": "set redis.passwordSecretName",
+    "config.redis_tls=false": "set redis.passwordSecretName",
+    "redis.tls=false,redis.settings.maxclients=9": "set redis.passwordSecretName",
+    "redis.tls=false,redis.settings.user=app on >word": "default off",
+    f"redis.tls=false,redis.settings.user={{{USERS},guest on nopass}}": "give every user",
+    "redis.settings.tls-auth-clients=no": "set redis.passwordSecretName",
+    "redis.settings.tls-auth-clients=false": "set redis.passwordSecretName",
+    "redis.settings.tls-auth-clients=optional": "set redis.passwordSecretName",
+    "redis.passwordSecretName=redis,redis.settings.user={default on nopass}": "remove that user",
+    "tokens.secretName=tokens": "set redis.passwordSecretName",
+    "tokens.secretName=tokens,redis.settings.maxclients=9": "set redis.passwordSecretName",
+    "redis.ca=ca.pem": "redis.caSecretName",
+    "redis.settings.tls-ca-cert-file=/etc/nokv/tls/ca.pem": "redis.caSecretName",
+}
 
 
 def until(what: str, look: Callable[[], Any]) -> None:
@@ -188,6 +222,7 @@ class Pod:
                 data = objects["Secret", volume["secret"]["secretName"]]["data"]
                 for item in volume["secret"]["items"]:
                     (path / item["path"]).write_bytes(base64.b64decode(data[item["key"]]))
+                    (path / item["path"]).chmod(volume["secret"]["defaultMode"] | 0o200)
             else:
                 assert mount["name"] == objects[owner]["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]
                 self.volume = path
@@ -244,11 +279,53 @@ class Pod:
         context.load_cert_chain(certs / "app.pem", certs / "app.key")
         plain = socket.create_connection((self.host, self.port("redis")), TIMEOUT_SECONDS)
         with context.wrap_socket(plain, server_hostname=f"nokv.{NAMESPACE}.svc") as client:
-            client.sendall("".join(f"{line}\r\n" for line in ["PING", "AUTH secret", *commands]).encode())
+            client.sendall("".join(f"{line}\r\n" for line in ["PING", f"AUTH {PASSWORD}", *commands]).encode())
             with client.makefile() as lines:
                 replies = [lines.readline().strip() for _ in range(len(commands) + 2)]
         assert replies[0].startswith("-NOAUTH") and replies[1] == "+OK", replies[:2]
         return replies[2:]
+
+
+def check_closed(site: Site, nodes: list[Pod], password: str) -> None:
+    pids = [pod.process.pid for pod in nodes]
+    paths = [path for pod in nodes for path in (pod.dir, site.root / f"{pod.name}.log")]
+    certs = site.root / "certs"
+    closed.check(closed.Layout(str(site.root / "bin/nokv"), pids, paths, password, certs=certs, has_redis_tls=True))
+
+
+def run_default_pod(site: Site, objects: dict[tuple[str, str], Any]) -> None:
+    job, node = (Pod(site, objects, owner, 0) for owner in (job_in(objects), ("StatefulSet", "nokv")))
+    assert job.process.wait(TIMEOUT_SECONDS) == 0
+    node.wait_until_ready()
+    check_closed(site, [node], "")
+    node.stop()
+    shutil.rmtree(node.dir)
+    print("a release with default values was closed")
+
+
+def install_defaults(site: Site) -> dict[tuple[str, str], Any]:
+    """Returns the objects of a release with one node and default values, and removes the release."""
+
+    def refusal(*args: str) -> str:
+        done = site.attempt("helm", "--kubeconfig=kubeconfig", f"--namespace={NAMESPACE}", *args)
+        assert done.returncode, args
+        return done.stderr
+
+    assert "has no redis-ca.pem" in refusal("install", "nokv", CHART, "--set=tls.secretName=redis")
+
+    # As in release 0.8.0, the Redis port trusts the cluster's CA. An upgrade must not lock its clients out unasked.
+    site.helm("install", "nokv", CHART, "--set=nodes=1")
+    site.kubectl("patch", "configmap", "nokv", "--patch", json.dumps({"data": {"node.toml": "redis_tls = true"}}))
+    assert "set redis.caSecretName" in refusal("upgrade", "nokv", CHART, "--reuse-values")
+    site.helm("upgrade", "nokv", CHART, "--reuse-values", "--set=redis.caSecretName=nokv-tls", "--dry-run=server")
+    site.helm("uninstall", "nokv")
+
+    notes = site.helm("install", "nokv", CHART, "--set=nodes=1,config.reserve_bytes=16777216")
+    assert f"redis-cli -h nokv.{NAMESPACE}.svc -p 6380 --tls --cacert ca.pem --cert app.pem --key app.key\n" in notes
+    site.helm("upgrade", "nokv", CHART, "--reuse-values")
+    objects = stored(site)
+    site.helm("uninstall", "nokv")
+    return objects
 
 
 def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
@@ -281,6 +358,8 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
     first = stores()
     assert len(first) == 3, first
     print("the init job created one cluster of three nodes")
+    check_closed(site, nodes, PASSWORD)
+    print("a release with a password and tokens was closed")
 
     for ordinal in (2, 1, 0):
         nodes[ordinal].stop()
@@ -327,18 +406,20 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
 def test(site: Site) -> None:
     start_api_server(site)
     site.helm("lint", "--strict", CHART)
-    for values in ("tls.enabled=false", "redis.enabled=false,nodes=5,spread=false,storage.className=fast"):
+    for values in ACCEPTED:
         site.kubectl(
             "create", "--dry-run=server", "--filename=-", text=site.helm("template", "a", CHART, "--set", values)
         )
-    for values in ("nodes=0", "node=3", "redis.tls=false", "tokens.secretName=tokens"):
-        assert site.attempt("helm", "--kubeconfig=kubeconfig", "template", CHART, "--set", values).returncode, values
+    for values, words in REFUSED.items():
+        done = site.attempt("helm", "--kubeconfig=kubeconfig", "template", CHART, "--set", values)
+        assert done.returncode and words in done.stderr, f"{values}: {done.stderr}"
 
     site.run("nokv", "cluster", "certs", "certs", f"nokv.{NAMESPACE}.svc", "--app=app")
     site.run("nokv", "token", "--tokens=certs/tokens.txt", "operator", "admin")
     files = [f"--from-file=certs/{name}" for name in ("ca.pem", "node.pem", "node.key", "redis-ca.pem", "tokens.txt")]
     site.kubectl("create", "secret", "generic", "nokv-tls", *files)
-    site.kubectl("create", "secret", "generic", "redis", "--from-literal=password=secret")
+    site.kubectl("create", "secret", "generic", "redis", f"--from-literal=password={PASSWORD}")
+    defaults = install_defaults(site)
     (site.root / "values.yaml").write_text(
         "redis: {passwordSecretName: redis, caSecretName: nokv-tls, settings: {maxclients: 100}}\n"
         "tokens: {secretName: nokv-tls}\nconfig: {reserve_bytes: 16777216}\n"
@@ -368,6 +449,7 @@ def test(site: Site) -> None:
         site.kubectl("apply", "--filename=-", text=site.helm("template", "b", CHART, f"--set=image.tag=v{tag}"))
     print("the API server accepted an installation and an upgrade")
     site.stop()
+    run_default_pod(site, defaults)
     run_pods(site, objects)
 
 
@@ -376,6 +458,7 @@ def main() -> int:
     if missing:
         print(f"the test of the Helm chart was NOT run: {', '.join(missing)} missing")
         return 3
+    os.umask(0o022)
     with tempfile.TemporaryDirectory() as root:
         site = Site(Path(root), Path(sys.argv[1]).resolve())
         try:

@@ -21,9 +21,9 @@ memory: 4Gi
 cpu: "1"
 
 tls:
-  # Without TLS, whoever can reach a pod can read and destroy all data.
+  # Without TLS, whoever can reach a pod can read and destroy all data. So false also needs `config: {insecure: true}`.
   enabled: true
-  # The Secret with the files of `nokv cluster certs DIR NAME.NAMESPACE.svc`, where NAME is that of the StatefulSet.
+  # The Secret with the files of `nokv cluster certs DIR NAME.NAMESPACE.svc --app app`. NAME is that of the StatefulSet.
   # Default: NAME-tls. A certificate from cert-manager needs the DNS names nokv-store (for nodes) and NAME.NAMESPACE.svc
   # (for Redis clients), and the usages `server auth` and `client auth`.
   secretName: ""
@@ -37,11 +37,11 @@ redis:
   # Accept only TLS, with the node's certificate. Needs tls.enabled.
   tls: true
   # The Secret with the CA of applications, from `nokv cluster certs DIR --app NAME`, and its key in that Secret.
-  # Without it, Redis clients need a certificate from the cluster's CA, which also opens the native port.
+  # Default: the Secret of tls.secretName. Certificates from this CA do not open the native port.
   caSecretName: ""
   ca: redis-ca.pem
-  # A Secret with the key `password`. Required if the nodes use TLS and Redis clients need no certificate.
-  # Restart the pods after you change it.
+  # A Secret with the key `password`. Redis clients that need no certificate must have this password, or that of a user
+  # in `settings`. Restart the pods after you change it.
   passwordSecretName: ""
   # Settings of redis.conf, such as {maxclients: 1000, tls-auth-clients: "no"}. They are stored in a ConfigMap, so give
   # passwords as SHA-256 hashes: {user: ["default off", "app on #HASH ~app:* &app:* +@all -@dangerous +info"]}.

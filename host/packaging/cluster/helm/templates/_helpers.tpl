@@ -63,9 +63,6 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $_ := set $keys "join" (splitList "," (include "nokv.addresses" .)) -}}
 {{- $_ = set $keys "metrics_addr" (printf "%s:9090" $host) -}}
 {{- $_ = set $keys "metrics_allow_remote" true -}}
-{{- if not .Values.tls.enabled -}}
-{{- $_ = set $keys "insecure" true -}}
-{{- end -}}
 {{- $tokens := default dict .Values.tokens -}}
 {{- if $tokens.secretName -}}
 {{- if not .Values.tls.enabled -}}
@@ -79,24 +76,22 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $settings := deepCopy (default dict .Values.redis.settings) -}}
 {{- with .Values.redis -}}
 {{- if .enabled -}}
-{{- if .caSecretName -}}
-{{- if not (and .tls $.Values.tls.enabled) -}}
+{{- if and .caSecretName (not (and .tls $.Values.tls.enabled)) -}}
 {{- fail "redis.caSecretName needs redis.tls and tls.enabled" -}}
 {{- end -}}
+{{- if include "nokv.redisCaSecret" $ -}}
 {{- $_ = set $settings "tls-ca-cert-file" "/etc/nokv/redis-ca/redis-ca.pem" -}}
 {{- end -}}
 {{- $_ = set $keys "redis_addr" (printf "%s:6380" $host) -}}
 {{- $_ = set $keys "redis_tls" (and .tls $.Values.tls.enabled) -}}
 {{- if .passwordSecretName -}}
 {{- $_ = set $keys "redis_password_file" "/etc/nokv/redis/password" -}}
-{{- else if and $.Values.tls.enabled (not .tls) (not .settings) -}}
-{{- fail "without redis.tls, set redis.passwordSecretName" -}}
-{{- else if and $tokens.secretName (not .settings) -}}
-{{- fail "with tokens, set redis.passwordSecretName, or define users in redis.settings" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- include "nokv.toml" (mergeOverwrite $keys .Values.config) | trim }}
+{{- $keys = mergeOverwrite $keys .Values.config -}}
+{{- include "nokv.checkAccess" (dict "root" . "keys" $keys "settings" (ternary $settings dict .Values.redis.enabled)) -}}
+{{- include "nokv.toml" $keys | trim }}
 {{- if and .Values.redis.enabled $settings }}
 
 [redis]
@@ -143,11 +138,15 @@ securityContext:
 {{- end }}
 {{- end -}}
 
+{{- define "nokv.tlsSecret" -}}
+{{- default (printf "%s-tls" (include "nokv.name" .)) .Values.tls.secretName -}}
+{{- end -}}
+
 {{/* Only these three keys are mounted, even if the Secret also has the CA's private key. */}}
 {{- define "nokv.tlsVolume" -}}
 - name: tls
   secret:
-    secretName: {{ default (printf "%s-tls" (include "nokv.name" .)) .Values.tls.secretName }}
+    secretName: {{ include "nokv.tlsSecret" . }}
     defaultMode: 288 # 0440
     items:
       - {key: {{ .Values.tls.ca | quote }}, path: ca.pem}

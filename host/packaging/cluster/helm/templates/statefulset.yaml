@@ -1,5 +1,6 @@
 {{- $hasPassword := and .Values.redis.enabled .Values.redis.passwordSecretName -}}
-{{- $hasRedisCa := and .Values.redis.enabled .Values.redis.caSecretName -}}
+{{- $redisCaSecret := include "nokv.redisCaSecret" . -}}
+{{- include "nokv.checkRedisCa" . -}}
 {{- $tokens := default dict .Values.tokens -}}
 {{- /* Nothing in the pod template may depend on the number of nodes, or scaling would restart every pod. */ -}}
 {{- $unscaled := dict "Release" .Release "Values" (set (deepCopy .Values) "nodes" 1) -}}
@@ -96,7 +97,7 @@ spec:
             {{- if $hasPassword }}
             - {name: redis, mountPath: /etc/nokv/redis, readOnly: true}
             {{- end }}
-            {{- if $hasRedisCa }}
+            {{- if $redisCaSecret }}
             - {name: redis-ca, mountPath: /etc/nokv/redis-ca, readOnly: true}
             {{- end }}
             {{- if $tokens.secretName }}
@@ -117,10 +118,10 @@ spec:
             items:
               - {key: password, path: password}
         {{- end }}
-        {{- if $hasRedisCa }}
+        {{- if $redisCaSecret }}
         - name: redis-ca
           secret:
-            secretName: {{ .Values.redis.caSecretName | quote }}
+            secretName: {{ $redisCaSecret | quote }}
             defaultMode: 288 # 0440
             items:
               - {key: {{ default "redis-ca.pem" .Values.redis.ca | quote }}, path: redis-ca.pem}
