@@ -51,7 +51,7 @@ yes
 {{- $_ := set $logins (first $words) (include "nokv.login" (rest $words | join " " | lower | splitList " ")) -}}
 {{- end -}}
 {{- if and $hasPassword (ne $logins.default "password") -}}
-{{- fail "the user default in redis.settings.user overrides the Redis password: remove that user, or redis.passwordSecretName and redis.settings.requirepass" -}}
+{{- fail "the user default in redis.settings.user conflicts with the Redis password: remove that user, or redis.passwordSecretName and redis.settings.requirepass" -}}
 {{- end -}}
 
 {{- /* Only the node can judge the users in other files. */ -}}
@@ -60,14 +60,18 @@ yes
 {{- if and $isOpen .keys.tokens -}}
 {{- fail (print "Redis clients without a password would bypass the tokens: " $fix) -}}
 {{- end -}}
-{{- if not .keys.insecure -}}
 {{- $who := dig "tls-auth-clients" "yes" .settings | toString | lower -}}
-{{- if and $isOpen (not (and .keys.redis_tls (has $who (list "yes" "true")))) -}}
-{{- fail (print "the Redis port would admit clients without a certificate or a password: " $fix) -}}
+{{- if and $isOpen $values.tls.enabled (not (and .keys.redis_tls (has $who (list "yes" "true")))) -}}
+{{- $isProtected := has (dig "protected-mode" "yes" .settings | toString | lower) (list "yes" "true") -}}
+{{- if or $isProtected (not .keys.insecure) -}}
+{{- fail (print "the Redis port would admit clients without a certificate or a password: " $fix "; or accept that with config.insecure=true and redis.settings.protected-mode=no") -}}
 {{- end -}}
+{{- end -}}
+
+{{- if not (or .keys.insecure .keys.tokens) -}}
 {{- $isSameKey := and (eq (include "nokv.redisCaSecret" .root) (include "nokv.tlsSecret" .root)) (eq (toString $values.redis.ca) $values.tls.ca) -}}
 {{- $isSameFile := eq (dig "tls-ca-cert-file" "/etc/nokv/tls/ca.pem" .settings) "/etc/nokv/tls/ca.pem" -}}
-{{- if and .keys.redis_tls (not (has $who (list "no" "false"))) (or $isSameKey $isSameFile) (not .keys.tokens) -}}
+{{- if and .keys.redis_tls (not (has $who (list "no" "false"))) (or $isSameKey $isSameFile) -}}
 {{- fail "an application's certificate would open the native port: name the CA of `nokv cluster certs DIR --app NAME` in redis.caSecretName and redis.ca, or set tokens.secretName" -}}
 {{- end -}}
 {{- end -}}
