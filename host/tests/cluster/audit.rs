@@ -100,7 +100,7 @@ fn a_node_records_its_administration_and_the_commands_of_its_gateway() {
     let said = summary(dir.path(), "native");
     let copies =
         ["scan from the start", "backup", "feed", "export", "restore"].map(|action| (action, "started"));
-    for (action, result) in [("init ", "ok"), ("split ", "ok")].into_iter().chain(copies) {
+    for (action, result) in [("init ", "ok"), ("split:", "ok")].into_iter().chain(copies) {
         let is_it = |line: &String| line.contains(&format!(": {action}")) && line.ends_with(result);
         assert!(said.iter().any(is_it), "{action}: {said:?}");
     }

@@ -214,12 +214,13 @@ fn a_node_serves_redis_from_one_file() {
     assert_eq!(connect(&gateway).pipeline("AUTH \"se cret\"\nINCR a"), ["+OK", ":2"]);
 
     // A directory overrides the variable, and a flag does too.
-    assert_eq!(run(dir, &address, "get a").as_deref(), Ok("2\n"));
-    assert_eq!(run(dir, "nonsense", &format!("get a --cluster {address}")).as_deref(), Ok("2\n"));
+    let get = "get a --token-file data/SECRET";
+    assert_eq!(run(dir, &address, get).as_deref(), Ok("2\n"));
+    assert_eq!(run(dir, "nonsense", &format!("{get} --cluster {address}")).as_deref(), Ok("2\n"));
     run(dir, &address, "set --workdir own a local").expect("a write");
     fs::write(dir.join("own.toml"), "work_dir = 'own'").expect("a file");
     assert_eq!(run(dir, &address, "get a --config own.toml").as_deref(), Ok("local\n"));
-    assert_eq!(run(dir, &address, "get a").as_deref(), Ok("2\n"));
+    assert_eq!(run(dir, &address, get).as_deref(), Ok("2\n"));
 
     assert!(run(dir, "", "options --config node.toml").expect("options").contains("* bloom_cache_bytes"));
     let refused = run(dir, &address, "redis --config node.toml").expect_err("a node's file");
