@@ -125,6 +125,10 @@ impl Server for ServerHost<'_> {
         (threshold > 0).then(|| Duration::from_millis(threshold))
     }
 
+    fn script_time_max(&self) -> Option<Duration> {
+        self.state.replay_limits.map(|limits| limits.script_time)
+    }
+
     fn is_no_touch(&self) -> bool {
         self.client.borrow().no_touch
     }

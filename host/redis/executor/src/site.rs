@@ -58,6 +58,9 @@ pub trait Server: Host {
     /// `busy-reply-threshold`; `None` if it is off.
     fn busy_after(&self) -> Option<Duration>;
 
+    /// The time after which a script fails. Only the scripts of a file have one.
+    fn script_time_max(&self) -> Option<Duration>;
+
     /// `CLIENT NO-TOUCH`.
     fn is_no_touch(&self) -> bool;
 

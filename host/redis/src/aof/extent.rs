@@ -4,15 +4,15 @@
 //! complete. Knowing their end in advance, it applies one of any size in bounded memory.
 
 use super::commands::{Commands, Next};
+use super::logged::Filter;
 use crate::fail::Answer;
-use crate::rdb::file::{Outcome, Trouble};
+use crate::rdb::file::Outcome;
 
 /// A command that begins or ends a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Boundary {
     Multi,
     Exec,
-    Discard,
 }
 
 impl Boundary {
@@ -20,7 +20,7 @@ impl Boundary {
     pub(super) fn of(command: &[u8]) -> Option<Self> {
         // The count and the length come before the name, and no argument may follow it.
         let name = command.splitn(3, |byte| *byte == b'\n').nth(2)?.strip_suffix(b"\r\n")?;
-        [("multi", Self::Multi), ("exec", Self::Exec), ("discard", Self::Discard)]
+        [("multi", Self::Multi), ("exec", Self::Exec)]
             .into_iter()
             .find_map(|(known, boundary)| name.eq_ignore_ascii_case(known.as_bytes()).then_some(boundary))
     }
@@ -40,8 +40,12 @@ impl Extent {
     /// Reads `commands` to their end, unless `may_go_on` fails.
     ///
     /// # Errors
-    /// The file is unreadable or damaged.
-    pub(super) fn find(mut commands: Commands<'_>, may_go_on: &dyn Fn() -> Answer<()>) -> Outcome<Self> {
+    /// The file is unreadable or damaged, or has a command that `filter` refuses.
+    pub(super) fn find(
+        mut commands: Commands<'_>,
+        filter: &mut Filter,
+        may_go_on: &dyn Fn() -> Answer<()>,
+    ) -> Outcome<Self> {
         let mut command = Vec::new();
         let mut end = commands.offset();
         let mut is_in_transaction = false;
@@ -54,15 +58,13 @@ impl Extent {
                 break next;
             }
 
+            filter.check(&command, offset)?;
             match Boundary::of(&command) {
                 // This may repeat. Redis repairs a file that ends within a command by cutting off only that
                 // command. Its transaction stays open, and Redis's next load runs it, with all that follows,
                 // at the next `EXEC`.
                 Some(Boundary::Multi) => is_in_transaction = true,
                 Some(Boundary::Exec) => is_in_transaction = false,
-                Some(Boundary::Discard) => {
-                    return Err(Trouble::File { offset, what: "no server logs the command DISCARD".into() });
-                }
                 None => {}
             }
             if !is_in_transaction {

@@ -8,15 +8,18 @@
 //! 1. Nothing expires during the load, because a later command may extend a key's life.
 //! 2. The last file may end within a command or a transaction, after a crash. That end is left out.
 //! 3. Any other damage, or a command that cannot be applied, fails the load.
+//!
+//! Unlike a master, a file is not trusted: it runs only the commands of `logged`, within [`Limits`].
 
 pub mod commands;
 mod extent;
+mod logged;
 pub mod manifest;
 mod replay;
 
 use std::path::{Path, PathBuf};
 
-pub use replay::{Replay, Replayed};
+pub use replay::{Limits, Replay, Replayed};
 
 use crate::config::Config;
 use crate::fail::{Answer, Fail};

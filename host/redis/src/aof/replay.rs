@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::commands::{Commands, Next, unreadable};
 use super::extent::{Boundary, Extent};
+use super::logged::Filter;
+use crate::budget::REQUEST_BYTES;
 use crate::config::{Config, LOADED, SKIP_UNSUPPORTED};
 use crate::fail::{Answer, Fail};
 use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check_with, is_magic};
@@ -21,6 +23,22 @@ use crate::store::keyspace::Keyspace;
 /// Commands are read in runs of about this size.
 const RUN_BYTES: usize = 256 << 10;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What one command of a file may take.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// The memory limit of a request, as for a client.
+    pub request_bytes: usize,
+    /// Nobody can send `SCRIPT KILL` to a load. The default is twice the time after which Redis reports a
+    /// script as stuck.
+    pub script_time: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { request_bytes: REQUEST_BYTES, script_time: Duration::from_secs(10) }
+    }
+}
 
 /// What a load has done.
 #[derive(Debug, Default)]
@@ -65,7 +83,7 @@ impl<'p> Replay<'p> {
     ///
     /// # Errors
     /// The settings are invalid.
-    pub fn new(keys: Keyspace, config: &Config, progress: &'p Progress) -> Answer<Self> {
+    pub fn new(keys: Keyspace, config: &Config, limits: Limits, progress: &'p Progress) -> Answer<Self> {
         let mut own = Config {
             renamed: config.renamed.clone(),
             hll_sparse_bytes_max: config.hll_sparse_bytes_max,
@@ -77,7 +95,8 @@ impl<'p> Replay<'p> {
         };
         // A replica expires nothing by itself.
         own.replicated.master = Some((String::new(), 0));
-        let state = State::new(own).map_err(|what| Fail::text(format!("ERR {what}")))?;
+        let mut state = State::new(own).map_err(|what| Fail::text(format!("ERR {what}")))?;
+        state.replay_limits = Some(limits);
 
         Ok(Self {
             server: Server { keys, state, clock: Clock::before_all() },
@@ -157,7 +176,8 @@ impl<'p> Replay<'p> {
             })?;
         }
         let offset = u64::MAX - input.limit();
-        let extent = Extent::find(Commands::new(&mut input, offset), &|| check_stop(self.progress))?;
+        let filter = &mut Filter::new(self.server.state.table);
+        let extent = Extent::find(Commands::new(&mut input, offset), filter, &|| check_stop(self.progress))?;
         Ok((has_dump, extent))
     }
 
@@ -179,6 +199,7 @@ impl<'p> Replay<'p> {
     fn commands(&mut self, mut commands: Commands<'_>, end: u64) -> Outcome<()> {
         // As in Redis, each file starts in database 0.
         let mut master = Master::of_file(&mut self.server);
+        let mut filter = Filter::new(self.server.state.table);
         let mut run = Run::default();
         while commands.offset() < end {
             run.bytes.clear();
@@ -190,6 +211,8 @@ impl<'p> Replay<'p> {
                     let what = "the file became shorter while it was read".into();
                     return Err(Trouble::File { offset, what });
                 }
+                // The file may have changed since it was checked.
+                filter.check(&run.bytes[start..], offset)?;
                 self.replayed.commands += 1;
                 if Boundary::of(&run.bytes[start..]).is_some() {
                     run.bytes.truncate(start);

@@ -4,6 +4,7 @@ use nokv_core::formats::redis::SYSTEM_MASTER;
 use nokv_vfs_mem::MemFs;
 
 use super::*;
+use crate::commands::Flags;
 use crate::rdb::start::Progress;
 use crate::replication::replicas::push_command;
 use crate::store::backend::Table;
@@ -25,8 +26,12 @@ fn encoded(lines: &[&str]) -> Vec<u8> {
 }
 
 fn replay(files: &[&[u8]], config: &Config) -> Result<(Bench, Replayed), String> {
+    replay_within(files, config, Limits::default())
+}
+
+fn replay_within(files: &[&[u8]], config: &Config, limits: Limits) -> Result<(Bench, Replayed), String> {
     let progress = Progress::default();
-    let mut replay = Replay::new(keyspace(&MemFs::new()), config, &progress).expect("a server");
+    let mut replay = Replay::new(keyspace(&MemFs::new()), config, limits, &progress).expect("a server");
     for (index, file) in files.iter().enumerate() {
         let open = || Ok(Box::new(std::io::Cursor::new(file.to_vec())) as Box<dyn BufRead>);
         replay.file(&open, index + 1 == files.len()).map_err(|trouble| trouble.to_string())?;
@@ -104,7 +109,8 @@ fn a_file_that_shrinks_during_the_load_is_refused() {
     let len = std::cell::Cell::new(file.len());
     let open = || Ok(Box::new(std::io::Cursor::new(file[..len.replace(20)].to_vec())) as Box<dyn BufRead>);
     let progress = Progress::default();
-    let mut replay = Replay::new(keyspace(&MemFs::new()), &Config::default(), &progress).expect("a server");
+    let mut replay = Replay::new(keyspace(&MemFs::new()), &Config::default(), Limits::default(), &progress)
+        .expect("a server");
     let error = replay.file(&open, true).expect_err("a refusal").to_string();
     assert!(error.contains("became shorter"), "{error}");
 }
@@ -132,6 +138,105 @@ fn damage_and_other_cuts_fail_the_load() {
         assert!(error.contains(why), "{error}");
     }
     assert!(replay(&[&encoded(&["ARSET a 0 x"])], &Replay::import_config(true)).is_ok());
+}
+
+#[test]
+fn a_command_that_no_server_logs_is_refused_before_any_other_runs() {
+    let mut renamed = Config::default();
+    crate::conf_file::read("rename-command migrate move-away", &mut renamed).expect("a setting");
+    let mut sealed = Vec::new();
+    push_command(&mut sealed, &nokv_redis_data::envelope::seal(&[b"CONFIG", b"SET", b"hz", b"1"]));
+    // If it ran, this would fail first.
+    let before = encoded(&["SET k v", "MULTI", "INCR k"]);
+    for (command, config, name) in [
+        (encoded(&["migrate 127.0.0.1 0 k 0 1"]), &Config::default(), "MIGRATE"),
+        (encoded(&["MOVE-AWAY 127.0.0.1 0 k 0 1"]), &renamed, "MIGRATE"),
+        (sealed, &Config::default(), "CONFIG SET"),
+        (encoded(&["REPLICAOF NO ONE"]), &Config::default(), "REPLICAOF"),
+        (encoded(&["SAVE"]), &Config::default(), "SAVE"),
+        (encoded(&["KEYS *"]), &Config::default(), "KEYS"),
+        (encoded(&["SCRIPT KILL"]), &Config::default(), "SCRIPT KILL"),
+    ] {
+        let file = [&before[..], &command, &encoded(&["EXEC"])].concat();
+        let error = replay(&[&file], config).err().expect(name);
+        assert_eq!(error, format!("no server logs the command {name} (at byte {})", before.len()));
+    }
+}
+
+#[test]
+fn no_administrative_command_counts_as_a_write_or_runs_in_a_script() {
+    let mut bench = Bench::new();
+    let listed = bench.run("COMMAND LIST");
+    let names = Vec::from_iter(listed.trim_matches(['[', ']']).split(' '));
+    assert!(names.len() > 300, "{listed}");
+    for name in names {
+        let args = Vec::from_iter(name.split('|').map(str::as_bytes));
+        let flags = bench.server.state.table.named(&args).expect(name).command.flags;
+        // These touch at most the keys and statistics of the replay's own server.
+        let is_harmless = ["pf", "slowlog|", "cluster|"].iter().any(|start| name.starts_with(start));
+        if (flags.has(Flags::ADMIN) && !is_harmless) || name == "migrate" {
+            assert!(flags.has(Flags::NO_SCRIPT), "{name}");
+            assert!(
+                replay(&[&encoded(&[&name.replace('|', " ")])], &Config::default())
+                    .is_err_and(|error| error.starts_with("no server logs")),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_scripts_and_functions_that_servers_log_are_applied() {
+    let script = "return redis.call('incr', 'a')";
+    let name = Bench::new().server.state.scripts.load(script.as_bytes()).expect("a script");
+    let file = encoded(&[
+        &format!("SCRIPT LOAD \"{script}\""),
+        &format!("EVALSHA {} 0", name.escape_ascii()),
+        "SCRIPT FLUSH",
+        "EVAL \"for i = 1, 1000 do redis.call('incr', 'a') end\" 0",
+        r##"FUNCTION LOAD "#!lua name=l\x0aredis.register_function('f', function() end)""##,
+        "FUNCTION DELETE l",
+        "FUNCTION FLUSH",
+        "PFCOUNT h",
+        "PUBLISH c m",
+    ]);
+    assert_eq!(replay(&[&file], &Config::default()).expect("a load").0.run("GET a"), "1001");
+}
+
+#[test]
+fn a_command_past_a_limit_is_refused_with_its_offset() {
+    let small = Limits { request_bytes: 1 << 20, ..Limits::default() };
+    let short = Limits { script_time: std::time::Duration::ZERO, ..Limits::default() };
+    let before = encoded(&[&format!("RPUSH list {}", "x".repeat(100_000))]);
+    for (command, limits, why) in [
+        (
+            "EVAL \"local t = {} for i = 1, 1e3 do t[i] = string.rep('x', 1e5) .. i end\" 0",
+            small,
+            "memory limit",
+        ),
+        ("EVAL \"for i = 1, 1e5 do redis.pcall('set', i, i) end\" 0", small, "memory limit"),
+        (&format!("SORT list BY nosort{} STORE to", " GET #".repeat(100)), small, "memory limit"),
+        ("EVAL \"while true do pcall(function() while true do end end) end\" 0", short, "has run for"),
+        ("EVAL \"while true do redis.call('get', 'a') end\" 0", short, "has run for"),
+    ] {
+        let file = [before.clone(), encoded(&[command])].concat();
+        let error = replay_within(&[&file], &Config::default(), limits).err().expect(command);
+        assert!(error.contains(why) && error.ends_with(&format!("(at byte {})", before.len())), "{error}");
+    }
+}
+
+#[test]
+fn commands_larger_than_the_memory_limit_are_applied() {
+    let limits = Limits { request_bytes: 1 << 20, ..Limits::default() };
+    let members: String = (0..50_000).map(|member| format!(" {member}")).collect();
+    let file = encoded(&[
+        &format!("SET large {}", "x".repeat(3 << 20)),
+        "APPEND large y",
+        &format!("SADD set{members}"),
+        "RENAME set other",
+    ]);
+    let (mut bench, _) = replay_within(&[&file], &Config::default(), limits).expect("a load");
+    assert_eq!([bench.run("STRLEN large"), bench.run("SCARD other")], [":3145729", ":50000"]);
 }
 
 #[test]

@@ -279,6 +279,7 @@ async fn fill_server(
 ) -> Answer<Loaded> {
     let file = name.clone();
     let config = aof::is_name(&name).then(|| shared.server.borrow().state.config.clone());
+    let request_bytes = shared.server.borrow().state.request_bytes_max();
     let (progress, backend) = {
         let server = &mut *shared.server.borrow_mut();
         (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
@@ -286,7 +287,8 @@ async fn fill_server(
 
     let work = move || -> Answer<_> {
         if let Some(config) = config {
-            return fill_from_aof(backend, &config, &name, now_ms(), &progress);
+            let limits = aof::Limits { request_bytes, ..aof::Limits::default() };
+            return fill_from_aof(backend, &config, limits, &name, now_ms(), &progress);
         }
         let place_in = |db| position.as_ref().and_then(|(id, offset)| place(id, *offset, db));
         // Only the dump itself says which database the stream has selected.

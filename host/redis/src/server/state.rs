@@ -60,6 +60,8 @@ pub struct State {
     pub config: Config,
     /// The users.
     pub acl: Acl,
+    /// Set in the server that replays append-only files.
+    pub(crate) replay_limits: Option<crate::aof::Limits>,
     /// Connected clients by id.
     pub clients: BTreeMap<u64, ClientRef>,
     /// Pub/Sub subscriptions.
@@ -185,6 +187,7 @@ impl State {
             directory: Directory::open(&config.dir),
             table,
             acl: Acl::new(&config)?,
+            replay_limits: None,
             common: Common::new(config.output_limits()),
             tcp_port: config.port,
             listeners: Listeners::default(),

@@ -18,6 +18,7 @@ use nokv_redis::rdb::file::Outcome;
 use nokv_redis::rdb::start::Progress;
 use nokv_redis::store::embedded::on_files;
 use nokv_redis::store::keyspace::Keyspace;
+use nokv_server::memory::Budget;
 
 use super::args;
 use super::rdb::{NOTHING_STORED, failed, now_ms};
@@ -75,13 +76,14 @@ impl<B: Backend> Session<'_, B> {
             tempfile::Builder::new().prefix("nokv-import-").tempdir().map_err(|error| no_space(&error))?;
         let mut options = Options { keep_expired: true, ..Options::new(scratch.path()) };
         nokv_server::memory::fit_to_cgroup(&mut options);
-        let db = Db::open_private(options).map_err(|error| no_space(&error))?;
+        let db = Db::open(options).map_err(|error| no_space(&error))?;
 
         let progress = Progress::default();
         let replayed = with_meter(&progress, || {
             let mut keys = Keyspace::open(on_files(db.clone()).map_err(Fail::from)?, now_ms())?;
             keys.format_new()?;
-            let mut replay = Replay::new(keys, &Replay::import_config(args.skip_unsupported), &progress)?;
+            let config = Replay::import_config(args.skip_unsupported);
+            let mut replay = Replay::new(keys, &config, limits(), &progress)?;
             read(&mut replay)?;
             Ok(replay.finish())
         });
@@ -96,6 +98,15 @@ impl<B: Backend> Session<'_, B> {
         drop(scratch);
         self.store_dump(dir, args, &Rereadable::of_file(dump, name), started)
     }
+}
+
+/// In a cgroup, a command gets a fifth of the memory: it may briefly take twice that, and the database has half.
+fn limits() -> aof::Limits {
+    let mut limits = aof::Limits::default();
+    if let Budget::Cgroup(bytes) = Budget::new(None) {
+        limits.request_bytes = limits.request_bytes.min(usize::try_from(bytes / 5).unwrap_or(usize::MAX));
+    }
+    limits
 }
 
 fn dump_of(keys: &mut Keyspace) -> Answer<std::fs::File> {

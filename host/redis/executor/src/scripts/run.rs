@@ -239,6 +239,11 @@ impl Executor<'_> {
         }
 
         if let Site::Server(server) = &self.site {
+            if let Some(limit) = server.script_time_max().filter(|limit| run.started.elapsed() >= *limit) {
+                let why = format!("the script has run for {} seconds, the limit in a file", limit.as_secs());
+                run.context.failure.get_or_insert(self.keys.budget().refuse(&why));
+                return false;
+            }
             return server.busy_after().is_some_and(|threshold| run.started.elapsed() >= threshold);
         }
 

@@ -244,12 +244,13 @@ pub(crate) fn fill_at(
 pub(crate) fn fill_from_aof(
     backend: Arc<dyn Backend>,
     config: &Config,
+    limits: aof::Limits,
     name: &str,
     now: u64,
     progress: &Progress,
 ) -> Answer<(Keyspace, Loaded)> {
     let files = aof::files_of(&config.dir.join(name))?;
-    let mut replay = Replay::new(begin_load(backend, name, None, now)?, config, progress)?;
+    let mut replay = Replay::new(begin_load(backend, name, None, now)?, config, limits, progress)?;
     replay.files(&files)?;
     let (mut keys, replayed) = replay.finish();
     if let Some(cut) = replayed.cut {

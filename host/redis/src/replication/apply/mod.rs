@@ -32,7 +32,7 @@ use crate::server::pipeline::{Apart, Pipeline};
 const AT_ONCE: usize = 256;
 
 /// Redis takes more arguments than a client may send here, and passes them on.
-const LIMITS: Limits = Limits { args_max: i32::MAX as usize, ..Limits::USUAL };
+pub(crate) const LIMITS: Limits = Limits { args_max: i32::MAX as usize, ..Limits::USUAL };
 
 /// Codes of errors that say that a command may not run here or now.
 const REFUSALS: &[&str] = &[

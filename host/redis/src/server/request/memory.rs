@@ -136,7 +136,10 @@ impl State {
     #[inline]
     pub(crate) fn budget_for(&self, client: &Client) -> Budget {
         if client.is_master {
-            return Budget::unlimited();
+            // A replica cannot refuse its master's stream, but a load can refuse a file.
+            return self
+                .replay_limits
+                .map_or_else(Budget::unlimited, |limits| Budget::new(limits.request_bytes, None));
         }
         let own = OutputBound { setting: "client-output-buffer-limit", bytes: client.output_limit().hard };
         let all = if client.no_evict { 0 } else { self.config.clients_limit() };
