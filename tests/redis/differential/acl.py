@@ -353,6 +353,9 @@ class Round:
         if self.sides[1].is_gateway:
             # A gateway reads the file with the value of its own configuration.
             self.call(self.admin, ["CONFIG", "SET", "acl-pubsub-default", "resetchannels"])
+        # NoKV gives `requirepass` to a default user whose line has no password.
+        self.call(self.admin, ["CONFIG", "SET", "requirepass", "other"])
+        self.call(self.admin, ["CONFIG", "SET", "requirepass", ""])
         self.call(self.admin, ["ACL", "LOAD"])
         self.admin.close()
         self.admin.clients = [side.admin() for side in self.sides]

@@ -8,6 +8,7 @@ pub mod categories;
 mod check;
 mod file;
 pub mod lacking;
+mod requirepass;
 pub mod selector;
 pub mod user;
 
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub use check::Denied;
+pub(crate) use requirepass::Conflict;
 pub use selector::Selector;
 pub use user::User;
 
@@ -38,6 +40,10 @@ pub struct Acl {
     pub all_channels: bool,
     /// The names of the users that the configuration or `aclfile` defines explicitly.
     declared: Vec<String>,
+    /// The rules of the line that defines the default user.
+    default_rules: Vec<Vec<u8>>,
+    /// The `requirepass` of the files and flags, which the next start has again.
+    pub(crate) start_password: Option<String>,
     /// The last `requirepass` that `ACL SETUSER` has replaced.
     pub(crate) outdated_password: Option<String>,
 }
@@ -86,7 +92,8 @@ impl Acl {
     /// Builds the users from the settings or `aclfile`.
     ///
     /// # Errors
-    /// A rule is invalid, the file is unreadable, or both sources define users.
+    /// A rule is invalid, the file is unreadable, both sources define users, or `requirepass` would have no
+    /// effect.
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut acl = Self::of_lines(config)?;
         if let Some(file) = &config.acl_file {
@@ -95,12 +102,10 @@ impl Acl {
                     "users are defined in the settings and in aclfile: keep one of the two".to_owned()
                 );
             }
-            acl.load(file)?;
+            acl = Self::of_file(file, config.all_channels)?;
         }
-        // An explicit definition of the default user overrides `requirepass`.
-        if config.password.is_some() && !acl.is_declared(DEFAULT) {
-            acl.set_default_password(config.password.as_deref());
-        }
+        acl.require(config.password.as_deref()).map_err(|conflict| conflict.to_string())?;
+        acl.start_password.clone_from(&config.password);
         Ok(acl)
     }
 
@@ -125,6 +130,8 @@ impl Acl {
             next_refusal: 0,
             all_channels,
             declared: Vec::new(),
+            default_rules: Vec::new(),
+            start_password: None,
             outdated_password: None,
         }
     }
@@ -153,6 +160,7 @@ impl Acl {
             // completely.
             let fresh = self.fresh(DEFAULT);
             self.users.insert(DEFAULT.to_owned(), Rc::new(fresh));
+            self.default_rules = line[1..].to_vec();
         }
         self.set(name, &rules).map_err(|what| {
             let what = what.strip_prefix(BAD_RULE).unwrap_or(&what);

@@ -293,7 +293,8 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         users.clear();
         // Only `ACL SAVE` stores the default user. Until then, no restart may find it without a password.
         if config.password.is_none() && call.state.acl.at_start().is_none() {
-            config.password.clone_from(&call.state.acl.outdated_password);
+            let acl = &call.state.acl;
+            config.password = acl.start_password.clone().or_else(|| acl.outdated_password.clone());
         }
     }
 
@@ -325,6 +326,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
     call.state.config.note_rewritten(&config, false);
     call.state.note_rewritten_role();
+    call.state.acl.start_password = conf_file::next_password(&config);
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }

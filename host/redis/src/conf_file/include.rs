@@ -1,15 +1,14 @@
-//! `include`: other files, by name or by a pattern.
+//! `include`: other files, by name or by a pattern. A relative path starts in the `dir` of the lines before it,
+//! because Redis changes its working directory there.
 
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
+use super::pattern::{expand, is_pattern};
 use super::{Reader, read_bounded};
-use crate::glob;
 
 /// Maximum includes in total. Files that each include the next twice would cause exponential work.
 const FILES_MAX: usize = 1000;
-/// Maximum paths visited in total: each `*/..` multiplies them.
-const PATHS_MAX: usize = 100_000;
 /// Maximum pattern length, equal to Linux's `PATH_MAX`.
 const PATTERN_BYTES_MAX: usize = 4096;
 
@@ -19,18 +18,31 @@ impl Reader<'_> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(format!("include: the path is longer than {PATTERN_BYTES_MAX} bytes"));
         }
-        let mut found = matching(Path::new(pattern), &mut self.paths)?;
-        if found.is_empty()
-            && Path::new(pattern).is_relative()
-            && let Some(beside) = self.files.last().and_then(|file| file.parent())
-        {
-            found = matching(&beside.join(pattern), &mut self.paths)?;
+        if !is_pattern(pattern) {
+            return self.include_file(&self.config.dir.join(pattern));
         }
-        if found.is_empty() && !is_pattern(pattern.as_ref()) {
-            return Err(format!("include: there is no file {pattern}"));
+
+        let found =
+            expand(&self.config.dir, pattern, &mut self.paths).map_err(|what| format!("include: {what}"))?;
+        if found.is_empty() && Path::new(pattern).is_relative() {
+            self.check_not_misplaced(pattern)?;
         }
-        for file in &found {
-            self.include_file(file)?;
+        found.iter().try_for_each(|file| self.include_file(file))
+    }
+
+    /// Refuses a pattern without a match if it was evidently meant for another directory: that of its file, or
+    /// the one in which the server was started. The files there may have the password.
+    fn check_not_misplaced(&mut self, pattern: &str) -> Result<(), String> {
+        let beside = self.files.last().and_then(|file| file.parent());
+        for base in beside.into_iter().chain([Path::new("")]) {
+            // The configuration does not name these directories, so it is no error if they are unreadable.
+            if let Ok([file, ..]) = expand(base, pattern, &mut self.paths).as_deref() {
+                return Err(format!(
+                    "include: {pattern} matches nothing in {}, where relative paths start: for {}, use an absolute path",
+                    Path::new(".").join(&self.config.dir).display(),
+                    file.display()
+                ));
+            }
         }
         Ok(())
     }
@@ -58,54 +70,4 @@ impl Reader<'_> {
         self.files.pop();
         Ok(())
     }
-}
-
-fn is_pattern(part: &std::ffi::OsStr) -> bool {
-    part.as_encoded_bytes().iter().any(|b| b"*?[".contains(b))
-}
-
-/// Counts one more path that is looked at.
-fn count(paths: &mut usize) -> Result<(), String> {
-    *paths += 1;
-    if *paths > PATHS_MAX {
-        Err(format!("include: the patterns look at more than {PATHS_MAX} paths"))
-    } else {
-        Ok(())
-    }
-}
-
-/// Expands a glob into sorted paths. `paths` counts the paths visited.
-fn matching(path: &Path, paths: &mut usize) -> Result<Vec<PathBuf>, String> {
-    let mut found = vec![PathBuf::new()];
-    for part in path.components() {
-        for dir in std::mem::take(&mut found) {
-            count(paths)?;
-            match part {
-                Component::Normal(name) if is_pattern(name) => {
-                    found.extend(entries(&dir, name.as_encoded_bytes(), paths)?);
-                }
-                part => found.push(dir.join(part)),
-            }
-        }
-    }
-    found.retain(|file| file.exists());
-    found.sort();
-    Ok(found)
-}
-
-fn entries(dir: &Path, pattern: &[u8], paths: &mut usize) -> Result<Vec<PathBuf>, String> {
-    let place = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let Ok(entries) = fs::read_dir(place) else { return Ok(Vec::new()) };
-    let is_meant = |name: &std::ffi::OsString| {
-        let name = name.as_encoded_bytes();
-        glob::matches(pattern, name, false) && (pattern.starts_with(b".") || !name.starts_with(b"."))
-    };
-    let mut found = Vec::new();
-    for name in entries.filter_map(|entry| Some(entry.ok()?.file_name())) {
-        count(paths)?;
-        if is_meant(&name) {
-            found.push(dir.join(name));
-        }
-    }
-    Ok(found)
 }

@@ -20,17 +20,20 @@ use super::settings;
 use nokv_db::text;
 
 mod include;
+mod paths;
+mod pattern;
 mod replace;
 mod rewrite;
 mod sources;
 mod users;
 
+pub use paths::resolve_paths;
 pub use replace::replace;
 pub use rewrite::{quoted, rewritten};
 pub(crate) use rewrite::{record, with_role};
 pub(crate) use sources::Source;
 use sources::Sources;
-pub(crate) use users::user_lines;
+pub(crate) use users::{next_password, user_lines};
 
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110
 /// KiB.
@@ -185,12 +188,6 @@ pub fn apply(
     reader.finish().map(drop)
 }
 
-/// Returns whether a `user default` line disagrees with `requirepass`.
-pub(crate) fn is_password_overridden(config: &Config, acl: &Acl) -> bool {
-    let Some(password) = &config.password else { return false };
-    acl.at_start().is_some() || acl.log_in(b"default", password.as_bytes()).is_none()
-}
-
 /// Parser state across a file and its includes.
 struct Reader<'c> {
     config: &'c mut Config,
@@ -336,7 +333,11 @@ impl<'c> Reader<'c> {
             }
         }
 
-        setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))?;
+        if name == "dir" && !value.is_empty() {
+            self.config.dir = paths::next_dir(&self.config.dir, Path::new(&value), self.source)?;
+        } else {
+            setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))?;
+        }
         let is_included = self.source == Source::File && self.files.len() > 1;
         let source = if is_included { Source::OtherFile } else { self.source };
         self.sources.record(setting, source, self.config);
@@ -356,22 +357,6 @@ fn unknown(name: &str) -> String {
     match name.split_once(['=', ':', '"', '\'', '>', '#']) {
         Some((start, _)) => format!("there is no such setting: a space must follow the name {start:?}"),
         None => format!("there is no setting {name:?}"),
-    }
-}
-
-/// Resolves relative paths against `dir`, as if it were the working directory. They become absolute, so
-/// `CONFIG REWRITE` can write them unchanged.
-pub fn resolve_paths(config: &mut Config) {
-    if config.dir.as_os_str().is_empty() {
-        return;
-    }
-    if let Ok(dir) = std::path::absolute(&config.dir) {
-        // Drop a trailing slash.
-        config.dir = dir.components().collect();
-    }
-    let files = [&mut config.acl_file, &mut config.log_file, &mut config.pid_file, &mut config.unix_socket];
-    for file in files.into_iter().flatten().filter(|file| file.is_relative()) {
-        *file = config.dir.join(&*file);
     }
 }
 
@@ -418,6 +403,8 @@ fn words(line: &[u8]) -> Result<Option<Words>, String> {
     Ok(Some((name.to_ascii_lowercase(), words.collect())))
 }
 
+#[cfg(test)]
+mod path_tests;
 #[cfg(test)]
 mod restart_tests;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use nokv_testkit::Rng;
 
+use super::tests::dir_line;
 use super::*;
 use crate::config::SyncPolicy;
 use crate::testing::Bench;
@@ -73,11 +74,12 @@ fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
         write("first.conf", format!("{}user first on >a +get\n", draw_text(rng)).as_bytes());
         write("included.conf", format!("{}user included off\n", draw_text(rng)).as_bytes());
         let text = format!("{}include included.conf\n{}user last on\n", draw_text(rng), draw_text(rng));
+        let text = dir_line(dir.path()) + &text;
         write("last.conf", text.as_bytes());
         let mut chosen = start();
         read(draw_text(rng), &mut chosen).expect("flags");
         if rng.one_in(2) {
-            read("dir data", &mut chosen).expect("a flag");
+            read(dir_line(&dir.path().join("data")), &mut chosen).expect("a flag");
         }
         let mut running = chosen.clone();
         derive_all(&mut running);
@@ -125,7 +127,7 @@ fn a_rewrite_names_a_changed_user_of_another_file() {
     let file = dir.path().join("last.conf");
     fs::write(dir.path().join("users.conf"), "user app on >a +get\n").expect("a file");
     for change in ["ACL SETUSER app off", "ACL DELUSER app"] {
-        fs::write(&file, "include users.conf\n").expect("a file");
+        fs::write(&file, dir_line(dir.path()) + "include users.conf\n").expect("a file");
         let mut bench = Bench::new();
         load(&file, &mut bench.server.state.config).expect("settings");
         bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
@@ -178,6 +180,7 @@ fn a_default_that_replaces_a_derived_value_is_stored() {
 /// A server whose last file is `redis.conf` in `dir`.
 fn started_in(dir: &Path) -> Bench {
     let mut bench = Bench::new();
+    bench.server.state.config.dir = dir.to_owned();
     load(&dir.join("first.conf"), &mut bench.server.state.config).expect("settings");
     load(&dir.join("redis.conf"), &mut bench.server.state.config).expect("settings");
     bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
@@ -216,7 +219,7 @@ fn an_edit_of_any_file_applies_as_without_the_rewrite() {
         });
 
         assert_eq!(with.slow_kept, 7, "seed {seed}");
-        for setting in settings::all().filter(|setting| setting.name != "slowlog-max-len") {
+        for setting in settings::all().filter(|setting| !["dir", "slowlog-max-len"].contains(&setting.name)) {
             assert_eq!(setting.get(&with), setting.get(&without), "seed {seed}: {}", setting.name);
         }
         assert_eq!(users_of(&with), users_of(&without), "seed {seed}");

@@ -10,14 +10,13 @@ use std::{fs, io};
 
 use nokv_db::text;
 
+use super::paths::PATHS;
 use super::sources::{Source, Sources};
+use super::users::users_of_lines;
 use super::{Directive, apply, replace, words};
-use crate::acl::Acl;
 use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
 use crate::settings::{self, Setting};
 
-/// The settings that are paths. The server makes them absolute at startup, which does not count as a change.
-const PATHS: [&str; 5] = ["aclfile", "dir", "logfile", "pidfile", "unixsocket"];
 pub(super) const ROLE: &str = "replicaof";
 
 /// The arguments of a `user` line.
@@ -119,6 +118,16 @@ impl<'c> Changes<'c> {
             let first_include = lines.iter().position(is_include);
             let is_before_include = own.is_none_or(|own| lines[own..].iter().any(is_include));
 
+            // An `include` starts in the `dir` before it, so the lines up to the last one must stay as they are.
+            if setting.name == "dir"
+                && let Some(last_include) = lines.iter().rposition(is_include)
+            {
+                let behind = lines.split_off(last_include);
+                lines.extend(behind.into_iter().filter(|(name, _)| !is_own(name)));
+                lines.push((None, self.text_of(setting)));
+                continue;
+            }
+
             // Only a line that has to override an included file stands behind it.
             let at = match own {
                 _ if is_before_include && (self.is_inherited(setting) || setting.name == ROLE) => None,
@@ -167,7 +176,7 @@ fn with_changes(text: &[u8], config: &Config, is_wanted: fn(&str) -> bool) -> Ve
 /// Keeps the line of each user that is still as it defines, and replaces the other `user` lines.
 fn store_users(lines: &mut Vec<Vec<u8>>, config: &Config, users: &[UserLine]) {
     let lines_at_start = BTreeSet::from_iter(&config.users);
-    let users_at_start = Acl::of_lines(config).ok();
+    let users_at_start = users_of_lines(config).ok();
     let mut missing = BTreeSet::from_iter(users);
     lines.retain(|line| {
         let Some((_, rules)) = words(line).ok().flatten().filter(|(name, _)| name == "user") else {

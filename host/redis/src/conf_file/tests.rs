@@ -3,6 +3,11 @@
 use super::*;
 use proptest::prelude::*;
 
+/// The line after which relative paths start in `dir`.
+pub(super) fn dir_line(dir: &Path) -> String {
+    format!("dir {}\n", quoted(dir.as_os_str().as_encoded_bytes()))
+}
+
 #[test]
 fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
     let mut config = Config::default();
@@ -246,7 +251,10 @@ fn settings_without_effect_are_accepted_and_reported() {
 fn includes_are_read_and_cycles_are_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
-    write("a.conf", "timeout 1\ninclude more/*.conf\ninclude none/*.conf\n");
+    write(
+        "a.conf",
+        &format!("{}timeout 1\ninclude more/*.conf\ninclude none/*.conf\n", dir_line(dir.path())),
+    );
     fs::create_dir(dir.path().join("more")).expect("a directory");
     write("more/1.conf", "timeout 2\nmaxclients 7\n");
     write("more/2.conf", "timeout 3\n");
@@ -255,13 +263,13 @@ fn includes_are_read_and_cycles_are_reported() {
     assert_eq!(load(&dir.path().join("a.conf"), &mut config), Ok(()));
     assert_eq!((config.timeout, config.clients_max), (3, 7));
 
-    write("more/2.conf", "\ninclude ../a.conf\n");
+    write("more/2.conf", "\ninclude a.conf\n");
     let wrong = load(&dir.path().join("a.conf"), &mut config).expect_err("a ring");
     assert_eq!(wrong.line, 2);
     assert!(wrong.file.is_some_and(|file| file.ends_with("more/2.conf")));
     assert!(wrong.what.contains("a.conf -> ") && wrong.what.ends_with("a.conf"), "{}", wrong.what);
     assert!(
-        read("include nosuch.conf", &mut config).is_err_and(|wrong| wrong.what.contains("there is no file"))
+        read("include nosuch.conf", &mut config).is_err_and(|wrong| wrong.what.contains("nosuch.conf: "))
     );
 }
 
@@ -317,7 +325,9 @@ fn a_rewrite_overrides_other_files_also_with_a_default() {
     let last = dir.path().join("last.conf");
     fs::write(&first, "replicaof old 6379\nmaxmemory 1gb\nsave 60 1\n").expect("a file");
     let values = |config: &Config| Vec::from_iter(settings::all().map(|setting| setting.get(config)));
-    for (files, text) in [(vec![&first, &last], ""), (vec![&last], "include first.conf\n")] {
+    for (files, text) in
+        [(vec![&first, &last], ""), (vec![&last], &format!("{}include first.conf\n", dir_line(dir.path())))]
+    {
         let start = |text: &[u8]| {
             fs::write(&last, text).expect("a file");
             let mut config = Config::default();
@@ -327,21 +337,5 @@ fn a_rewrite_overrides_other_files_also_with_a_default() {
         let mut config = start(text.as_bytes());
         read("replicaof no one\nmaxmemory 0", &mut config).expect("settings");
         assert_eq!(values(&start(&rewritten(text.as_bytes(), &config, &[]))), values(&config));
-    }
-}
-
-#[test]
-fn a_default_user_that_overrides_requirepass_is_detected() {
-    for (lines, expected) in [
-        ("requirepass a\nuser default on nopass", true),
-        ("requirepass a\nuser default on >b", true),
-        ("requirepass a\nuser default on >a", false),
-        ("requirepass a", false),
-        ("user default on nopass", false),
-    ] {
-        let mut config = Config::default();
-        assert!(read(lines, &mut config).is_ok(), "{lines}");
-        let acl = Acl::new(&config).expect("valid users");
-        assert_eq!(is_password_overridden(&config, &acl), expected, "{lines}");
     }
 }

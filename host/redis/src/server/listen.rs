@@ -343,14 +343,6 @@ impl Bound {
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
 
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
-        if crate::conf_file::is_password_overridden(&state.config, &state.acl) {
-            let is_open = state.acl.at_start().is_some();
-            let result = if is_open { " and the server needs no password" } else { "" };
-            tracing::warn!(
-                "requirepass has no effect{result}, because a `user default` line overrides it: change or delete that line"
-            );
-        }
-
         if let Some(native) = self.native {
             state.ports = Ports::beside(native, &state.config).map_err(ServeError::Store)?;
         }

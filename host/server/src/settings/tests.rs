@@ -150,6 +150,17 @@ fn an_argument_that_changes_the_role_or_password_of_a_file_is_reported_without_i
     assert!(reports[1].starts_with("requirepass of ") && !reports[1].contains("secret"), "{reports:?}");
 }
 
+#[test]
+fn an_empty_argument_does_not_remove_the_password_of_a_file() {
+    for (text, is_refused) in [("requirepass secret", true), ("timeout 1", false)] {
+        let mut start = Start::new();
+        start.config("a.conf", text);
+        let arguments = ["requirepass \"\"".to_owned()];
+        let sources = Sources::of_redis(&[&start.files[0]], &arguments, &mut NoFlags).expect("sources");
+        assert_eq!(resolve(&sources).is_err(), is_refused, "{text}");
+    }
+}
+
 /// As in Redis, an argument says where the files of the settings are, whatever stands before it.
 #[test]
 fn relative_names_start_at_the_last_directory() {

@@ -159,6 +159,16 @@ impl Site {
         std::fs::write(self.path("users.acl"), text).expect("a file");
     }
 
+    /// Lets the line of the default user apply whatever `requirepass` is, by removing each password first.
+    fn prefer_aclfile(&self) {
+        let removals = (0..PASSWORDS).map(|password| format!(">p{password} <p{password} "));
+        let start = format!("user default {}", removals.collect::<Vec<_>>().concat());
+        let text = std::fs::read_to_string(self.path("users.acl")).expect("a file");
+        if !text.contains(&start) {
+            std::fs::write(self.path("users.acl"), text.replace("user default ", &start)).expect("a file");
+        }
+    }
+
     fn write_conf(&self) {
         let aclfile = self.path("users.acl").display().to_string().replace('\\', "/");
         let text = format!("aclfile {aclfile}\nrequirepass p{}\n", self.requirepass);
@@ -173,6 +183,7 @@ impl Site {
             Some(world) => ("--pd-addr", world.addresses.join(",")),
             None => ("--workdir", self.path("db").display().to_string()),
         };
+        self.prefer_aclfile();
         let conf = self.path("redis.conf").display().to_string();
         self.servers.insert(at, Server::with_settings(flag, &store, &["--config", &conf]));
         self.changed_requirepass = None;
@@ -275,6 +286,7 @@ impl Site {
             17 => self.save(at),
             _ => self.load(at),
         };
+        self.prefer_aclfile();
         let reply = self.admin(at).ask(&command);
         assert!(!reply.starts_with('-'), "{command}: {reply}");
         // These hold whatever the model says.

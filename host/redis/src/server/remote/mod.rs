@@ -324,12 +324,7 @@ impl Call<'_> {
             Change::Begin | Change::CheckUser(_) | Change::SwitchOff(_) | Change::SaveUsers(_) => {}
             Change::PutUser(user) => {
                 let user = state.acl.insert(user);
-                if user.name == DEFAULT {
-                    // `CONFIG GET` must not show an outdated password.
-                    let outdated =
-                        state.config.password.take_if(|old| !user.passwords.contains(&hash(old.as_bytes())));
-                    state.acl.outdated_password = outdated.or(state.acl.outdated_password.take());
-                }
+                state.retire_replaced_password();
                 state.replace_user(self.client, &user.name, Some(&user));
             }
             Change::DeleteUser(name) => {
@@ -339,7 +334,8 @@ impl Call<'_> {
             }
             Change::LoadUsers(file, wrong) => {
                 let old = Vec::from_iter(state.acl.all().map(|user| user.name.clone()));
-                state.acl.load(file).map_err(wrong)?;
+                state.acl.load(file, state.config.password.as_deref()).map_err(wrong)?;
+                state.retire_replaced_password();
                 for name in &old {
                     state.replace_user(self.client, name, state.acl.get(name).cloned().as_ref());
                 }
@@ -352,6 +348,13 @@ impl Call<'_> {
 }
 
 impl State {
+    /// `CONFIG GET` must not show a `requirepass` that the default user no longer has.
+    fn retire_replaced_password(&mut self) {
+        let Some(user) = self.acl.get(DEFAULT) else { return };
+        let outdated = self.config.password.take_if(|old| !user.passwords.contains(&hash(old.as_bytes())));
+        self.acl.outdated_password = outdated.or(self.acl.outdated_password.take());
+    }
+
     #[inline]
     pub(crate) fn is_gateway(&self) -> bool {
         self.topology == Topology::Gateway

@@ -4,9 +4,9 @@ use nokv_redis::conf_file::{self, Directive};
 use nokv_redis::{Config, settings as table};
 
 use super::Entry;
-use crate::Result;
 use crate::memory::redis_defaults;
 use crate::settings::{Layer, RedisFlag, Settings, Source, Sources, Value, conf, redis_table};
+use crate::{Error, Result};
 
 /// The settings that a server rewrites in its own file, for Sentinel or an operator. An argument that
 /// overrides the file then brings back an old role or password.
@@ -56,11 +56,7 @@ pub(super) fn replaces(later: Entry<'_>, earlier: Entry<'_>) -> bool {
             "protected-mode" => earlier_name == "insecure" && has_word(later.words(), "yes"),
             _ => false,
         },
-        Value::Lines(_) if name != earlier_name => {
-            let is_default_user =
-                earlier_name == "user" && earlier.words().first().is_some_and(|user| user == b"default");
-            name == "requirepass" && is_default_user && has_word(earlier.words(), "nopass")
-        }
+        Value::Lines(_) if name != earlier_name => false,
         // A directive replaces only one about the same subject, so adding a user keeps `user default off`.
         Value::Lines(_) => match (name, later.words().first(), earlier.words().first()) {
             // Each line sets only the classes that it names.
@@ -96,7 +92,15 @@ pub(super) fn resolve(
         }
         for entry in entries.filter(|entry| is_of_redis(entry)) {
             let before = REWRITTEN.map(|name| config.text_of(name));
+            let had_password = config.password.is_some();
             apply(*entry, &mut config)?;
+            // An empty argument is mostly a variable that the shell does not have.
+            let is_argument = layer.source == Source::Arguments && entry.assignment.name == "requirepass";
+            if is_argument && had_password && config.password.is_none() {
+                let what = "the password is empty, and would remove one that was given before";
+                let next = "pass a password, or remove the other requirepass";
+                return Err(Error::new(what, &entry.assignment.place, next));
+            }
             for (name, before) in REWRITTEN.into_iter().zip(before) {
                 if config.text_of(name) != before && layer.source >= Source::Arguments {
                     report_file(name, *entry, layers, settings);

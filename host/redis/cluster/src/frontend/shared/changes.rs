@@ -9,7 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use nokv_redis::acl::user::Hash;
-use nokv_redis::acl::{Acl, DEFAULT, User};
+use nokv_redis::acl::{DEFAULT, User};
 use nokv_redis::commands::Call;
 use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
@@ -224,7 +224,7 @@ impl SharedState {
         self.stage(call)?;
         // The file must define the same users as it does at the next start.
         let all_channels = self.own.config.all_channels;
-        let users = match Acl::read(file, all_channels) {
+        let users = match call.state.acl.read(file, all_channels, call.state.config.password.as_deref()) {
             Ok(users) => users,
             Err(what) => return Ok(Err(what)),
         };

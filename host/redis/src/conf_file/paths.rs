@@ -1,0 +1,67 @@
+//! Relative paths. Redis changes its working directory at each `dir` line, and opens the files of its settings
+//! after the last line. This server keeps its working directory, and joins the paths instead.
+
+use std::path::{Path, PathBuf, absolute};
+
+use super::Source;
+use crate::config::Config;
+
+/// The settings that are paths. The server makes them absolute at startup, which does not count as a change.
+pub(super) const PATHS: [&str; 10] = [
+    "aclfile",
+    "dir",
+    "logfile",
+    "pidfile",
+    "tls-ca-cert-file",
+    "tls-cert-file",
+    TLS_CLIENT_FILES[0],
+    TLS_CLIENT_FILES[1],
+    "tls-key-file",
+    "unixsocket",
+];
+const TLS_CLIENT_FILES: [&str; 2] = ["tls-client-cert-file", "tls-client-key-file"];
+
+/// The directory that `dir named` selects, after earlier lines have selected `current`.
+///
+/// Redis needs `named` to exist in `current`. If it does not, a flag names a directory in the working directory,
+/// like all other flags, which the server creates if need be.
+///
+/// # Errors
+/// A line of a file names no directory, or a flag names two. A guess could hide the user's database.
+pub(super) fn next_dir(current: &Path, named: &Path, source: Source) -> Result<PathBuf, String> {
+    let full = |path: &Path| absolute(path).map_err(|error| format!("dir: {error}"));
+    let joined = current.join(named);
+    if full(&joined)? == full(named)? {
+        return Ok(joined);
+    }
+
+    let shown = joined.display();
+    let what = match (source == Source::Flag, joined.is_dir()) {
+        (true, false) => return Ok(named.to_owned()),
+        (true, true) if named.is_dir() => format!("both {} and {shown} exist", full(named)?.display()),
+        (_, true) => return Ok(joined),
+        (false, false) => format!("there is no directory {shown}"),
+    };
+    Err(format!("dir: a relative dir starts in the one before it, and {what}: use an absolute path"))
+}
+
+/// Resolves relative paths against `dir`, as if it were the working directory. They become absolute, so
+/// `CONFIG REWRITE` can write them unchanged.
+pub fn resolve_paths(config: &mut Config) {
+    if config.dir.as_os_str().is_empty() {
+        return;
+    }
+    if let Ok(dir) = absolute(&config.dir) {
+        // Drop a trailing slash.
+        config.dir = dir.components().collect();
+    }
+
+    let Config { dir, acl_file, log_file, pid_file, unix_socket, tls, noted, .. } = config;
+    let files = [acl_file, log_file, pid_file, unix_socket, &mut tls.ca_cert, &mut tls.cert, &mut tls.key];
+    for file in files.into_iter().flatten() {
+        *file = dir.join(&*file);
+    }
+    for name in TLS_CLIENT_FILES {
+        noted.entry(name).and_modify(|file| *file = dir.join(&*file).display().to_string());
+    }
+}
