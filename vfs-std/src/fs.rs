@@ -10,14 +10,15 @@ use crate::root::{Root, RootRef};
 use crate::sys::{self, Open, from_io};
 
 /// The file system of the operating system.
+///
+/// On Unix, it creates files and directories for their owner alone. To share a database or a log, widen the
+/// modes of its whole directory while it is closed, as with `chmod -R g+rX`. New files there then get the same
+/// rights, within the umask.
 #[derive(Debug, Clone, Copy)]
 pub struct StdFs {
     maps: bool,
     maps_tables: bool,
     root: Option<RootRef>,
-    /// New files and directories are for their owner only.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "Windows has no modes"))]
-    is_private: bool,
 }
 
 impl Default for StdFs {
@@ -37,7 +38,7 @@ impl StdFs {
 
     /// Creates a file system without maps: everything goes through positional writes.
     pub const fn without_maps() -> Self {
-        Self { maps: false, maps_tables: false, root: None, is_private: false }
+        Self { maps: false, maps_tables: false, root: None }
     }
 
     /// Makes gets and short scans take table blocks from memory maps. That saves a system call for each block
@@ -49,12 +50,6 @@ impl StdFs {
     #[must_use]
     pub const fn with_mapped_tables(self) -> Self {
         Self { maps_tables: true, ..self }
-    }
-
-    /// Like [`StdFs::new`], but on Unix it creates files with mode 0600 and directories with mode 0700.
-    #[doc(hidden)]
-    pub const fn private() -> Self {
-        Self { is_private: true, ..Self::new() }
     }
 
     /// Reports who holds the lock file `path`, without taking the lock and without writing, for read-only
@@ -84,13 +79,10 @@ impl StdFs {
 
     /// Returns the system's name for `path`, and the anchored directory that it is in, if any.
     fn resolve(&self, path: &str) -> IoResult<(sys::NameBuf, Option<Arc<Root>>)> {
-        let (name, root) = match self.root.and_then(RootRef::upgrade).and_then(|root| root.resolve(path)) {
-            Some((name, root)) => root.check().map(|()| (name, Some(root)))?,
-            None => (sys::NameBuf::from(path), None),
-        };
-        #[cfg(unix)]
-        let name = name.with_privacy(self.is_private);
-        Ok((name, root))
+        match self.root.and_then(RootRef::upgrade).and_then(|root| root.resolve(path)) {
+            Some((name, root)) => root.check().map(|()| (name, Some(root))),
+            None => Ok((sys::NameBuf::from(path), None)),
+        }
     }
 
     fn name(&self, path: &str) -> IoResult<sys::NameBuf> {

@@ -17,6 +17,8 @@ mod lock;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod map;
 mod nowait;
+#[doc(hidden)]
+pub mod owner_only;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod read_map;
 mod root;

@@ -39,7 +39,6 @@ mod options;
 pub mod origin;
 mod pacing;
 mod pool;
-mod private;
 mod process_memory;
 mod random;
 mod reads;

@@ -27,9 +27,12 @@ use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
 use nokv_core::engine::backup_notes::read;
+use nokv_core::formats::Seq;
 use nokv_core::vfs::{IoErrorKind, VfsFile, join};
-use nokv_core::{Error, Result, Vfs};
+use nokv_core::{Error, MemIndex, Result, Vfs};
 use nokv_vfs_std::StdFs;
+
+use crate::Db;
 
 /// The name of the record in a database's directory.
 pub const FILE: &str = "ORIGIN";
@@ -43,6 +46,37 @@ pub enum Origin {
     Successor,
     /// They belong to another directory.
     Copy,
+}
+
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Like [`Db::checkpoint`], but on the local file system the checkpoint is marked as a copy.
+    ///
+    /// # Errors
+    /// As [`Db::checkpoint`].
+    #[doc(hidden)]
+    pub fn checkpoint_as_copy(&self, target: &str) -> Result<Seq> {
+        if std::any::TypeId::of::<V>() != std::any::TypeId::of::<StdFs>() {
+            return self.checkpoint(target);
+        }
+        let dir = Path::new(target);
+        let is_new = !dir.exists();
+        let made = self
+            .checkpoint(target)
+            .and_then(|seq| Origin::Copy.record(&StdFs::new(), target, "").map(|()| seq));
+        if made.is_err() && is_new {
+            remove_empty_tree(dir);
+        }
+        made
+    }
+}
+
+/// Removes the empty directories at and below `dir`. Every directory that has a file stays.
+fn remove_empty_tree(dir: &Path) {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+        remove_empty_tree(&entry.path());
+    }
+    let _ = std::fs::remove_dir(dir);
 }
 
 impl Origin {

@@ -1,5 +1,6 @@
-//! The modes of new data directories, checkpoints and dumps.
+//! The modes of what commands and the library create.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -24,7 +25,8 @@ fn run(dir: &Path, args: &str) {
 
 /// Serves `dir/db`, writes a key, and makes a dump and the checkpoint `dir/copy`.
 fn serve_and_copy(dir: &Path) {
-    let mut server = TestProcess::spawn(&mut nokv(dir, "redis --workdir db --addr 127.0.0.1:0"));
+    let mut server =
+        TestProcess::spawn(&mut nokv(dir, "redis --workdir db --addr 127.0.0.1:0 --logfile log"));
     let greeting = server.read_line();
     let address = format!("127.0.0.1:{}", greeting.trim().rsplit(' ').next().unwrap());
     let mut client = BufReader::new(TcpStream::connect(&address).unwrap());
@@ -62,7 +64,7 @@ fn a_server_creates_its_directory_dump_and_checkpoint_for_the_owner_only() {
         assert_eq!(mode(&path), 0o700);
         assert_entries_are_private(&path);
     }
-    assert_eq!(mode(&dir.path().join("db/dump.rdb")), 0o600);
+    assert_eq!(["db/dump.rdb", "log"].map(|name| mode(&dir.path().join(name))), [0o600; 2]);
 }
 
 #[test]
@@ -79,19 +81,89 @@ fn an_existing_empty_directory_keeps_its_mode_and_gets_private_content() {
     }
 }
 
+/// The modes of all directories, and of all files, at and below `path`.
+fn modes_below(path: &Path) -> [BTreeSet<u32>; 2] {
+    let mut modes = [BTreeSet::new(), BTreeSet::new()];
+    let mut pending = vec![path.to_owned()];
+    while let Some(path) = pending.pop() {
+        modes[usize::from(path.is_file())].insert(mode(&path));
+        if path.is_dir() {
+            pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        }
+    }
+    modes
+}
+
+fn chmod(dir: &Path, args: &str) {
+    assert!(Command::new("chmod").args(args.split(' ')).current_dir(dir).status().unwrap().success());
+}
+
 #[test]
-fn a_database_that_others_can_read_stays_so_and_its_checkpoints_are_private() {
+fn every_command_creates_its_files_for_the_owner_only() {
+    let dir = tempfile::tempdir().unwrap();
+    serve_and_copy(dir.path());
+    for command in [
+        "set --workdir all/set k v",
+        "import --workdir all/imported --format rdb db/dump.rdb",
+        "compact --workdir all/imported",
+        "checkpoint --workdir all/set all/checkpoint",
+        "repair --workdir all/checkpoint --apply",
+        #[cfg(feature = "cluster")]
+        "backup --workdir all/set all/backup",
+        #[cfg(feature = "cluster")]
+        "restore --workdir all/restored all/backup",
+        #[cfg(feature = "cluster")]
+        "cluster promote --workdir all/set",
+        #[cfg(feature = "cluster")]
+        "token --tokens all/tokens operator admin",
+    ] {
+        run(dir.path(), command);
+        assert_eq!(modes_below(&dir.path().join("all")), [[0o700].into(), [0o600].into()], "{command}");
+    }
+}
+
+#[test]
+fn the_library_creates_a_database_and_a_checkpoint_for_the_owner_only() {
+    let dir = tempfile::tempdir().unwrap();
+    let top = dir.path().join("all");
+    let db = nokv::Db::open(nokv::Options::new(top.join("db"))).unwrap();
+    db.set(b"k", &vec![0; 1 << 20]).unwrap();
+    db.checkpoint(top.join("copy").to_str().unwrap()).unwrap();
+    assert_eq!(modes_below(&top), [[0o700].into(), [0o600].into()]);
+}
+
+#[test]
+fn a_shared_database_stays_so_and_its_checkpoints_are_private() {
+    for (rights, directories, files) in [("g+rX", 0o750, 0o640), ("a+rX", 0o755, 0o644)] {
+        let dir = tempfile::tempdir().unwrap();
+        run(dir.path(), "set --workdir db hello world");
+        chmod(dir.path(), &format!("-R {rights} db"));
+        run(dir.path(), &format!("set --workdir db large {}", "x".repeat(100_000)));
+        run(dir.path(), "compact --workdir db");
+        run(dir.path(), "checkpoint --workdir db offline");
+        assert_eq!(modes_below(&dir.path().join("db")), [[directories].into(), [files].into()]);
+
+        serve_and_copy(dir.path());
+        assert_eq!(modes_below(&dir.path().join("db/tables")), [[directories].into(), [files].into()]);
+        for path in ["offline", "copy"].map(|name| dir.path().join(name)) {
+            assert_eq!(mode(&path), 0o700);
+            assert_entries_are_private(&path);
+        }
+    }
+}
+
+#[test]
+fn check_names_the_files_that_all_users_can_read() {
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), "set --workdir db hello world");
-    run(dir.path(), "checkpoint --workdir db offline");
-    serve_and_copy(dir.path());
-    let tables = dir.path().join("db/tables");
-    assert_eq!([mode(&dir.path().join("db")), mode(&tables)], [0o755; 2]);
-    for entry in fs::read_dir(tables).unwrap() {
-        assert_eq!(mode(&entry.unwrap().path()), 0o644);
-    }
-    for path in ["offline", "copy"].map(|name| dir.path().join(name)) {
-        assert_eq!(mode(&path), 0o700);
-        assert_entries_are_private(&path);
+    for (change, is_named) in [("-R g+rX db", false), ("-R o+rX db", true), ("o= db", false)] {
+        chmod(dir.path(), change);
+        let before = modes_below(&dir.path().join("db"));
+        let output = nokv(dir.path(), "check --workdir db").output().unwrap();
+        let notes = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{notes}");
+        let parts = ["db/CURRENT (mode 644)", "chmod -R o= db"];
+        assert_eq!(parts.map(|part| notes.contains(part)), [is_named; 2], "{change}: {notes}");
+        assert_eq!(modes_below(&dir.path().join("db")), before);
     }
 }

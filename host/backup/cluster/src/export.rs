@@ -55,7 +55,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     check_not_restoring(client, at)?;
     check_not_syncing(client, at)?;
 
-    let files = StdFs::private();
+    let files = StdFs::new();
     let partial = format!("{}.nokv-export", dir.display());
     create_dir(&files, &partial)?;
     // Taking the lock fails if another export to this directory is still running.
@@ -63,7 +63,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
     drop(stale);
 
-    let db = Db::open_private(Options::new(&partial))?;
+    let db = Db::open(Options::new(&partial))?;
     let offset = client.cluster().clock_offset();
     let mut copy = Export {
         client,

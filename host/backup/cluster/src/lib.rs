@@ -133,7 +133,7 @@ impl Backups {
     /// Refers to the backups in `dir`. The first backup creates the directory. Only the owner can read new
     /// files.
     pub fn new(dir: &str) -> Self {
-        Self::on(StdFs::private(), dir)
+        Self::on(StdFs::new(), dir)
     }
 }
 

@@ -53,7 +53,7 @@ pub fn is_url(path: &Path) -> bool {
 impl Location {
     fn of(address: &str) -> Result<Self> {
         if !is_url(address.as_ref()) {
-            return Ok(Self::Local(StdFs::private()));
+            return Ok(Self::Local(StdFs::new()));
         }
         if !address.starts_with(S3) {
             return Err(LocationError::new(

@@ -265,7 +265,7 @@ impl Local {
         let others: Vec<NodeSpec> = self.nodes().cloned().collect();
         let Some(node) = self.nodes.get_mut(at) else { return Ok(()) };
         create_private_dir(&node.spec.dir)?;
-        let log = fs::File::options().create(true).append(true).open(node.spec.log())?;
+        let log = nokv_vfs_std::owner_only::file().create(true).append(true).open(node.spec.log())?;
 
         let mut command = Command::new(&self.program);
         command.args(&self.config).arg("serve").arg("--workdir").arg(&node.spec.dir);
@@ -417,7 +417,7 @@ fn describe(node: &Process) -> Json {
 
 /// Creates a directory and its parents for their owner only. An existing one keeps its mode.
 fn create_private_dir(dir: &Path) -> io::Result<()> {
-    std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(dir)
+    nokv_vfs_std::owner_only::dir().recursive(true).create(dir)
 }
 
 #[cfg(test)]

@@ -240,7 +240,7 @@ impl Node {
         let to_join = Seeds::of(&options);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
 
-        let db = Db::open_private(database(options.database))?;
+        let db = Db::open(database(options.database))?;
         // From here on, the hot-key trackers leave out the node's own rows.
         db.client_keys();
 

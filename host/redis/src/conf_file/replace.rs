@@ -1,9 +1,11 @@
 //! Replaces a configuration or ACL file.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::Path;
+
+use nokv_db::internal::owner_only;
 
 use crate::rdb::save::sync_dir;
 
@@ -17,11 +19,7 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     let mut beside = file.clone().into_os_string();
     beside.push(format!(".{:016x}.new", RandomState::new().hash_one(0)));
 
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut new = options.open(&beside)?;
+    let mut new = owner_only::file().write(true).create_new(true).open(&beside)?;
 
     let mut install = || {
         new.write_all(text)?;

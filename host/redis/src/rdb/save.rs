@@ -145,11 +145,7 @@ pub(crate) fn create_private(path: &Path) -> std::io::Result<File> {
     if path.is_file() {
         let _ = std::fs::remove_file(path);
     }
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
+    nokv_db::internal::owner_only::file().read(true).write(true).create(true).truncate(true).open(path)
 }
 
 /// Syncs a directory as the engine does, including on file systems without directory fsync.

@@ -34,7 +34,7 @@ impl Directory {
     /// Creates the directory if it does not exist, and waits for its lock.
     pub fn open(path: &Path) -> Result<Self> {
         let open = || {
-            fs::create_dir_all(path)?;
+            nokv_db::internal::owner_only::dir().recursive(true).create(path)?;
             let handle = File::open(path)?;
             flock(&handle, FlockOperation::LockExclusive)?;
             Ok(Self { path: path.to_owned(), handle })

@@ -15,11 +15,17 @@ use crate::sys::{DiskSpace, Open};
 
 /// An open directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Dir(Arc<OwnedFd>);
+pub(crate) struct Dir {
+    fd: Arc<OwnedFd>,
+    /// The rights that the group and others get to what is created below it.
+    shared: Mode,
+}
 
 impl Dir {
     pub(crate) fn open(name: &Name) -> IoResult<Self> {
-        Ok(Self(Arc::new(open_dir(name)?)))
+        let fd = open_dir(name)?;
+        let shared = shared_rights(&fd).map_err(from_errno)?;
+        Ok(Self { fd: Arc::new(fd), shared })
     }
 
     pub(crate) fn join(&self, rest: &str) -> NameBuf {
@@ -27,34 +33,49 @@ impl Dir {
     }
 }
 
+/// The rights of the group and of others that a directory has in common with the files that mark it as ours.
+/// Its own mode is not enough: an administrator may have created it, with the usual umask.
+fn shared_rights(dir: &OwnedFd) -> Result<Mode, Errno> {
+    let mut common: Option<Mode> = None;
+    for marker in ["LOCK", "CURRENT"] {
+        match retry_on_intr(|| fs::statat(dir, marker, AtFlags::SYMLINK_NOFOLLOW)) {
+            Ok(stat) if FileType::from_raw_mode(stat.st_mode).is_file() => {
+                common = Some(common.unwrap_or(Mode::all()) & Mode::from_raw_mode(stat.st_mode));
+            }
+            Ok(_) | Err(Errno::NOENT) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    let Some(common) = common else { return Ok(Mode::empty()) };
+    Ok(common & Mode::from_raw_mode(fs::fstat(dir)?.st_mode) & Mode::from_raw_mode(0o066))
+}
+
 #[derive(Debug)]
 pub(crate) struct Name {
     /// `None` is the working directory.
     dir: Option<Dir>,
     pub(super) path: String,
-    /// Whether what is created under this name is accessible to its owner only.
-    is_private: bool,
 }
 
 pub(crate) type NameBuf = Name;
 
 impl From<&str> for Name {
     fn from(path: &str) -> Self {
-        Self { dir: None, path: path.to_owned(), is_private: false }
+        Self { dir: None, path: path.to_owned() }
     }
 }
 
 impl Name {
-    pub(crate) fn with_privacy(self, is_private: bool) -> Self {
-        Self { is_private, ..self }
+    fn shared(&self) -> Mode {
+        self.dir.as_ref().map_or(Mode::empty(), |dir| dir.shared)
     }
 
     pub(super) fn dir(&self) -> BorrowedFd<'_> {
-        self.dir.as_ref().map_or(fs::CWD, |dir| dir.0.as_fd())
+        self.dir.as_ref().map_or(fs::CWD, |dir| dir.fd.as_fd())
     }
 
     pub(super) fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
-        let mode = Mode::from_raw_mode(if self.is_private { 0o600 } else { 0o666 });
+        let mode = Mode::RUSR | Mode::WUSR | self.shared();
         retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, mode))
             .map_err(from_errno)
     }
@@ -101,7 +122,9 @@ pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
             (result, _) => result,
         }
     }
-    let mode = Mode::from_raw_mode(if name.is_private { 0o700 } else { 0o777 });
+    let mut mode = Mode::RWXU | name.shared();
+    mode.set(Mode::XGRP, mode.contains(Mode::RGRP));
+    mode.set(Mode::XOTH, mode.contains(Mode::ROTH));
     create(name.dir(), Path::new(&name.path), mode).map_err(from_errno)
 }
 

@@ -217,7 +217,7 @@ impl<B: Backend> Session<'_, B> {
         #[cfg(feature = "redis")]
         nokv_server::memory::fit_to_cgroup(options);
         let restored = metered("restored", |progress| {
-            place.archive.restore(&catalog, at, (&StdFs::private(), dir), options, progress)
+            place.archive.restore(&catalog, at, (&StdFs::new(), dir), options, progress)
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,

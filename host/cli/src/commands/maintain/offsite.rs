@@ -48,11 +48,7 @@ impl<B: Backend> Session<'_, B> {
             remove()?;
         }
 
-        #[cfg_attr(not(unix), expect(unused_mut, reason = "Windows has no modes"))]
-        let mut builder = fs::DirBuilder::new();
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.create(&temporary).map_err(|error| unusable(&temporary, error))?;
+        nokv_vfs_std::owner_only::dir().create(&temporary).map_err(|error| unusable(&temporary, error))?;
 
         let made = store.checkpoint(&temporary, &Progress::on_stderr("checkpoint", Unit::Bytes));
         let uploaded = made.and_then(|summary| {
@@ -74,7 +70,7 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn restore_checkpoint(&mut self, location: &Location, address: &str, dir: &str) -> Result<()> {
         let mut meter = Meter::new("downloaded", Unit::Bytes);
         let progress = &mut |done, total| meter.at(done, Some(total));
-        let received = checkpoint::download((location, address), (&nokv_db::StdFs::private(), dir), progress)
+        let received = checkpoint::download((location, address), (&nokv_db::StdFs::new(), dir), progress)
             .map_err(|error| failure(location, address, &error))?;
         self.answer(
             &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),

@@ -1,6 +1,6 @@
 //! Logging for long-running commands, to standard error or a file.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -42,7 +42,7 @@ impl<'a> MakeWriter<'a> for Destination {
 }
 
 fn open(file: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(file)
+    nokv_vfs_std::owner_only::file().append(true).create(true).open(file)
 }
 
 /// Checks that the log file can be opened for appending.

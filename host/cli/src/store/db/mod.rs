@@ -9,6 +9,8 @@ mod advice;
 mod failures;
 #[cfg(feature = "cluster")]
 mod key_names;
+#[cfg(unix)]
+mod modes;
 #[cfg(feature = "redis")]
 pub(crate) mod redis_data;
 #[cfg(feature = "cluster")]
@@ -110,7 +112,7 @@ pub(crate) fn take_over(dir: &Path) -> Result<()> {
 
     require_database(dir)?;
     let dir = text_of(dir)?;
-    let fs = StdFs::private();
+    let fs = StdFs::new();
     if failures::looks_like_node(dir)
         && fs.size(&nokv_core::vfs::join(dir, nokv_core::engine::REPAIRED_FILE)).is_ok()
     {
@@ -162,8 +164,7 @@ impl Backend for Files {
                 #[cfg(feature = "redis")]
                 nokv_server::memory::fit_to_cgroup(&mut options);
             }
-            let opened = if access == Access::Serve { Db::open_private(options) } else { Db::open(options) };
-            opened.and_then(|db| {
+            Db::open(options).and_then(|db| {
                 db.allow_partial();
                 // A Redis server deletes expired keys itself, because it has to subtract their sizes.
                 if access != Access::Serve && !follows_a_master(&db)? {
@@ -259,6 +260,8 @@ impl Backend for Files {
         };
 
         notes.extend(of_redis.notes);
+        #[cfg(unix)]
+        notes.extend(modes::note(dir));
         let damage = problems.iter().map(|e| finding(dir, e)).chain(of_redis.damage).collect();
         Ok(CheckReport { damage, summary, notes })
     }

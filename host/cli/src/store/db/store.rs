@@ -393,7 +393,7 @@ impl Store for FileStore {
         self.db.require_finished().map_err(|e| self.fail(&e))?;
         let stats = self.db.stats();
         let total = stats.table_bytes() + stats.engine.space.value_log_bytes;
-        let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint_private(target));
+        let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint_as_copy(target));
         let seq = made.map_err(|error| match error {
             Error::InvalidArgument(what) => Failure::new(what, target, "use a new or empty directory"),
             error => self.fail(&error),

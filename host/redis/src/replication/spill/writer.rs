@@ -145,7 +145,7 @@ impl Writer {
         // A log refuses to open directly below a database's directory, which `dir` usually is.
         let path = dir.path().join("log");
         let path = path.to_str().ok_or_else(|| io::Error::other("dir is not UTF-8"))?;
-        StdFs::private().create_dir_all(path).map_err(io::Error::other)?;
+        StdFs::new().create_dir_all(path).map_err(io::Error::other)?;
         let options = LogOptions { segment_bytes, log_index: false, ..LogOptions::default() };
         let log = Log::open(StdFs::without_maps(), path, options).map_err(io::Error::other)?;
         Ok(Some(Files { log, dir, segment_bytes }))

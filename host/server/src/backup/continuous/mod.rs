@@ -126,7 +126,7 @@ impl Settings {
     }
 
     fn start_wait(&self, dir: &str) -> Duration {
-        if Destination::last_of(&StdFs::private(), dir) == Some(self.destination()) {
+        if Destination::last_of(&StdFs::new(), dir) == Some(self.destination()) {
             START_WAITS.1
         } else {
             START_WAITS.0

@@ -10,7 +10,7 @@ use crate::laws::index::Course;
 use crate::small_db::files;
 
 const EXEMPT_METHODS: &[(&str, &str)] = &[
-    ("open open_on open_private checkpoint_private", "they add only a default or file permissions"),
+    ("open open_on checkpoint_as_copy", "they add only a default or a marker file"),
     (
         "info write_snapshot background_limit_waits background_pace approximate_size wal_status hot_report client_keys stats_with usage",
         "statistics",

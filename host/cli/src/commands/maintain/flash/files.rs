@@ -50,7 +50,8 @@ pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
         let next = "name a new file in a writable directory with enough space";
         Failure::new(format!("cannot write the image ({error})"), path.display().to_string(), next)
     };
-    let mut file = File::create_new(path).map_err(failure)?;
+    let mut file =
+        nokv_vfs_std::owner_only::file().write(true).create_new(true).open(path).map_err(failure)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(|error| {
         // The error of the write is the one to report.
         let _ = fs::remove_file(path);

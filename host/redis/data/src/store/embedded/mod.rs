@@ -415,7 +415,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn checkpoint(&self, target: &str) -> Result<u64> {
-        self.db.checkpoint_private(target).map(|seq| seq.0)
+        self.db.checkpoint_as_copy(target).map(|seq| seq.0)
     }
 
     fn erase(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Vec<String>> {
