@@ -108,6 +108,12 @@ pub fn run(
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
 
+    #[cfg(unix)]
+    if let Err(error) = process::redirect::protect(&cli.command) {
+        // There is nowhere to report a failure to print.
+        let _ = writeln!(err, "nokv: note: all users may be able to read the output file: {error}");
+    }
+
     let is_server = hangup::is_server(&cli.command);
     let out: &mut dyn Write = if is_server { &mut hangup::Output::new(out) } else { out };
     let result = cluster::addresses(&cli).and_then(|addresses| {

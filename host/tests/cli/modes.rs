@@ -167,3 +167,20 @@ fn check_names_the_files_that_all_users_can_read() {
         assert_eq!(modes_below(&dir.path().join("db")), before);
     }
 }
+
+#[test]
+fn a_redirected_export_is_private_unless_its_mode_was_chosen() {
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), "set --workdir db hello world");
+    let path = dir.path().join("out");
+    for (before, text, after) in [(0o644, "", 0o600), (0o640, "", 0o640), (0o644, "earlier\n", 0o644)] {
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(before)).unwrap();
+        let out = fs::File::options().append(true).open(&path).unwrap();
+        assert!(nokv(dir.path(), "export --workdir db --format tsv").stdout(out).status().unwrap().success());
+        assert_eq!(
+            (mode(&path), fs::read_to_string(&path).unwrap()),
+            (after, format!("{text}hello\tworld\n"))
+        );
+    }
+}

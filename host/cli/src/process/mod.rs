@@ -4,6 +4,8 @@ pub(crate) mod arguments;
 pub(crate) mod hangup;
 pub(crate) mod interrupt;
 pub(crate) mod log;
+#[cfg(unix)]
+pub(crate) mod redirect;
 pub(crate) mod service;
 #[cfg(any(feature = "redis", feature = "cluster"))]
 pub(crate) mod signals;

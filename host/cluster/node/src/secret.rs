@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use nokv_db::Db;
@@ -29,7 +28,8 @@ pub fn create(file: &Path) -> io::Result<()> {
     let file = std::path::absolute(file)?;
     let secret = tokens::random_secret().map_err(io::Error::other)?;
     let temporary = file.with_extension("tmp");
-    let mut new = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    let mut new =
+        nokv_vfs_std::owner_only::file().write(true).create(true).truncate(true).open(&temporary)?;
     writeln!(new, "{secret}")?;
     new.sync_all()?;
     fs::rename(&temporary, &file)?;

@@ -258,7 +258,11 @@ impl Acl {
 
     /// A copy without the log, on which to try a change.
     pub(crate) fn copy_of_users(&self) -> Self {
-        Self { users: self.users.clone(), ..Self::empty(self.all_channels) }
+        Self {
+            users: self.users.clone(),
+            start_password: self.start_password.clone(),
+            ..Self::empty(self.all_channels)
+        }
     }
 
     /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last

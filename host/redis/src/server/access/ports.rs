@@ -141,7 +141,9 @@ impl State {
         let mut changed = self.acl.copy_of_users();
         match change {
             Change::CheckUser(user) => drop(changed.insert(User::clone(user))),
-            Change::LoadUsers(file, wrong) => changed.load(file).map_err(wrong)?,
+            Change::LoadUsers(file, wrong) => {
+                changed.load(file, self.config.password.as_deref()).map_err(wrong)?
+            }
             _ => return Ok(()),
         }
         let (_, demand) = demands(&self.config, changed.has_passwords(), Some(native.configured()));
