@@ -27,9 +27,9 @@ FILES = [
     *["data/conf.d/two words.conf", "data/below/conf.d/deep.conf", "etc/beside/b.conf"],
 ]
 PATTERNS = r"""
-    * *.conf **.conf ?-*.conf ??-*.conf [!_]*.conf [^_]*.conf [0-9]* [!0-9]* [[:digit:]]*.conf [[:upper:]_]* [![:alpha:]]*
-    []_]* [a-]* .*.conf ?hidden.conf [.]hidden.conf a\*.conf \B*.conf */r.conf **/r.conf app*/* app/../B* none/* *.none
-    {B,9-b}.con? B.conf none.conf ../below/*/*.conf
+    * *.conf **.conf ?-*.conf ??-*.conf [!_]*.conf [^_]*.conf [0-9]* [!0-9]* [[:digit:]]*.conf [[:upper:]_]*
+    [![:alpha:]]* []_]* [a-]* .*.conf ?hidden.conf [.]hidden.conf a\*.conf \B*.conf */r.conf **/r.conf app*/* app/../B*
+    none/* *.none {B,9-b}.con? B.conf none.conf ../below/*/*.conf
 """.split()
 SETTINGS = "hz maxmemory masterauth masteruser timeout appendonly appendfsync dbfilename notify-keyspace-events".split()
 LINES = [
@@ -133,7 +133,8 @@ def main() -> int:
             raise Failure(f"{PEERS} must be in $NOKV_TEST_SERVERS; .ci/servers installs them")
         nokv: list[object] = [servers.nokv, "redis", "--workdir", "db", "--config"]
         for layout in LAYOUTS:
-            theirs = [observe([program], root, layout.their_text or layout.text, layout.arguments) for program in programs]
+            their_text = layout.their_text or layout.text
+            theirs = [observe([program], root, their_text, layout.arguments) for program in programs]
             ours = observe(nokv, root, layout.text, layout.arguments)
             # Where Redis and Valkey disagree, either is right.
             is_right = ours == REFUSED and REFUSED not in theirs if layout.is_refused else ours in theirs
