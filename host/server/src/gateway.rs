@@ -15,11 +15,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::{Either, select};
 use nokv_client::internal::LocalStore;
 use nokv_client::{Client, ClusterOptions, Wire};
+use nokv_net::conditions::Reporter;
 use nokv_node::internal::self_address;
 use nokv_node::{Node, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits;
 use nokv_redis::acl::Acl;
+use nokv_redis::internal::open_port;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
 
@@ -97,11 +99,16 @@ pub struct LocalGateway {
 impl LocalGateway {
     /// Listens at `addr`. Its dumps go to `dir`.
     pub fn bind(addr: &str, password: Option<String>, dir: &Path, budget: Budget) -> Result<Self> {
+        let native = Port::of_local_cluster(dir);
+        if password.is_none() && *nokv_net::Credentials::of_process().files() != Default::default() {
+            let what = "the nodes would ask for credentials, but the Redis port would admit anyone";
+            return Err(Error::new(what, addr, "add --redis-password-file"));
+        }
         let mut config = Config { password, ..memory::redis_defaults() };
         crate::settings::set_address(&mut config, addr)?;
         config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
         let shares = Parts::default().redis(&config).divide(budget)?;
-        Ok(Self { listener: Listener::bind(config, &shares)?, native: Port::of_local_cluster(dir) })
+        Ok(Self { listener: Listener::bind(config, &shares)?, native })
     }
 
     /// Returns the server, and closes the nodes' ports if it has a password. The caller has locked the
@@ -171,6 +178,7 @@ pub(crate) struct Gateway {
     descriptors_kept: usize,
     running: Option<Running>,
     next_start: Instant,
+    reporter: Reporter,
 }
 
 impl Gateway {
@@ -193,6 +201,7 @@ impl Gateway {
             descriptors_kept: descriptors_of(node, memory),
             running: None,
             next_start: Instant::now(),
+            reporter: Reporter::default(),
         })
     }
 
@@ -218,7 +227,10 @@ impl Gateway {
                     tracing::warn!(target: LOG_TARGET, "a client has shut the Redis gateway down; starting it again")
                 }
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed; starting it again")
+                    tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed; starting it again");
+                    // A node may learn of its peers only after its start.
+                    let weaker = self.attach(node).err();
+                    self.reporter.report(weaker.map(open_port));
                 }
             }
         }
@@ -238,6 +250,7 @@ impl Gateway {
                 {
                     node.db().info().set_redis_metrics(metrics);
                     running.has_metrics = true;
+                    self.reporter.report([]);
                 }
             }
             _ => {}

@@ -1,6 +1,6 @@
 //! Closes the native port of a node or a local cluster as far as its Redis gateway demands.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use nokv_db::Db;
@@ -30,11 +30,13 @@ pub(crate) enum Owner {
     LocalCluster,
 }
 
-fn configured(files: &CredentialFiles, has_tokens: bool) -> Native {
+/// A `secret` from an earlier start counts, so that a start that lacks its password opens nothing.
+fn configured(files: &CredentialFiles, has_tokens: bool, secret: &Path) -> Native {
     match (&files.ca, &files.token) {
         (Some(_), _) if has_tokens => Native::Token,
         (Some(_), _) => Native::Certificate,
         (None, Some(_)) => Native::Secret,
+        (None, None) if secret.is_file() => Native::Secret,
         (None, None) => Native::Nothing,
     }
 }
@@ -43,18 +45,20 @@ impl Port {
     pub(crate) fn of_node(node: &NodeOptions) -> Self {
         let own = [node.listen.to_string(), node.address.clone()];
         let mut named = node.join.iter().chain(node.others.iter().map(|store| &store.address));
+        let secret = secret::of_node(&node.database.work_dir);
         Self {
-            configured: configured(&node.credentials, node.tokens.is_some()),
-            secret: secret::of_node(&node.database.work_dir),
+            configured: configured(&node.credentials, node.tokens.is_some(), &secret),
+            secret,
             names_others: named.any(|address| !own.contains(address)),
             owner: OnceLock::new(),
         }
     }
 
-    pub(crate) fn of_local_cluster(dir: &std::path::Path) -> Self {
+    pub(crate) fn of_local_cluster(dir: &Path) -> Self {
+        let secret = dir.join(secret::FILE);
         Self {
-            configured: configured(nokv_net::Credentials::of_process().files(), false),
-            secret: dir.join(secret::FILE),
+            configured: configured(nokv_net::Credentials::of_process().files(), false, &secret),
+            secret,
             names_others: false,
             owner: OnceLock::new(),
         }

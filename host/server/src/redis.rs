@@ -129,7 +129,7 @@ impl Plan {
             && nokv_redis::acl::Acl::new(&config).is_ok_and(|acl| acl.has_passwords())
         {
             let next = "start them, and this gateway, with TLS or with the same --token-file";
-            tracing::warn!(target: LOG_TARGET, "this gateway has a password, but its nodes admit anyone: {next}");
+            tracing::warn!(target: LOG_TARGET, "this gateway has a password, but no credentials for its nodes, which may admit anyone: {next}");
         }
 
         let master = config.replicated.master.clone();

@@ -153,6 +153,31 @@ fn a_shared_database_stays_so_and_its_checkpoints_are_private() {
 }
 
 #[test]
+fn what_root_creates_in_another_users_database_is_that_users() {
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), "set --workdir db hello world");
+    let entries = || {
+        let files = crate::fixture::files(&dir.path().join("db"))
+            .into_keys()
+            .map(|path| dir.path().join("db").join(path));
+        Vec::from_iter(files.flat_map(|path| [path.parent().unwrap().to_owned(), path]))
+    };
+    // Only root can give files away. For any other user, they stay that user's own.
+    let own = dir.path().metadata().unwrap().uid();
+    let owner = if own == 0 { 4711 } else { own };
+    entries().iter().for_each(|path| chown(path, Some(owner), None).unwrap());
+
+    run(dir.path(), &format!("set --workdir db large {}", "x".repeat(100_000)));
+    for command in ["compact", "backup backup", "checkpoint copy"] {
+        run(dir.path(), &format!("{command} --workdir db"));
+    }
+    let foreign = entries().into_iter().filter(|path| path.metadata().unwrap().uid() != owner);
+    assert_eq!(Vec::from_iter(foreign), [""; 0].map(std::path::PathBuf::from));
+}
+
+#[test]
 fn check_names_the_files_that_all_users_can_read() {
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), "set --workdir db hello world");

@@ -72,8 +72,10 @@ fn bgrewriteaof_fails_while_a_dump_or_a_file_of_a_repair_remains() {
         redis.ask("INFO persistence").contains("aof_last_bgrewrite_status:ok")
     };
     assert!(!erases());
-    let damaged = dir.path().join("wal/00001.wal.damaged");
-    std::fs::rename(dir.path().join("dump.rdb"), &damaged).expect("the dump");
+    let (renamed, damaged) = (dir.path().join("snap.db.tmp"), dir.path().join("wal/00001.wal.damaged"));
+    std::fs::rename(dir.path().join("dump.rdb"), &renamed).expect("the dump");
+    assert!(!erases());
+    std::fs::rename(renamed, &damaged).expect("the dump");
     assert!(!erases());
     std::fs::remove_file(damaged).expect("it is kept");
     assert!(erases());

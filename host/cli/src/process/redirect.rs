@@ -13,7 +13,7 @@ use crate::args::Command;
 /// # Errors
 /// The file belongs to another user, or its file system has no modes.
 pub(crate) fn protect(command: &Command) -> io::Result<()> {
-    if !matches!(command, Command::Export(_) | Command::Token(_)) {
+    if !matches!(command, Command::Export(_) | Command::Scan(_) | Command::Token(_)) {
         return Ok(());
     }
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);

@@ -238,6 +238,7 @@ impl Node {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
+        let secret_file = secret::of_node(&options.database.work_dir);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
 
         let db = Db::open(database(options.database))?;
@@ -252,6 +253,10 @@ impl Node {
         let address =
             if options.address.is_empty() { options.listen.to_string() } else { options.address.clone() };
         claim_directory(&db, &address, !is_member || options.trust_disks)?;
+
+        if let (None, Some(given)) = (&options.credentials.ca, &options.credentials.token) {
+            secret::keep(given, &secret_file).map_err(NodeError::Credentials)?;
+        }
 
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = if is_member {

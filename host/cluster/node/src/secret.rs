@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use nokv_db::Db;
+use nokv_raftstore::group::control;
 use nokv_raftstore::rows;
 
 use crate::{local, tokens};
@@ -25,9 +26,20 @@ pub fn of_node(dir: &Path) -> PathBuf {
 /// # Errors
 /// The file cannot be written, or the system's random number generator fails.
 pub fn create(file: &Path) -> io::Result<()> {
+    write(file, &tokens::random_secret().map_err(io::Error::other)?)
+}
+
+/// Copies the secret in the file `given` to `file`, so that a later start without it stays closed.
+pub(crate) fn keep(given: &Path, file: &Path) -> io::Result<()> {
+    let secret = fs::read_to_string(given)?;
+    let is_kept = fs::read_to_string(file).is_ok_and(|kept| kept.trim() == secret.trim());
+    if is_kept { Ok(()) } else { write(file, secret.trim()) }
+}
+
+fn write(file: &Path, secret: &str) -> io::Result<()> {
     let file = std::path::absolute(file)?;
-    let secret = tokens::random_secret().map_err(io::Error::other)?;
-    let temporary = file.with_extension("tmp");
+    // The nodes of a local cluster write the same file.
+    let temporary = file.with_extension(format!("{}.tmp", std::process::id()));
     let mut new =
         nokv_vfs_std::owner_only::file().write(true).create(true).truncate(true).open(&temporary)?;
     writeln!(new, "{secret}")?;
@@ -59,7 +71,9 @@ impl Membership {
         let Some(own) = stored.identity else { return Ok(Self::New) };
         let regions = stored.peers.iter().filter_map(|(state, _)| state.region.as_ref());
         let replicas = regions.flat_map(|region| &region.peers).map(|peer| peer.store);
-        let mut stores = replicas.chain(stored.disks.iter().map(|disk| disk.store));
+        // Right after `init`, only the control region's rows name the others.
+        let listed = control::map::stores(db)?.into_iter().map(|store| store.id);
+        let mut stores = replicas.chain(stored.disks.iter().map(|disk| disk.store)).chain(listed);
         Ok(if stores.all(|store| store == own.store) { Self::Alone } else { Self::WithOthers })
     }
 }

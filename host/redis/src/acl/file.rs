@@ -49,6 +49,9 @@ impl Acl {
     pub fn read(&self, file: &Path, all_channels: bool, password: Option<&str>) -> Result<Vec<User>, String> {
         let mut new = Self::of_file(file, all_channels)?;
         let start_password = self.start_password.as_deref();
+        if let Err(conflict) = Self::of_file(file, all_channels)?.require(start_password) {
+            return Err(format!("{}: {conflict}. ", file.display()));
+        }
         // A password that only `CONFIG SET` gave may be replaced by another one.
         if let Err(conflict) = new.require(password.or(start_password))
             && start_password.is_some()

@@ -289,12 +289,14 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         .gateway()
         .and_then(|remote| remote.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
-    if config.acl_file.is_some() {
+    if let Some(file) = &config.acl_file {
         users.clear();
+        let stays_open = !crate::acl::Acl::of_file(file, false).is_ok_and(|saved| saved.at_start().is_none());
         // Only `ACL SAVE` stores the default user. Until then, no restart may find it without a password.
         if config.password.is_none() && call.state.acl.at_start().is_none() {
             let acl = &call.state.acl;
-            config.password = acl.start_password.clone().or_else(|| acl.outdated_password.clone());
+            config.password =
+                acl.start_password.clone().or_else(|| acl.outdated_password.clone().filter(|_| stays_open));
         }
     }
 

@@ -31,7 +31,9 @@ const TLS_CLIENT_FILES: [&str; 2] = ["tls-client-cert-file", "tls-client-key-fil
 pub(super) fn next_dir(current: &Path, named: &Path, source: Source) -> Result<PathBuf, String> {
     let full = |path: &Path| absolute(path).map_err(|error| format!("dir: {error}"));
     let joined = current.join(named);
-    if full(&joined)? == full(named)? {
+    let is_same =
+        joined.canonicalize().is_ok_and(|joined| named.canonicalize().is_ok_and(|named| named == joined));
+    if is_same || full(&joined)? == full(named)? {
         return Ok(joined);
     }
 
@@ -39,6 +41,9 @@ pub(super) fn next_dir(current: &Path, named: &Path, source: Source) -> Result<P
     let what = match (source == Source::Flag, joined.is_dir()) {
         (true, false) => return Ok(named.to_owned()),
         (true, true) if named.is_dir() => format!("both {} and {shown} exist", full(named)?.display()),
+        (false, true) if ["CURRENT", "nokv/CURRENT"].iter().any(|file| named.join(file).exists()) => {
+            format!("{} has a database, which would not be served", full(named)?.display())
+        }
         (_, true) => return Ok(joined),
         (false, false) => format!("there is no directory {shown}"),
     };

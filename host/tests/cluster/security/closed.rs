@@ -322,12 +322,24 @@ fn the_secret_closes_open_connections_and_outlasts_a_restart_and_the_password() 
 
     site.stop();
     site.start(serve);
-    assert_eq!(site.redis().ask("GET a"), "1");
-    assert!(is_denied(&site));
+    assert!(site.redis().ask("GET a").starts_with("-NOAUTH") && is_denied(&site));
     assert_eq!(site.run("get a --cluster @1 --token-file n/SECRET").as_deref().map(str::trim), Ok("1"));
     site.run("get a --cluster @1 --token-file shared").expect_err("another secret");
     fs::remove_file(site.path("n/SECRET")).expect("the secret");
     assert!(is_denied(&site));
+
+    site.stop();
+    site.start(serve);
+    assert_eq!(site.redis().ask("GET a"), "1");
+    assert!(!is_denied(&site));
+
+    // A secret that was given once holds from then on.
+    for flags in [" --token-file shared", ""] {
+        site.stop();
+        site.start(&format!("{serve}{flags}"));
+        assert!(site.redis().ask("GET a").starts_with("-NOAUTH") && is_denied(&site));
+        site.run("get a --cluster @1 --token-file shared").expect("the secret");
+    }
 }
 
 #[test]
@@ -365,6 +377,34 @@ fn a_node_with_others_and_no_shared_secret_refuses_a_password() {
 }
 
 #[test]
+fn nodes_with_passwords_that_learn_of_each_other_at_init_say_that_their_ports_are_open() {
+    let mut site = Site::new("127.0.72.6");
+    site.start("serve --workdir n1 --addr @1 --redis-addr @0 --redis-password-file password");
+    site.start("serve --workdir n2 --addr @2 --redis-addr @3 --redis-password-file password");
+    site.run("cluster init --cluster @1,@2").expect("a cluster");
+    wait_until("both nodes report it", || site.log().matches("condition=\"open_port\"").count() == 2);
+    wait_until("the status fails", || site.run("cluster status --cluster @1").is_err());
+    assert!(!site.path("n1/SECRET").exists() && !site.path("n2/SECRET").exists());
+}
+
+#[test]
+fn a_restored_password_closes_the_native_port_of_an_idle_gateway() {
+    let mut site = Site::new("127.0.72.7");
+    site.start("serve --workdir old --addr @1 --redis-addr @0");
+    site.run("cluster init --cluster @1").expect("a cluster");
+    assert_eq!(site.redis().pipeline(&format!("SET a 1\n{SETS_PASSWORD}")), ["+OK", "+OK"]);
+    site.run("cluster backup copy --cluster @1 --token-file old/SECRET").expect("a backup");
+
+    site.start("cluster --workdir local --nodes 1 --redis-addr @2");
+    wait_until("the new cluster runs", || site.run("cluster status --workdir local").is_ok());
+    site.run("cluster restore copy --workdir local").expect("a restore");
+    let address = nokv::cluster::local::read_nodes(&site.path("local"))[0]["addr"].take();
+    let get = format!("get a --cluster {}", address.as_str().expect("an address"));
+    wait_until("its port closes", || site.run(&get).is_err_and(|why| why.contains("SECRET")));
+    assert_eq!(site.run(&format!("{get} --token-file local/SECRET")).as_deref(), Ok("1\n"));
+}
+
+#[test]
 fn users_and_a_shared_ca_never_hold_together() {
     let mut site = Site::new("127.0.72.4");
     let serve = format!("serve --workdir n --addr @1 {NODE_TLS} --redis-addr @0 --redis-tls");
@@ -396,7 +436,10 @@ fn the_gateway_of_a_node_with_tls_asks_for_a_password() {
     site.run(&format!("cluster init --cluster @1 {NODE_TLS}")).expect("a cluster");
     let replies = site.redis().pipeline("PING\nAUTH default any\nRESET\nGET a");
     assert_eq!(replies[0], "+PONG");
-    assert!(replies[1].starts_with("-WRONGPASS") && replies[3].contains("Set requirepass"), "{replies:?}");
+    assert!(
+        replies[1].starts_with("-WRONGPASS") && replies[3].contains("asks for a password"),
+        "{replies:?}"
+    );
 
     site.stop();
     site.start(&format!("{serve} --insecure"));

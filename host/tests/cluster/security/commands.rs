@@ -38,9 +38,12 @@ fn a_local_cluster_and_its_redis_server_use_tls() {
         .map(|(flag, file)| format!("--cluster-{flag}={}", certs.path(file).display()));
     certs.write("password", "secret");
     let password = format!("--redis-password-file={}", certs.path("password").display());
+    let refused = run(&certs, &format!("cluster --redis-addr 127.0.0.1:0 {}", flags.join(" ")))
+        .expect_err("no password");
+    assert!(refused.contains("add --redis-password-file"), "{refused}");
     let flags = Vec::from_iter(flags.iter().chain([&password]).map(String::as_str));
     let cluster = Supervisor::start_with(&certs.path("cluster"), &flags, 4);
-    assert_eq!(Redis::new(&cluster.redis()).pipeline("AUTH secret\nSET a one"), ["+OK", "+OK"]);
+    assert_eq!(Redis::new(cluster.redis()).pipeline("AUTH secret\nSET a one"), ["+OK", "+OK"]);
     let line =
         format!("get a --pd-addr {} --cluster-cert client.pem --cluster-key client.key", cluster.addresses());
     assert_eq!(run(&certs, &line).as_deref(), Ok("one\n"));

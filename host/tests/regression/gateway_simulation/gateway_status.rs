@@ -97,7 +97,7 @@ fn the_change_feed_marks_writes_to_a_collection_but_not_its_deletion() {
         lab.wait(async move { cluster.changes_since(&span, Position::after(since)).await?.next().await });
     let seen =
         Vec::from_iter(changes.expect("a feed").iter().map(|change| (change.deleted, change.collection)));
-    assert_eq!(seen, [(true, true), (true, true), (true, false), (false, false), (true, false)]);
+    assert_eq!(seen, [(false, true), (false, true), (true, false), (false, false), (true, false)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, IoResult};
-use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
+use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::error::is_unsupported;
@@ -19,13 +19,18 @@ pub(crate) struct Dir {
     fd: Arc<OwnedFd>,
     /// The rights that the group and others get to what is created below it.
     shared: Mode,
+    /// Who gets what root creates below it, if it is another user's. Its owner could not open root's files.
+    heir: Option<(Uid, Gid)>,
 }
 
 impl Dir {
     pub(crate) fn open(name: &Name) -> IoResult<Self> {
         let fd = open_dir(name)?;
         let shared = shared_rights(&fd).map_err(from_errno)?;
-        Ok(Self { fd: Arc::new(fd), shared })
+        let stat =
+            rustix::process::geteuid().is_root().then(|| fs::fstat(&fd)).transpose().map_err(from_errno)?;
+        let heir = stat.map(|stat| (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid)));
+        Ok(Self { fd: Arc::new(fd), shared, heir: heir.filter(|(owner, _)| !owner.is_root()) })
     }
 
     pub(crate) fn join(&self, rest: &str) -> NameBuf {
@@ -70,6 +75,10 @@ impl Name {
         self.dir.as_ref().map_or(Mode::empty(), |dir| dir.shared)
     }
 
+    fn heir(&self) -> Option<(Uid, Gid)> {
+        self.dir.as_ref()?.heir
+    }
+
     pub(super) fn dir(&self) -> BorrowedFd<'_> {
         self.dir.as_ref().map_or(fs::CWD, |dir| dir.fd.as_fd())
     }
@@ -97,7 +106,16 @@ pub(crate) fn open(name: &Name, mode: Open) -> IoResult<File> {
         Open::WriteOrCreate => OFlags::RDWR | OFlags::CREATE,
         Open::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
     };
-    name.open(flags | OFlags::NOFOLLOW).map(File::from)
+    let file = name.open(flags | OFlags::NOFOLLOW)?;
+    if let Some((owner, group)) = name.heir().filter(|_| flags.contains(OFlags::EXCL)) {
+        unless_forbidden(fs::fchown(&file, Some(owner), Some(group))).map_err(from_errno)?;
+    }
+    Ok(File::from(file))
+}
+
+/// Some file systems have fixed owners, and NFS may map root to another user.
+fn unless_forbidden(changed: Result<(), Errno>) -> Result<(), Errno> {
+    changed.or_else(|errno| if errno == Errno::PERM || is_unsupported(errno) { Ok(()) } else { Err(errno) })
 }
 
 fn open_dir(name: &Name) -> IoResult<OwnedFd> {
@@ -109,14 +127,18 @@ fn is_dir(stat: &Stat) -> bool {
 }
 
 pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
-    fn create(dir: BorrowedFd<'_>, path: &Path, mode: Mode) -> Result<(), Errno> {
+    fn create(name: &Name, path: &Path, mode: Mode) -> Result<(), Errno> {
+        let dir = name.dir();
+        let give =
+            |(owner, group)| fs::chownat(dir, path, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW);
         let make = || match fs::mkdirat(dir, path, mode) {
+            Ok(()) => unless_forbidden(name.heir().map_or(Ok(()), give)),
             Err(_) if fs::statat(dir, path, AtFlags::empty()).is_ok_and(|stat| is_dir(&stat)) => Ok(()),
             result => result,
         };
         match (make(), path.parent()) {
             (Err(Errno::NOENT), Some(parent)) => {
-                create(dir, parent, mode)?;
+                create(name, parent, mode)?;
                 make()
             }
             (result, _) => result,
@@ -125,7 +147,7 @@ pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
     let mut mode = Mode::RWXU | name.shared();
     mode.set(Mode::XGRP, mode.contains(Mode::RGRP));
     mode.set(Mode::XOTH, mode.contains(Mode::ROTH));
-    create(name.dir(), Path::new(&name.path), mode).map_err(from_errno)
+    create(name, Path::new(&name.path), mode).map_err(from_errno)
 }
 
 pub(crate) fn rename(from: &Name, to: &Name) -> IoResult<()> {

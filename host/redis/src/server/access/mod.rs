@@ -17,7 +17,7 @@ use crate::resp::reply::Protocol;
 pub(crate) mod ports;
 
 const SHUT_OUT: &str = "NOAUTH Another port of this server asks for a certificate or a secret, so this one asks for a \
-    password. Set requirepass, or open this port with --insecure (protected-mode no).";
+    password. Start the server with one. To open it instead, pass --insecure, or delete a cluster's file SECRET.";
 
 /// Why a request does not run.
 pub(super) enum Objection {
@@ -213,10 +213,14 @@ impl State {
         denied.map_err(|denied| self.refuse(caller, entry, &denied, "lua"))
     }
 
-    /// What the log may say of a failure of replication. The failure can quote the master's data, which a
-    /// server with passwords shows only to its users.
+    /// What the log may say of a failure that can quote keys. A server with passwords shows those only to its
+    /// users.
     pub fn loggable<'f>(&self, failure: &'f str) -> &'f str {
-        if self.acl.has_passwords() { "its data was refused: see INFO replication" } else { failure }
+        if self.acl.has_passwords() {
+            "it may name a key, so only INFO or the command's reply has it"
+        } else {
+            failure
+        }
     }
 
     /// Records a denial in the ACL log and the counters, and returns the error for the client.

@@ -88,6 +88,11 @@ fn demands(config: &Config, has_passwords: bool, native: Option<Native>) -> (Log
     (login, demand)
 }
 
+/// The condition of a native port that stays weaker.
+pub fn open_port(why: String) -> Condition {
+    Condition::new("open_port", Severity::Degraded, why, "close the native port")
+}
+
 /// The native port of a server's process, and what was last asked of it.
 #[derive(Default)]
 pub struct Ports {
@@ -156,6 +161,13 @@ impl State {
         Ok(())
     }
 
+    /// Whether a password would close the native port. An idle gateway must then look for one, because a restore
+    /// brings passwords without a word to the gateways.
+    pub fn awaits_password(&self) -> bool {
+        self.ports.asked == Demand::Nothing
+            && demands(&self.config, true, self.ports.configured()).1 != Demand::Nothing
+    }
+
     /// Follows the users, which other gateways and restores change too.
     pub(crate) fn check_ports(&mut self) {
         let Some(native) = &self.ports.native else { return };
@@ -167,8 +179,7 @@ impl State {
         let failure = native.meet(demand).err();
         self.ports.asked = demand;
         self.ports.retry_at = failure.is_some().then(|| Instant::now() + RETRY_INTERVAL);
-        let condition = |why| Condition::new("open_port", Severity::Degraded, why, "close the native port");
-        self.ports.reporter.report(failure.map(condition));
+        self.ports.reporter.report(failure.map(open_port));
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use nokv_db::internal::remaining_copies;
+use nokv_db::StdFs;
+use nokv_db::internal::{dumps, remaining_copies};
 
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
@@ -97,7 +98,7 @@ impl Server {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let backlog = self.state.erase_backlog();
-        let dump = self.state.config.dir.join(&self.state.config.dump_file);
+        let dir = self.state.config.dir.to_string_lossy().into_owned();
         let run = move || {
             if let Some(deleted) = backlog {
                 let deleted =
@@ -108,10 +109,14 @@ impl Server {
             }
             sweep.map_or(Ok(()), |sweep| sweep())?;
             let mut copies = backend.erase(&|| stopped.load(Ordering::Relaxed))?;
-            // The dump may have any name, and lie above the database.
-            let has_name = |copy: &String| Path::new(copy).file_name() == dump.file_name();
-            if dump.is_file() && !copies.iter().any(has_name) {
-                copies.push(dump.display().to_string());
+            // The server's directory may be above the database's.
+            if !dir.is_empty() {
+                let names = Vec::from_iter(
+                    copies.iter().map(|copy| Path::new(copy).file_name().map(ToOwned::to_owned)),
+                );
+                let is_new =
+                    |dump: &String| !names.contains(&Path::new(dump).file_name().map(ToOwned::to_owned));
+                copies.extend(dumps(&StdFs::new(), &dir)?.into_iter().filter(is_new));
             }
             if copies.is_empty() {
                 Ok(())

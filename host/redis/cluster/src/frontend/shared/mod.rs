@@ -301,8 +301,8 @@ impl Frontend {
     pub(super) fn poll_shared_state(&self, state: &State) {
         let shared = self.shared.borrow();
         let now_ms = self.router.now_ms();
-        let due_ms =
-            shared.due_ms.or(state.remote_status.peers.is_none().then_some(shared.polled_ms + POLL_MS));
+        let polls = state.remote_status.peers.is_none() || state.awaits_password();
+        let due_ms = shared.due_ms.or(polls.then_some(shared.polled_ms + POLL_MS));
         // The first load belongs to the start of the server.
         if due_ms.is_some_and(|due_ms| now_ms >= due_ms && shared.guard.is_some())
             && let Some(task) = self.task()
