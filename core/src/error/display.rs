@@ -34,6 +34,7 @@ impl fmt::Display for Error {
                 write!(f, "the value of {bytes} bytes is above the limit of 1073741824")
             }
             Self::InvalidArgument(text) => write!(f, "{text}"),
+            Self::RedisCollection(what) => write!(f, "the key holds {what} of the Redis server"),
             Self::UnknownFamily(name) => write!(f, "no column family {name}"),
             Self::DeadlineExceeded => write!(f, "the deadline passed before the write could start"),
             Self::Busy(text) => write!(f, "busy: {text}"),

@@ -73,9 +73,10 @@ impl Error {
             | Self::ValueTooLarge(_)
             | Self::RecordTooBig { .. }
             | Self::SegmentFull { .. } => ErrorKind::TooLarge,
-            Self::InvalidArgument(_) | Self::NotSequential { .. } | Self::ReadersBehind { .. } => {
-                ErrorKind::InvalidArgument
-            }
+            Self::InvalidArgument(_)
+            | Self::RedisCollection(_)
+            | Self::NotSequential { .. }
+            | Self::ReadersBehind { .. } => ErrorKind::InvalidArgument,
             Self::UnknownFamily(_)
             | Self::IndexNotYet { .. }
             | Self::IndexTruncated { .. }

@@ -86,6 +86,8 @@ pub enum Error {
     ValueTooLarge(usize),
     /// An invalid argument or option, named in the message.
     InvalidArgument(String),
+    /// The key holds a collection of the Redis server, such as "a hash", which has no plain value.
+    RedisCollection(&'static str),
     /// No such column family.
     UnknownFamily(String),
     /// The deadline of the call passed; nothing was written.

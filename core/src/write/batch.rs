@@ -319,6 +319,41 @@ impl WriteBatch {
             bookkeeping: self.bookkeeping,
         }
     }
+
+    /// Returns a copy in which all keys of the family `from` are in `to`, behind the byte `prefix`, which is
+    /// below 255.
+    ///
+    /// # Errors
+    /// [`Error::KeyTooLarge`].
+    #[doc(hidden)]
+    pub fn moved(&self, from: CfId, to: CfId, prefix: u8) -> Result<Self> {
+        let moved = |cf: CfId, key: &[u8]| {
+            if cf == from { (to, [&[prefix], key].concat()) } else { (cf, key.to_vec()) }
+        };
+        let mut batch = Self { scans: self.scans.clone(), uses_reserve: self.uses_reserve, ..Self::new() };
+        for op in self.iter() {
+            let (cf, key) = moved(op.key.cf, op.key.user_key);
+            let end = (op.kind == Kind::RangeDelete).then(|| moved(op.key.cf, op.value).1);
+            batch.push(&Op {
+                key: KeyRef::new(cf, &key),
+                value: end.as_deref().unwrap_or(op.value),
+                ..op
+            })?;
+        }
+
+        for Precondition { key, since } in self.preconditions() {
+            let (cf, key) = moved(key.cf, key.user_key);
+            batch.require_unchanged(cf, &key, since);
+        }
+        for range in
+            batch.scans.iter_mut().flat_map(|scans| &mut scans.ranges).filter(|range| range.cf == from)
+        {
+            range.end =
+                Some(range.end.as_ref().map_or_else(|| [prefix + 1].to_vec(), |end| moved(from, end).1));
+            (range.cf, range.start) = moved(from, &range.start);
+        }
+        Ok(batch)
+    }
 }
 
 const fn plain<'a>(kind: Kind, cf: CfId, user_key: &'a [u8], value: &'a [u8]) -> Op<'a> {

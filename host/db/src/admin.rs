@@ -20,7 +20,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn create_cf(&self, name: &str) -> Result<CfId> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
-        self.inner.engine.create_family(name)
+        let family = self.inner.engine.create_family(name)?;
+        self.inner
+            .has_redis_families
+            .fetch_or(crate::redis_view::is_of_redis(name), crate::sync::atomic::Ordering::Relaxed);
+        Ok(family)
     }
 
     /// Sets how the data of one column family is written, until the database is closed. Call it after each
@@ -303,7 +307,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// As [`Db::get_cf`].
     pub fn touched_since(&self, cf: CfId, key: &[u8], since: Seq) -> Result<Option<Seq>> {
         self.check(cf)?;
-        self.inner.engine.touched_since(KeyRef::new(cf, key), since)
+        let (cf, key) = self.stored_key(ReadMode::Latest, cf, key)?;
+        self.inner.engine.touched_since(KeyRef::new(cf, &key), since)
     }
 
     /// Whether `key` may have been written after sequence number `since`. This is the conservative test used
@@ -312,7 +317,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn changed_since(&self, cf: CfId, key: &[u8], since: Seq) -> Result<bool> {
-        self.changed_since_in(ReadMode::Latest, cf, key, since)
+        let (cf, key) = self.stored_key(ReadMode::Latest, cf, key)?;
+        self.changed_since_in(ReadMode::Latest, cf, &key, since)
     }
 
     /// As [`Db::changed_since`]. The answer is about the latest state; `mode` only says whether the call may

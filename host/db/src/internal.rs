@@ -16,4 +16,4 @@ pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, Tra
 
 /// The release version, for packages outside the workspace.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-pub use crate::kept_copies::{EMBEDDED_DIR, PROMOTION_DIR, kept_copies, remaining_copies};
+pub use crate::kept_copies::{EMBEDDED_DIR, PROMOTION_DIR, dumps, kept_copies, remaining_copies};

@@ -1,6 +1,7 @@
 //! Iterators over a [`Db`](crate::Db).
 
 use nokv_core::engine::{Engine, InternalScan, Pin, PinOwner, SAMPLED_ONE_IN};
+use nokv_core::formats::redis::value::{StoredValue, has_head};
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::read::point::{Lender, Value};
 use nokv_core::read::scan::Scan;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Entry;
-use super::chunked::{self, Chunks, HEAD_META};
+use super::redis_view::RedisView;
 
 /// The key range, direction and caching behaviour of an iterator.
 ///
@@ -64,8 +65,10 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     scan: Scan<V, I>,
     key_only: bool,
     reverse: bool,
-    /// Whether the head of a chunked string is replaced by the string.
-    joins: bool,
+    /// Set if it reads the keys of the Redis server for a plain reader.
+    view: Option<RedisView>,
+    /// The bytes of a stored key that the reader does not see.
+    prefix_bytes: usize,
     /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the
     /// first key.
     fresh: bool,
@@ -85,7 +88,13 @@ impl<V: Vfs, I: MemIndex> Drop for Iter<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Iter<V, I> {
-    pub(crate) fn new(engine: Arc<Engine<V, I>>, scan: Scan<V, I>, key_only: bool, reverse: bool) -> Self {
+    pub(crate) fn new(
+        engine: Arc<Engine<V, I>>,
+        scan: Scan<V, I>,
+        key_only: bool,
+        reverse: bool,
+        view: Option<RedisView>,
+    ) -> Self {
         let pin = engine.pin_view(PinOwner::Iterator, scan.view().clone(), scan.seq());
         let is_unread = AtomicBool::new(false);
         Self {
@@ -93,7 +102,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
             scan,
             key_only,
             reverse,
-            joins: true,
+            view,
+            prefix_bytes: view.map_or(0, RedisView::prefix_bytes),
             fresh: true,
             is_unread,
             steps: 0,
@@ -102,12 +112,9 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         }
     }
 
-    /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings
-    /// as they are. See [`Scan::see_expired`].
-    #[doc(hidden)]
-    pub fn with_expired(mut self) -> Self {
+    /// Makes the iterator also return expired entries that are still stored. See [`Scan::see_expired`].
+    pub(crate) fn with_expired(mut self) -> Self {
         self.scan.see_expired();
-        self.joins = false;
         self
     }
 
@@ -131,17 +138,19 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
 
     /// The application-defined metadata byte of the current entry. Does not read the value.
     pub fn meta(&self) -> Option<u8> {
-        let meta = self.stored_meta()?;
+        let meta = self.read_row().entry()?.meta;
         // If a head cannot be read, its value reports the error.
-        let is_string = meta == HEAD_META && self.head().is_ok_and(|head| head.is_some());
-        Some(if is_string { 0 } else { meta })
+        let is_string = |head: Value| {
+            matches!(StoredValue::collection(meta, &head), Some(StoredValue::ChunkedString { .. }))
+        };
+        let is_chunked = self.may_be_head(meta)
+            && self.engine.scan_value(&self.scan).is_ok_and(|head| head.is_some_and(is_string));
+        Some(if is_chunked { 0 } else { meta })
     }
 
-    /// Returns the metadata byte like [`Iter::meta`], but for a chunked string it returns the byte of its
-    /// head.
-    #[doc(hidden)]
-    pub fn stored_meta(&self) -> Option<u8> {
-        self.read_row().entry().map(|entry| entry.meta)
+    #[inline]
+    const fn may_be_head(&self, meta: u8) -> bool {
+        self.view.is_some() && has_head(meta)
     }
 
     /// The expiry time of the current entry in Unix milliseconds; 0 if it never expires.
@@ -182,14 +191,16 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     pub fn seek(&mut self, key: &[u8], cf: CfId) -> Result<()> {
         self.fresh = false;
         *self.is_unread.get_mut() = true;
-        let key = KeyRef::new(cf, key);
+        let stored = self.view.map(|view| (view.family, view.stored_key(key)));
+        let key = stored.as_ref().map_or(KeyRef::new(cf, key), |(cf, key)| KeyRef::new(*cf, key));
         if self.reverse { self.scan.seek_for_prev(key) } else { self.scan.seek(key) }
     }
 
     /// Seeks a reverse iterator like [`Iter::seek`], but to the last key strictly before `key`.
     pub(crate) fn seek_before(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.seek(key.user_key, key.cf)?;
-        if self.scan.key() == Some(key) { self.prev_entry() } else { Ok(()) }
+        let is_at_key = self.scan.key().is_some_and(|at| at.user_key[self.prefix_bytes..] == *key.user_key);
+        if is_at_key { self.prev_entry() } else { Ok(()) }
     }
 
     /// Whether the iterator is positioned on a key.
@@ -217,40 +228,24 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
 
     /// The current key; `None` if the iterator is not valid.
     pub fn key(&self) -> Option<&[u8]> {
-        self.read_row().key().map(|key| key.user_key)
+        self.read_row().key().map(|key| &key.user_key[self.prefix_bytes..])
     }
 
     /// The current value, which is empty with `key_only`; `None` if the iterator is not valid.
     ///
     /// # Errors
-    /// `Corrupt` or `Io` if the value cannot be read from the value log.
+    /// `Corrupt` or `Io` if the value cannot be read from the value log. `RedisCollection` for a collection of
+    /// the Redis server; the iterator can go on behind it.
     pub fn value(&self) -> Result<Option<Value>> {
         if self.key_only {
             return Ok(self.read_row().entry().map(|_| Value::owned(Vec::new())));
         }
-        match self.joined()? {
-            None => self.engine.scan_value(self.read_row()),
-            string => Ok(string),
-        }
-    }
-
-    /// The string, if the current entry is the head of a chunked string that this iterator joins.
-    #[inline]
-    fn joined(&self) -> Result<Option<Value>> {
-        if self.key_only || self.stored_meta() != Some(HEAD_META) {
-            return Ok(None);
-        }
-        self.head()?
-            .map(|head| chunked::join(&*self.engine, self.scan.view(), self.scan.seq(), head))
-            .transpose()
-    }
-
-    /// Decodes an entry that has [`HEAD_META`], if this iterator joins chunks.
-    #[cold]
-    fn head(&self) -> Result<Option<Chunks>> {
-        let Some(key) = self.scan.key().filter(|_| self.joins) else { return Ok(None) };
-        let value = self.engine.scan_value(&self.scan)?;
-        Ok(value.and_then(|value| chunked::head_of(&*self.engine, key.cf, &value)))
+        let stored = self.engine.scan_value(self.read_row())?;
+        let Some(view) = self.view else { return Ok(stored) };
+        let Some((entry, stored)) = self.scan.entry().zip(stored) else { return Ok(None) };
+        let (_, value) =
+            view.value(&*self.engine, (self.scan.view(), self.scan.seq()), entry.meta, stored)?;
+        Ok(Some(value))
     }
 
     /// Passes the current value to the callback `look`. The value is copied only if it is in the value log.
@@ -260,7 +255,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// As [`Iter::value`].
     pub fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<bool> {
         match self.read_row().entry() {
-            Some(entry) if !self.key_only && entry.kind == Kind::Put && entry.meta != HEAD_META => {
+            Some(entry) if !self.key_only && entry.kind == Kind::Put && !self.may_be_head(entry.meta) => {
                 self.scan.spend_value(entry.value.len())?;
                 look(entry.value);
             }
@@ -332,6 +327,7 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
         }
 
         if !self.key_only
+            && self.prefix_bytes == 0
             && let Some(row) = self.scan.plain_row(&mut self.lender)
         {
             return Some(Ok(row));

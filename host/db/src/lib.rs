@@ -19,7 +19,6 @@ mod admin;
 mod api;
 mod background;
 mod background_pace;
-mod chunked;
 mod commit;
 mod compat;
 mod events;
@@ -42,6 +41,7 @@ mod pool;
 mod process_memory;
 mod random;
 mod reads;
+mod redis_view;
 pub mod repair;
 mod shared_cache;
 mod signals;
@@ -205,6 +205,10 @@ struct Inner<V: Vfs, I: MemIndex> {
     closing: AtomicBool,
     /// The database has Redis data, and nobody has checked that its last load has finished.
     may_be_loading: AtomicBool,
+    /// The Redis server has used the database, so plain calls go through `redis_view`.
+    has_redis_families: AtomicBool,
+    /// Held by a plain write to such a database, which depends on the values that it replaces.
+    plain_writes: Mutex<()>,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
     /// The threads that hold `close_lock` while they run a closure of the caller.
@@ -335,7 +339,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         engine.enable_space_reviews();
 
         let opened_ns = engine.monotonic_ns();
-        let has_redis_data = engine.families().get(nokv_core::formats::redis::FAMILY_SYSTEM).is_some();
+        let has_redis_data = nokv_core::formats::redis::families::NAMES
+            .iter()
+            .any(|name| engine.families().get(name).is_some());
         let has_jobs = !options.read_only && options.background_threads;
         let workers = has_jobs.then(|| Workers::start(&engine, &signals, &options)).transpose()?;
 
@@ -352,6 +358,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 stats: stats::HostStats::default(),
                 closing: AtomicBool::new(false),
                 may_be_loading: AtomicBool::new(has_redis_data),
+                has_redis_families: AtomicBool::new(has_redis_data),
+                plain_writes: Mutex::new(()),
                 close_lock: CloseLock::new(()),
                 callback_threads: Mutex::default(),
                 close_result: Mutex::new(None),

@@ -6,13 +6,15 @@ use nokv_core::read::point::Value;
 use nokv_core::table::CursorOptions;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
+use super::redis_view::RedisView;
 use super::{Db, Entry, InternalIter, Iter, IterOptions, Snapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Reads `key` from the default column family.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if the data is damaged; [`crate::Error::Closed`] after `close`.
+    /// [`crate::Error::Corrupt`] if the data is damaged; [`crate::Error::Closed`] after `close`;
+    /// [`crate::Error::RedisCollection`] in a directory of the Redis server.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Option<Value>> {
         self.get_cf(CfId::DEFAULT, key)
@@ -26,12 +28,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        match self.inner.engine.get(KeyRef::new(cf, key), Version::MAX)? {
-            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
-                Ok(self.get_joined(ReadMode::Latest, key, Version::MAX)?.map(|entry| entry.value))
-            }
-            hit => Ok(hit.map(|hit| hit.value)),
+        if self.has_redis_keys(cf) {
+            return Ok(self.get_of_redis(None, key, Version::MAX)?.map(|entry| entry.value));
         }
+        Ok(self.inner.engine.get(KeyRef::new(cf, key), Version::MAX)?.map(|hit| hit.value))
     }
 
     /// Reads the value of `key` together with its metadata.
@@ -43,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed, and
-    /// does not join chunked strings.
+    /// knows nothing of the Redis server.
     #[doc(hidden)]
     pub fn get_stored(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.get_stored_in(ReadMode::Latest, cf, key)
@@ -130,12 +130,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn get_versioned_entry(&self, cf: CfId, key: &[u8], version: Version) -> Result<Option<Entry>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        match self.inner.engine.get(KeyRef::new(cf, key), version)? {
-            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
-                self.get_joined(ReadMode::Latest, key, version)
-            }
-            hit => Ok(hit.map(Entry::from)),
+        if self.has_redis_keys(cf) {
+            return self.get_of_redis(None, key, version);
         }
+        Ok(self.inner.engine.get(KeyRef::new(cf, key), version)?.map(Entry::from))
     }
 
     /// As [`Db::get_versioned_entry`], at a snapshot.
@@ -151,12 +149,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> Result<Option<Entry>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        match self.inner.engine.get_at(&snapshot.0, KeyRef::new(cf, key), version)? {
-            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
-                self.get_joined(snapshot.read_mode(), key, version)
-            }
-            hit => Ok(hit.map(Entry::from)),
+        if self.has_redis_keys(cf) {
+            return self.get_of_redis(Some(snapshot), key, version);
         }
+        Ok(self.inner.engine.get_at(&snapshot.0, KeyRef::new(cf, key), version)?.map(Entry::from))
     }
 
     /// Reads several keys of one column family from one consistent snapshot. The results are in the order of
@@ -166,17 +162,17 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// As [`Db::get_cf`].
     pub fn multi_get(&self, cf: CfId, keys: &[&[u8]]) -> Result<Vec<Option<Value>>> {
         self.check(cf)?;
+        if self.has_redis_keys(cf) {
+            let snapshot = self.snapshot()?;
+            let entries = keys.iter().map(|key| self.get_at(&snapshot, cf, key, Version::MAX));
+            return entries.map(|read| read.map(|entry| entry.map(|entry| entry.value))).collect();
+        }
+
         let keys: Vec<KeyRef<'_>> = keys.iter().map(|key| KeyRef::new(cf, key)).collect();
         for key in &keys {
             self.inner.hot.on_read(*key);
         }
         let hits = self.inner.engine.multi_get(&keys)?;
-        if hits.iter().flatten().any(|hit| self.is_chunked(cf, hit.meta, &hit.value)) {
-            // Read all keys again, at a snapshot that also covers the chunks.
-            let snapshot = self.snapshot()?;
-            let entries = keys.iter().map(|key| self.get_at(&snapshot, cf, key.user_key, Version::MAX));
-            return entries.map(|read| read.map(|entry| entry.map(|entry| entry.value))).collect();
-        }
         Ok(hits.into_iter().map(|hit| hit.map(|h| h.value)).collect())
     }
 
@@ -220,7 +216,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// iterator's moves and value reads. The iterator may outlive a snapshot.
     #[doc(hidden)]
     pub fn iter_stored_in(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
-        self.iter_from(mode, options).map(Iter::with_expired)
+        self.iter_in(mode, options, None).map(Iter::with_expired)
     }
 
     /// Keeps compactions from dropping expired entries whose expiry time is `unix_ms` or later. See
@@ -253,12 +249,26 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.iter_from(snapshot.map_or(ReadMode::Latest, Snapshot::read_mode), options)?.up_to(version))
     }
 
-    pub(crate) fn iter_from(&self, mode: ReadMode<'_, V, I>, mut options: IterOptions) -> Result<Iter<V, I>> {
+    pub(crate) fn iter_from(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
+        let view = self.redis_view(mode, options.cf)?;
+        self.iter_in(mode, options, view)
+    }
+
+    fn iter_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        mut options: IterOptions,
+        view: Option<RedisView>,
+    ) -> Result<Iter<V, I>> {
         self.check(options.cf)?;
-        let (lower, upper) = options.take_bounds();
+        let (mut lower, mut upper) = options.take_bounds();
+        if let Some(view) = view {
+            options.cf = view.family;
+            (lower, upper) = view.stored_range(&lower, upper.as_deref());
+        }
         let cursor = if options.no_cache { CursorOptions::COMPACTION } else { CursorOptions::default() };
         let scan = self.inner.engine.scan_in(mode, options.cf, &lower, upper.as_deref(), cursor)?;
-        Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse))
+        Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse, view))
     }
 
     /// Iterates over every stored entry of every column family, including overwritten entries and tombstones.

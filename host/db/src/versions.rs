@@ -8,7 +8,7 @@ use nokv_core::formats::{CfId, Seq, Version};
 use nokv_core::read::point::Value;
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::chunked::{self, HEAD_META};
+use super::redis_view::RedisView;
 use super::{Db, Snapshot, expiry_of};
 
 /// One stored version of a key.
@@ -31,6 +31,7 @@ pub struct Versions<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     versions: nokv_core::engine::Versions<V, I>,
     seq: Seq,
+    view: Option<RedisView>,
     state: State,
     _pin: Pin<V, I>,
 }
@@ -55,16 +56,13 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
         let Some((key, entry)) = self.versions.entry() else { return Ok(None) };
         let mut value = self.engine.value_of(key, &entry)?;
         let mut meta = entry.meta;
-        if meta == HEAD_META
-            && let Some(head) = chunked::head_of(&*self.engine, key.cf, &value)
-        {
-            value = chunked::join(&*self.engine, self.versions.view(), self.seq, head)?;
-            meta = 0;
+        if let Some(view) = self.view {
+            (meta, value) = view.value(&*self.engine, (self.versions.view(), self.seq), meta, value)?;
         }
 
         Ok(Some(StoredVersion {
             value,
-            key: key.user_key.to_vec(),
+            key: key.user_key[self.view.map_or(0, RedisView::prefix_bytes)..].to_vec(),
             version: entry.version,
             meta,
             expires_at: expiry_of(entry.expires_at),
@@ -117,8 +115,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> Result<Versions<V, I>> {
         self.check(cf)?;
         let engine = self.inner.engine.clone();
-        let versions = engine.versions(&snapshot.0, cf, lower, upper)?;
+        let view = self.redis_view(snapshot.read_mode(), cf)?;
+        let versions = match view.map(|view| (view.family, view.stored_range(lower, upper))) {
+            Some((family, (lower, upper))) => {
+                engine.versions(&snapshot.0, family, &lower, upper.as_deref())?
+            }
+            None => engine.versions(&snapshot.0, cf, lower, upper)?,
+        };
         let pin = engine.pin_view(PinOwner::Iterator, versions.view().clone(), snapshot.seq());
-        Ok(Versions { engine, versions, seq: snapshot.seq(), state: State::Fresh, _pin: pin })
+        Ok(Versions { engine, versions, seq: snapshot.seq(), view, state: State::Fresh, _pin: pin })
     }
 }

@@ -170,6 +170,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         writer: Writer,
     ) -> Result<(Seq, WriteBatch)> {
         self.check(CfId::DEFAULT)?;
+        let mut _turn = None;
+        if writer == Writer::Ordinary && self.has_redis_keys(CfId::DEFAULT) {
+            _turn = Some(self.inner.plain_writes.lock());
+            batch = self.stored_batch(batch)?;
+        }
 
         // Check each operation's column family, unless all up to the highest one exist.
         let mut checked = CfId::DEFAULT;
@@ -202,6 +207,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let mut batch = SCRATCH.try_with(|scratch| scratch.take()).unwrap_or_default();
         batch.clear();
         fill(&mut batch)?;
+        if self.has_redis_keys(cf) {
+            return self.write(batch, &WriteOptions::default()).map(drop);
+        }
         self.commit(&batch, &WriteOptions::default(), Writer::Ordinary)?;
         // Keep only small batches for reuse, or every thread that once wrote a large value would retain its
         // buffer.

@@ -143,10 +143,10 @@ impl Db {
     fn value(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<Value>> {
         // The non-blocking reads also return expired entries.
         self.read(py, |db, mode| {
-            let entry = db.get_stored_in(mode, CfId::DEFAULT, key)?;
-            if entry.as_ref().is_some_and(|entry| db.is_chunked(CfId::DEFAULT, entry.meta, &entry.value)) {
+            if db.has_redis_keys(CfId::DEFAULT) {
                 return if matches!(mode, ReadMode::Latest) { db.get(key) } else { Err(Error::WouldBlock) };
             }
+            let entry = db.get_stored_in(mode, CfId::DEFAULT, key)?;
             let is_live = |at: u64| at > db.engine().now_ms();
             Ok(entry.filter(|entry| entry.expires_at.is_none_or(is_live)).map(|entry| entry.value))
         })
@@ -155,7 +155,8 @@ impl Db {
     /// `None` if `key` is absent. Otherwise its remaining milliseconds, if it expires.
     fn lifetime_ms(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<Option<u64>>> {
         self.read(py, |db, mode| {
-            Ok(db.expiry_of_in(mode, CfId::DEFAULT, key)?.and_then(|at| match at {
+            let (cf, key) = db.stored_key(mode, CfId::DEFAULT, key)?;
+            Ok(db.expiry_of_in(mode, cf, &key)?.and_then(|at| match at {
                 0 => Some(None),
                 _ => at.checked_sub(db.engine().now_ms()).filter(|left| *left > 0).map(Some),
             }))

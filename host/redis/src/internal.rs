@@ -8,7 +8,7 @@ pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::load_hints::is_failed_load;
 pub use crate::replication::unconfirmed::Directory;
-pub use crate::server::access::ports::{Demand, Native, NativePort, Ports};
+pub use crate::server::access::ports::{Demand, Native, NativePort, Ports, open_port};
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use nokv_core::engine::ReadMode;
 use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{
     self, COLLECTION_PREFIX_BYTES, FAMILY_ELEMENTS, FAMILY_EXPIRIES, FAMILY_SYSTEM, Kind, SYSTEM_CHUNKS,
@@ -29,6 +30,9 @@ impl<'d, V: Vfs> Joiner<'d, V> {
             Some(system) => source.get_cf(system, SYSTEM_CHUNKS)?.is_some(),
             None => false,
         };
+        // After a `SWAPDB`, the strings of this family are no longer those of database 0.
+        let (family, _) = source.stored_key(ReadMode::Latest, CfId::DEFAULT, b"")?;
+        let chunks_by_default = chunks_by_default && family == CfId::DEFAULT;
         Ok(Self { source, chunks_by_default, joined: BTreeSet::new() })
     }
 
@@ -40,7 +44,13 @@ impl<'d, V: Vfs> Joiner<'d, V> {
         key: &[u8],
         entry: Entry,
     ) -> Result<Option<Entry>> {
-        if self.chunks_by_default && self.source.is_chunked(cf, entry.meta, &entry.value) {
+        let is_chunked = || {
+            matches!(
+                StoredValue::collection(entry.meta, &entry.value),
+                Some(StoredValue::ChunkedString { .. })
+            )
+        };
+        if self.chunks_by_default && cf == CfId::DEFAULT && is_chunked() {
             return self.join(key, entry).map(Some);
         }
 

@@ -179,10 +179,10 @@ Examples:
 
     /// Print all records in a format that `import` reads
     ///
-    /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default
-    /// column family is exported. This omits the data that `nokv redis` keeps in other column families:
-    /// hashes, lists, sets, expiry times and databases other than 0. Use `nokv checkpoint` to copy
-    /// everything.
+    /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only jsonl and rdb
+    /// carry expiry times, and only rdb all data of `nokv redis`. No format carries other column families: use
+    /// `nokv checkpoint` for those. If the format would leave data out, the command fails before it prints
+    /// anything.
     ///
     /// In csv, text that a spreadsheet could take for a formula gets a leading apostrophe, also after a
     /// separator or line break inside a cell, and binary data is escaped as by scan. `import` does not undo

@@ -151,6 +151,6 @@ impl<R: BufRead> RecordReader for Reader<R> {
         self.find_key(first)?;
         let value = self.stanza.strip_suffix(b"\n").unwrap_or(&self.stanza);
         check_limits(&self.key, value, first)?;
-        Ok(Some(Record { key: &self.key, value, line: first }))
+        Ok(Some(Record { key: &self.key, value, expires_at: 0, line: first }))
     }
 }

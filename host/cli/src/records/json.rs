@@ -186,17 +186,16 @@ impl<R: BufRead> RecordReader for Reader<R> {
         let line = self.line;
         self.collect()?;
         let field = self.field.as_deref();
-        jsonl::read_object(&self.text, field, line, &mut self.key, &mut self.value).map_err(
-            |mut error| {
+        let expires_at = jsonl::read_object(&self.text, field, line, &mut self.key, &mut self.value)
+            .map_err(|mut error| {
                 // Drop the column number: it refers to the object with white space removed.
                 if let Some(end) = error.what.rfind(" at column ") {
                     error.what.truncate(end);
                 }
                 error
-            },
-        )?;
+            })?;
         let value = if field.is_some() { &self.text } else { &self.value };
         check_limits(&self.key, value, line)?;
-        Ok(Some(Record { key: &self.key, value, line }))
+        Ok(Some(Record { key: &self.key, value, expires_at, line }))
     }
 }

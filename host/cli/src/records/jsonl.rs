@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! pair  = {"key": text, "value": text} LF        a side that is not UTF-8 is named key_hex or value_hex
-//!                                                and holds hexadecimal
+//!                                                and holds hexadecimal; a key that expires also has
+//!                                                "expires_at": Unix milliseconds
 //! keyed = any JSON object LF                     with the name of the field that is the key
 //! ```
 //! For a keyed line, the key is the field's string or the literal text of its number, and the value is the
@@ -19,6 +20,7 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, push_hex, read_hex};
+use crate::store::Row;
 
 /// A string that borrows from the line where it has no escapes.
 #[derive(Deserialize)]
@@ -31,6 +33,7 @@ struct Pair<'a> {
     key_hex: Option<Text<'a>>,
     value: Option<Text<'a>>,
     value_hex: Option<Text<'a>>,
+    expires_at: Option<u64>,
 }
 
 /// Maximum characters of an unknown field name in an error. A derived deserializer would copy the whole name
@@ -45,13 +48,14 @@ impl<'de> Visitor<'de> for Pair<'de> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        let mut seen = [false; 4];
+        let mut seen = [false; 5];
         while let Some(Text(name)) = map.next_key()? {
             let (at, field) = match &*name {
-                "key" => (0, &mut self.key),
-                "key_hex" => (1, &mut self.key_hex),
-                "value" => (2, &mut self.value),
-                "value_hex" => (3, &mut self.value_hex),
+                "key" => (0, Some(&mut self.key)),
+                "key_hex" => (1, Some(&mut self.key_hex)),
+                "value" => (2, Some(&mut self.value)),
+                "value_hex" => (3, Some(&mut self.value_hex)),
+                "expires_at" => (4, None),
                 _ => {
                     let what = format!("the field {name:.NAME_CHARS_SHOWN$} does not belong here");
                     return Err(A::Error::custom(what));
@@ -60,7 +64,10 @@ impl<'de> Visitor<'de> for Pair<'de> {
             if std::mem::replace(&mut seen[at], true) {
                 return Err(A::Error::custom(format!("the field {name} appears twice")));
             }
-            *field = map.next_value()?;
+            match field {
+                Some(text) => *text = map.next_value()?,
+                None => self.expires_at = map.next_value()?,
+            }
         }
         Ok(self)
     }
@@ -110,22 +117,23 @@ impl<R: BufRead> RecordReader for Reader<R> {
             let next = "write one JSON object on each line, or check --format";
             return Err(ReadError::new(line, "the line is not a JSON object", next));
         }
-        read_object(&self.line, self.field.as_deref(), line, &mut self.key, &mut self.value)?;
+        let expires_at =
+            read_object(&self.line, self.field.as_deref(), line, &mut self.key, &mut self.value)?;
         let value = if self.field.is_some() { &self.line } else { &self.value };
         check_limits(&self.key, value, line)?;
-        Ok(Some(Record { key: &self.key, value, line }))
+        Ok(Some(Record { key: &self.key, value, expires_at, line }))
     }
 }
 
 /// Parses the object `text`, which starts at `line`. With `field`, extracts only the key; otherwise key and
-/// value.
+/// value. Returns the expiry time, or 0.
 pub(super) fn read_object(
     text: &[u8],
     field: Option<&str>,
     line: u64,
     key: &mut Vec<u8>,
     value: &mut Vec<u8>,
-) -> Result<(), ReadError> {
+) -> Result<u64, ReadError> {
     if let Some(field) = field {
         // The whole line is stored, so validate all of it, not just the key field.
         if std::str::from_utf8(text).is_err() {
@@ -134,6 +142,7 @@ pub(super) fn read_object(
             return Err(ReadError::new(line, "the text is not UTF-8", next));
         }
         return read_keyed(text, field, key)
+            .map(|()| 0)
             .map_err(|e| ReadError::new(line, describe(&e), "fix the line, or use another --key"));
     }
 
@@ -162,7 +171,8 @@ pub(super) fn read_object(
             }
         }
     }
-    Ok(())
+    // The time 0 is past, and must not come to mean never.
+    Ok(pair.expires_at.map_or(0, |at| at.max(1)))
 }
 
 /// Rephrases a `serde_json` error and keeps its column number.
@@ -335,11 +345,14 @@ impl Writer {
 }
 
 impl RecordWriter for Writer {
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
+    fn write(&mut self, out: &mut dyn Write, row: Row<'_>) -> io::Result<()> {
         out.write_all(b"{")?;
-        self.side(out, "key", key)?;
+        self.side(out, "key", row.key)?;
         out.write_all(b",")?;
-        self.side(out, "value", value)?;
+        self.side(out, "value", row.value)?;
+        if row.expires_at != 0 {
+            write!(out, ",\"expires_at\":{}", row.expires_at)?;
+        }
         out.write_all(b"}\n")
     }
 }

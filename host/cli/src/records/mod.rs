@@ -24,6 +24,7 @@ use std::io::{self, BufRead, Write};
 use nokv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use self::limits::BlankRun;
+pub use crate::store::Row;
 
 /// The longest line or stanza, in bytes: the largest key and value with every byte as a six-byte JSON escape.
 pub const RECORD_BYTES_MAX: u64 = 6 * (KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64) + 1024;
@@ -35,6 +36,8 @@ pub struct Record<'a> {
     pub key: &'a [u8],
     /// The value.
     pub value: &'a [u8],
+    /// Unix milliseconds; 0 if it never expires.
+    pub expires_at: u64,
     /// The line where the record starts, counted from 1.
     pub line: u64,
 }
@@ -80,7 +83,7 @@ pub trait RecordWriter {
     ///
     /// # Errors
     /// Returns the error of `out`.
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()>;
+    fn write(&mut self, out: &mut dyn Write, row: Row<'_>) -> io::Result<()>;
 }
 
 /// Refuses a key or value that the database cannot hold.

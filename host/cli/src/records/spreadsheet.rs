@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use super::{RecordWriter, tsv};
+use crate::store::Row;
 
 /// The header row.
 pub const HEADER: &str = "key,value\r\n";
@@ -111,7 +112,7 @@ impl Writer {
 }
 
 impl RecordWriter for Writer {
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
+    fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
         self.cell(out, key, continues_number(value))?;
         out.write_all(b",")?;
         self.cell(out, value, false)?;
@@ -137,7 +138,7 @@ mod tests {
         ] {
             let mut writer = Writer::default();
             let mut out = Vec::new();
-            writer.write(&mut out, key.as_bytes(), value.as_bytes()).unwrap();
+            writer.write(&mut out, Row::new(key.as_bytes(), value.as_bytes())).unwrap();
             assert_eq!((String::from_utf8(out).unwrap(), writer.changed), (format!("{row}\r\n"), changed));
         }
     }

@@ -20,6 +20,7 @@ use nokv_core::formats::shown::Escaped;
 
 use super::text::Head;
 use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, hex_digit};
+use crate::store::Row;
 
 /// How the reader interprets backslashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -124,7 +125,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
         }
 
         check_limits(&self.key, &self.value, number)?;
-        Ok(Some(Record { key: &self.key, value: &self.value, line: number }))
+        Ok(Some(Record { key: &self.key, value: &self.value, expires_at: 0, line: number }))
     }
 }
 
@@ -312,7 +313,7 @@ fn write_hex_escapes(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
 pub struct Writer;
 
 impl RecordWriter for Writer {
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
+    fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
         match key {
             [quote, rest @ ..] if is_quoted(key) && is_quoted(value) => {
                 write_hex_escapes(out, &[*quote])?;
@@ -334,14 +335,14 @@ pub(crate) struct Export {
 }
 
 impl RecordWriter for Export {
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
+    fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
         let is_first = !std::mem::replace(&mut self.has_started, true);
         match key {
             [first, rest @ ..] if is_first && Header::of(key, value).is_some() => {
                 write_hex_escapes(out, &[*first])?;
-                Writer.write(out, rest, value)
+                Writer.write(out, Row::new(rest, value))
             }
-            _ => Writer.write(out, key, value),
+            _ => Writer.write(out, Row::new(key, value)),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-use nokv_core::formats::redis::families::NAMES as REDIS_FAMILIES;
+use nokv_core::formats::redis;
 use nokv_db::{IterOptions, Options};
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use serde_json::Value as Json;
@@ -17,6 +17,8 @@ use crate::output::progress::Progress;
 
 pub(crate) mod db;
 pub(crate) mod location;
+#[cfg(feature = "cluster")]
+pub(crate) mod of_cluster;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -156,8 +158,71 @@ pub enum Walk {
     Stop,
 }
 
-/// The callback for each key and value of a scan.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<Walk> + 'a;
+/// What a key holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// Only bytes.
+    Plain,
+    /// Bytes with an application's MVCC version or metadata byte.
+    Tagged,
+    /// A JSON document of the Redis server, as text.
+    RedisJson,
+    /// A collection of the Redis server. Its value is empty.
+    RedisCollection,
+}
+
+impl Form {
+    /// The form of a value with this metadata byte, in a database that the Redis server may have used. A
+    /// chunked string has the byte 0.
+    pub(crate) const fn of_redis(meta: u8) -> Self {
+        match redis::Kind::from_byte(meta) {
+            Some(redis::Kind::String) => Self::Plain,
+            Some(redis::Kind::Json) => Self::RedisJson,
+            Some(_) => Self::RedisCollection,
+            None => Self::Tagged,
+        }
+    }
+}
+
+/// A key that is scanned or written.
+#[derive(Debug, Clone, Copy)]
+pub struct Row<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value.
+    pub value: &'a [u8],
+    /// Unix milliseconds; 0 if it never expires.
+    pub expires_at: u64,
+    /// Writes ignore it.
+    pub form: Form,
+}
+
+impl<'a> Row<'a> {
+    /// A plain value without an expiry.
+    pub const fn new(key: &'a [u8], value: &'a [u8]) -> Self {
+        Self { key, value, expires_at: 0, form: Form::Plain }
+    }
+}
+
+/// The data of a store that a scan does not cover.
+#[derive(Debug, Default)]
+pub struct Others {
+    /// The names of the application's other column families that have keys.
+    pub families: Vec<String>,
+    /// A Redis database above 0 has keys.
+    pub has_redis_databases: bool,
+    /// The Redis server has libraries of functions.
+    pub has_redis_functions: bool,
+    /// `SWAPDB` has replaced Redis database 0, and the store refuses a scan for that reason.
+    pub is_swapped: bool,
+    /// Whether the store can be exported as an RDB file.
+    pub has_dumps: bool,
+    /// The command that copies all data of this kind of store.
+    pub whole_copy: &'static str,
+}
+
+/// The callback for each key of a scan.
+pub type Visit<'a> = dyn FnMut(Row<'_>) -> Result<Walk> + 'a;
 
 /// Opens databases, and checks and repairs directories that may be corrupt.
 pub trait Backend {
@@ -262,7 +327,7 @@ pub trait Store {
     /// # Errors
     /// As [`Store::set`].
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write(&mut std::iter::once((key, value)))
+        self.write(&mut std::iter::once(Row::new(key, value)))
     }
 
     /// Deletes `key`, unsynced as [`Store::write`].
@@ -280,12 +345,12 @@ pub trait Store {
         keys.iter().try_for_each(|key| self.remove(key))
     }
 
-    /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that
+    /// Writes all rows atomically and without a sync. For duplicate keys, the last row wins. A row that
     /// exceeds the batch size limit must be passed alone.
     ///
     /// # Errors
     /// As [`Store::set`].
-    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()>;
+    fn write(&self, rows: &mut dyn Iterator<Item = Row<'_>>) -> Result<()>;
 
     /// Returns the current sequence number or timestamp, for [`Store::changed_since`].
     ///
@@ -307,57 +372,18 @@ pub trait Store {
         keys.iter().try_fold(0, |count, key| Ok(count + u64::from(self.changed_since(key, mark)?)))
     }
 
-    /// Visits all live pairs whose keys start with `prefix`, in ascending or descending order, from one
-    /// snapshot.
+    /// Visits all live keys of `range`, from one snapshot. With `key_only`, the values may be empty.
     ///
     /// # Errors
     /// Fails on corruption, an I/O error or an error from `visit`.
-    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()>;
+    fn scan(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()>;
 
-    /// Like [`Store::scan`], within the bounds of `range`. With `key_only`, the values may be empty, and the
-    /// keys of Redis collections are included.
-    ///
-    /// # Errors
-    /// As [`Store::scan`].
-    #[doc(hidden)]
-    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
-        self.scan(range.prefix.as_deref().unwrap_or_default(), range.reverse, &mut |key, value| {
-            let is_below = range.lower.as_deref().is_some_and(|lower| key < lower);
-            let is_above = range.upper.as_deref().is_some_and(|upper| key >= upper);
-            match if range.reverse { (is_above, is_below) } else { (is_below, is_above) } {
-                (_, true) => Ok(Walk::Stop),
-                (true, _) => Ok(Walk::On),
-                _ => visit(key, value),
-            }
-        })
-    }
-
-    /// Returns the names of the application-created column families, which a scan does not cover.
-    fn other_families(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Returns a note about the data that `nokv export` omits, if there is any.
+    /// Says what else the store holds.
     ///
     /// # Errors
     /// Fails on corruption or an I/O error.
-    fn export_note(&self) -> Result<Option<String>> {
-        let (of_redis, others): (Vec<String>, _) =
-            self.other_families().into_iter().partition(|family| REDIS_FAMILIES.contains(&family.as_str()));
-        let mut left_out = Vec::new();
-        if !of_redis.is_empty() {
-            left_out.push(
-                "Redis's collections, its databases above 0 and expiry times (--format rdb has them)"
-                    .to_owned(),
-            );
-        }
-        if !others.is_empty() {
-            left_out.push(others.join(", "));
-        }
-        Ok((!left_out.is_empty()).then(|| {
-            let others = left_out.join(", nor ");
-            format!("only the column family default is exported, not {others}: use nokv checkpoint to copy everything")
-        }))
+    fn others(&self) -> Result<Others> {
+        Ok(Others::default())
     }
 
     /// Estimates the number of pairs in a full scan, for the progress bar.

@@ -9,8 +9,8 @@ use nokv_metrics::{MetricsOptions, MetricsServer};
 use serde_json::Value as Json;
 
 use super::{
-    Access, Backend, CheckReport, Failure, Finding, RepairReport, RepairStep, Result, Store, Visit, WalEnd,
-    WalRecord, Walk,
+    Access, Backend, CheckReport, Failure, Finding, RepairReport, RepairStep, Result, Row, Store, Visit,
+    WalEnd, WalRecord, Walk,
 };
 use crate::output::progress::Progress;
 
@@ -61,7 +61,7 @@ impl Store for MapStore {
     }
 
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write(&mut std::iter::once((key, value)))?;
+        self.write(&mut std::iter::once(Row::new(key, value)))?;
         self.sync()
     }
 
@@ -74,7 +74,7 @@ impl Store for MapStore {
         self.del(key)
     }
 
-    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
+    fn write(&self, rows: &mut dyn Iterator<Item = Row<'_>>) -> Result<()> {
         let state = &mut *self.0.borrow_mut();
         match &mut state.room {
             Some((0, is_unknown)) => {
@@ -86,7 +86,7 @@ impl Store for MapStore {
             None => {}
         }
         let before = state.writes;
-        for (key, value) in pairs {
+        for Row { key, value, .. } in rows {
             state.writes += 1;
             state.map.insert(key.to_vec(), (value.to_vec(), state.writes));
         }
@@ -102,14 +102,16 @@ impl Store for MapStore {
         Ok(self.0.borrow().map.get(key).is_some_and(|(_, at)| *at > mark))
     }
 
-    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
+    fn scan(&self, range: nokv_db::IterOptions, visit: &mut Visit<'_>) -> Result<()> {
         let mut pairs = self.pairs();
-        pairs.retain(|(key, _)| key.starts_with(prefix));
-        if reverse {
+        let (prefix, lower) = (range.prefix.unwrap_or_default(), range.lower.unwrap_or_default());
+        let is_below_end = |key: &Vec<u8>| range.upper.as_ref().is_none_or(|upper| key < upper);
+        pairs.retain(|(key, _)| key.starts_with(&prefix) && *key >= lower && is_below_end(key));
+        if range.reverse {
             pairs.reverse();
         }
         for (key, value) in &pairs {
-            if visit(key, value)? == Walk::Stop {
+            if visit(Row::new(key, value))? == Walk::Stop {
                 break;
             }
         }

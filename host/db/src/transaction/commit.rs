@@ -46,13 +46,17 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         // Choose by size: tables if the writes cannot fit a memtable, the value log if only their large
         // values are too much, and otherwise one batch.
         let state = self.state.lock();
-        if !self.db.inner.engine.fits_memtable(state.writes.rows().flat_map(Row::ops), bytes) {
+        // Only a batch keeps the rows of the Redis server in step.
+        let is_of_redis = self.db.has_redis_keys(CfId::DEFAULT)
+            && state.writes.rows().flat_map(Row::ops).any(|op| op.key.cf == CfId::DEFAULT);
+        if !is_of_redis && !self.db.inner.engine.fits_memtable(state.writes.rows().flat_map(Row::ops), bytes)
+        {
             return self.db.commit_as_tables(&state.writes, &self.conditions, options.deadline);
         }
         let mut batch = take(&mut self.conditions);
         let mut rows = Vec::from_iter(state.writes.rows());
         rows.sort_unstable_by_key(|row| row.stamp());
-        if bytes > self.db.options().mem_table_bytes {
+        if !is_of_redis && bytes > self.db.options().mem_table_bytes {
             self.db.check_families(&state.writes)?;
             return self.db.commit_separated(&batch, &rows, bytes, options);
         }

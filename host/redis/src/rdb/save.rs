@@ -260,8 +260,12 @@ pub fn sync(call: &Call<'_>) {
 impl Server {
     /// Completes a finished save, replies to its clients, and starts a scheduled one.
     pub fn look_at_saver(&mut self) {
+        let result = self.state.saver.running.as_ref().map(|running| running.result.try_recv());
+        let logged = match &result {
+            Some(Ok(Err(fail))) => Some(self.state.loggable(&fail.line()).to_owned()),
+            _ => None,
+        };
         let saver = &mut self.state.saver;
-        let result = saver.running.as_ref().map(|running| running.result.try_recv());
         if let Some(result @ (Ok(_) | Err(TryRecvError::Disconnected))) = result
             && let Some(running) = saver.running.take()
         {
@@ -280,7 +284,7 @@ impl Server {
                     saver.left_out = written.left_out;
                     tracing::info!(keys = written.keys, bytes = written.bytes, "a dump is written");
                 }
-                Err(fail) => tracing::error!(error = %fail.line(), "no dump was written"),
+                Err(_) => tracing::error!(error = logged, "no dump was written"),
             }
 
             for id in std::mem::take(&mut saver.waiting) {

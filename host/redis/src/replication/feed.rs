@@ -64,7 +64,10 @@ impl Client {
                 self.push_stream(&bytes);
             }
             Piece::End(Err(fail)) => {
-                tracing::error!(error = %fail.line(), "a replica gets no dump; it is let go");
+                // The error may name a key, which only a server without a password logs.
+                let is_open = self.user.as_ref().is_some_and(|user| user.takes_any_password);
+                let error = is_open.then(|| fail.line().into_owned());
+                tracing::error!(error, "a replica gets no dump; it is let go");
                 if !had_begun {
                     self.push_stream(format!("-{}\r\n", fail.line()).as_bytes());
                 }

@@ -5,6 +5,7 @@ mod chunked;
 mod colocated;
 mod command_line;
 mod commands;
+mod copies;
 mod logins;
 mod plain;
 mod programs;

@@ -72,7 +72,7 @@ fn a_pop_visits_few_rows_however_many_came_before() {
             if n % 500 == 0 {
                 // The first scan after a flush finds the tombstones anew.
                 db.flush().unwrap();
-                assert_eq!(db.iter(options()).unwrap().with_expired().count() as u64, KEYS - n);
+                assert_eq!(db.iter_stored(options()).unwrap().count() as u64, KEYS - n);
             }
             let head = key(if reverse { KEYS - 1 - n } else { n });
             let rows = if cfg!(feature = "art") { 50 } else { 550 };

@@ -28,7 +28,7 @@ fn all(mut reader: impl RecordReader) -> (Vec<Pair>, bool) {
 fn print(mut writer: impl RecordWriter, records: &[Pair]) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, value) in records {
-        writer.write(&mut out, key, value).expect("memory");
+        writer.write(&mut out, records::Row::new(key, value)).expect("memory");
     }
     out
 }

@@ -210,12 +210,17 @@ pub struct Export {
     /// With rdb: the server that must load hashes with field expiry [default: redis]
     #[arg(long, value_name = "SERVER", value_parser = ["redis", "valkey"], hide = !cfg!(feature = "redis"))]
     pub rdb_target: Option<String>,
+
+    /// Go on although the format cannot carry all data of the database
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 /// Output formats of `nokv export`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// One {"key": ..., "value": ...} per line; key_hex or value_hex for bytes that are not UTF-8
+    /// One {"key": ..., "value": ...} per line; key_hex or value_hex for bytes that are not UTF-8, and
+    /// expires_at in Unix milliseconds
     Jsonl,
     /// Key, TAB, value; escapes: \t \n \r \\ and \xNN
     Tsv,

@@ -22,7 +22,7 @@ use crate::output::progress::Progress;
 use crate::records::source::Source;
 use crate::records::text::Head;
 use crate::records::{ReadError, Record, RecordReader, csv, deb822, detect, json, jsonl, limits, tsv};
-use crate::store::{Failure, Result, Store};
+use crate::store::{Failure, Result, Row, Store};
 
 /// Maximum bytes of keys and values in a batch. A larger record gets a batch of its own.
 pub const BATCH_BYTES_MAX: usize = 512 << 10;
@@ -114,6 +114,7 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         Ok(first) => first.map(|record| OwnedRecord {
             key: record.key.to_vec(),
             value: record.value.to_vec(),
+            expires_at: record.expires_at,
             line: record.line,
         }),
         Err(ReadError { line, what, next }) => {
@@ -153,6 +154,7 @@ pub(crate) fn header_note(args: &args::Import, head: &Head) -> Option<&'static s
 struct OwnedRecord {
     key: Vec<u8>,
     value: Vec<u8>,
+    expires_at: u64,
     line: u64,
 }
 
@@ -172,7 +174,9 @@ impl RecordReader for FirstRead {
     fn next(&mut self) -> std::result::Result<Option<Record<'_>>, ReadError> {
         self.given = self.first.take();
         let record = match &self.given {
-            Some(OwnedRecord { key, value, line }) => Some(Record { key, value, line: *line }),
+            Some(OwnedRecord { key, value, expires_at, line }) => {
+                Some(Record { key, value, expires_at: *expires_at, line: *line })
+            }
             None => self.reader.next()?,
         };
         if let Some(record) = &record {
@@ -235,6 +239,7 @@ struct Pending {
     start: usize,
     key_end: usize,
     end: usize,
+    expires_at: u64,
     may_repeat: bool,
 }
 
@@ -309,7 +314,13 @@ impl<'s, S: Store> Writer<'s, S> {
         let may_repeat = self.seen.may_hold(record.key);
         self.line = record.line;
         let key_end = start + record.key.len();
-        self.entries.push(Pending { start, key_end, end: self.bytes.len(), may_repeat });
+        self.entries.push(Pending {
+            start,
+            key_end,
+            end: self.bytes.len(),
+            expires_at: record.expires_at,
+            may_repeat,
+        });
         Ok(flushed)
     }
 
@@ -320,8 +331,11 @@ impl<'s, S: Store> Writer<'s, S> {
         }
         let repeated = self.count_repeated()?;
         let bytes = &self.bytes;
-        let mut pairs = self.entries.iter().map(|e| (&bytes[e.start..e.key_end], &bytes[e.key_end..e.end]));
-        self.store.write(&mut pairs)?;
+        let mut rows = self.entries.iter().map(|e| Row {
+            expires_at: e.expires_at,
+            ..Row::new(&bytes[e.start..e.key_end], &bytes[e.key_end..e.end])
+        });
+        self.store.write(&mut rows)?;
         self.report.records += self.entries.len() as u64;
         self.report.repeated += repeated;
         self.report.bytes += self.bytes.len() as u64;
@@ -408,7 +422,7 @@ mod tests {
         }
         let mut writer = Writer::new(&store, seen_max).unwrap();
         for (i, key) in keys.iter().enumerate() {
-            writer.push(Record { key: &[*key], value: b"v", line: i as u64 }).unwrap();
+            writer.push(Record { key: &[*key], value: b"v", expires_at: 0, line: i as u64 }).unwrap();
             if i % 3 == 2 {
                 writer.flush().unwrap();
             }
@@ -464,12 +478,12 @@ mod tests {
         let large = vec![b'x'; 2 * BATCH_BYTES_MAX];
         for (key, value) in [("a", &large[..10]), ("b", &large[..]), ("c", &large[..10]), ("d", &large[..10])]
         {
-            writer.push(Record { key: key.as_bytes(), value, line: 1 }).unwrap();
+            writer.push(Record { key: key.as_bytes(), value, expires_at: 0, line: 1 }).unwrap();
         }
         writer.flush().unwrap();
         assert_eq!(store.batches(), [1, 1, 2]);
         for i in 0..=BATCH_RECORDS_MAX as u64 {
-            writer.push(Record { key: &i.to_be_bytes(), value: b"", line: 1 }).unwrap();
+            writer.push(Record { key: &i.to_be_bytes(), value: b"", expires_at: 0, line: 1 }).unwrap();
         }
         writer.flush().unwrap();
         assert_eq!(store.batches()[3..], [BATCH_RECORDS_MAX, 1]);

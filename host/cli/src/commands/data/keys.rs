@@ -8,6 +8,7 @@ use nokv_db::IterOptions;
 use serde_json::json;
 
 use super::args;
+use super::losses::{self, Carries};
 use crate::args::bytes_of;
 use crate::output;
 use crate::output::meter::Meter;
@@ -15,7 +16,7 @@ use crate::output::progress::Unit;
 use crate::records::limits::RECORD_BYTES_DEFAULT;
 use crate::records::{RecordWriter, jsonl, spreadsheet, tsv};
 use crate::session::Session;
-use crate::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
+use crate::store::{Access, Backend, Exit, Failure, Form, Result, Row, Store, Walk};
 
 /// Records between progress bar updates.
 const RECORDS_PER_TICK: u64 = 1024;
@@ -27,7 +28,7 @@ const DELETE_BYTES: usize = 256 << 10;
 struct KeyWriter(Option<jsonl::Writer>);
 
 impl RecordWriter for KeyWriter {
-    fn write(&mut self, out: &mut dyn Write, key: &[u8], _: &[u8]) -> io::Result<()> {
+    fn write(&mut self, out: &mut dyn Write, Row { key, .. }: Row<'_>) -> io::Result<()> {
         match &mut self.0 {
             Some(json) => json.write_key(out, key),
             None => tsv::write_escaped(out, key).and_then(|()| out.write_all(b"\n")),
@@ -39,7 +40,7 @@ impl RecordWriter for KeyWriter {
 struct Discard;
 
 impl RecordWriter for Discard {
-    fn write(&mut self, _: &mut dyn Write, _: &[u8], _: &[u8]) -> io::Result<()> {
+    fn write(&mut self, _: &mut dyn Write, _: Row<'_>) -> io::Result<()> {
         Ok(())
     }
 }
@@ -60,7 +61,7 @@ impl<B: Backend> Session<'_, B> {
             return Err(Failure::new("there is no such key", place, next).with_exit(Exit::Negative));
         };
         let printed = if self.json {
-            jsonl::Writer::default().write(self.out, &key, &value)
+            jsonl::Writer::default().write(self.out, Row::new(&key, &value))
         } else {
             self.out.write_all(&value).and_then(|()| self.out.write_all(b"\n"))
         };
@@ -104,7 +105,7 @@ impl<B: Backend> Session<'_, B> {
         let mut deleted = 0;
         let range = IterOptions { prefix: Some(prefix), key_only: true, ..IterOptions::default() };
 
-        store.scan_range(range, &mut |key, _| {
+        store.scan(range, &mut |Row { key, .. }| {
             batch.push(key.to_vec());
             bytes += key.len();
             deleted += 1;
@@ -149,26 +150,27 @@ impl<B: Backend> Session<'_, B> {
         let store = self.open_records(dir, Access::Read)?;
         // A progress bar would garble records that are printed to the same terminal.
         let progress = (self.draw || args.count).then(|| Meter::new("scan", Unit::Records));
-        let count = self.print_records(store, range, args.limit, progress, writer)?;
+        let count = self.print_records(store, range, args.limit, None, progress, writer)?;
         if args.count { self.print_count("count", count) } else { Ok(()) }
     }
 
     pub(crate) fn export(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
         let mut csv = spreadsheet::Writer::default();
-        let (writer, header): (&mut dyn RecordWriter, _) = match args.format {
-            args::OutputFormat::Jsonl => (&mut jsonl::Writer::default(), ""),
-            args::OutputFormat::Tsv => (&mut tsv::Export::default(), ""),
-            args::OutputFormat::Csv => (&mut csv, spreadsheet::HEADER),
+        let (writer, header, carries): (&mut dyn RecordWriter, _, _) = match args.format {
+            args::OutputFormat::Jsonl => (&mut jsonl::Writer::default(), "", Carries::Expiry),
+            args::OutputFormat::Tsv => (&mut tsv::Export::default(), "", Carries::Nothing),
+            args::OutputFormat::Csv => (&mut csv, spreadsheet::HEADER, Carries::Nothing),
             #[cfg(feature = "redis")]
             args::OutputFormat::Rdb => return self.export_rdb(dir, args),
         };
         let store = self.open_records(dir, Access::Read)?;
-        if let Some(note) = store.export_note()? {
+        if let Some(note) = losses::check(&store, carries, args.accept_loss)? {
             self.note(&note)?;
         }
         self.out.write_all(header.as_bytes()).map_err(|e| Failure::output(&e))?;
         let progress = self.draw.then(|| Meter::new("export", Unit::Records));
-        self.print_records(store, IterOptions::default(), None, progress, writer)?;
+        let whole = (!args.accept_loss).then_some(carries);
+        self.print_records(store, IterOptions::default(), None, whole, progress, writer)?;
         if csv.changed == 0 {
             return Ok(());
         }
@@ -178,12 +180,14 @@ impl<B: Backend> Session<'_, B> {
         ))
     }
 
-    /// Prints up to `limit` records of `range`, closes the store, and returns the number of records.
+    /// Prints up to `limit` records of `range`, closes the store, and returns the number of records. With
+    /// `whole`, fails at a record that such a format does not hold.
     fn print_records(
         &mut self,
         store: B::Store,
         range: IterOptions,
         limit: Option<u64>,
+        whole: Option<Carries>,
         mut progress: Option<Meter>,
         writer: &mut dyn RecordWriter,
     ) -> Result<u64> {
@@ -192,8 +196,21 @@ impl<B: Backend> Session<'_, B> {
         let mut printed = 0;
 
         if limit != Some(0) && (range.upper.is_none() || range.lower < range.upper) {
-            store.scan_range(range, &mut |key, value| {
-                writer.write(self.out, key, value).map_err(|e| Failure::output(&e))?;
+            let key_only = range.key_only;
+            store.scan(range, &mut |row| {
+                // A cluster goes on changing after the check.
+                if whole.is_some_and(|carries| !carries.holds(&row)) {
+                    let what = "a key that this format cannot carry was written during the export";
+                    return Err(Failure::new(
+                        what,
+                        "the output is incomplete",
+                        "discard it, and export again",
+                    ));
+                }
+                if row.form == Form::RedisCollection && !key_only {
+                    return Ok(Walk::On);
+                }
+                writer.write(self.out, row).map_err(|e| Failure::output(&e))?;
                 printed += 1;
                 if let Some(progress) = progress.as_mut()
                     && printed % RECORDS_PER_TICK == 0

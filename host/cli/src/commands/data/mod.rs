@@ -13,6 +13,7 @@ mod aof;
 pub(crate) mod args;
 pub(crate) mod import;
 pub(crate) mod keys;
+pub(crate) mod losses;
 #[cfg(feature = "redis")]
 pub(crate) mod rdb;
 #[cfg(feature = "redis")]

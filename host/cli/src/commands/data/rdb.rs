@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use nokv_core::formats::redis::families::NAMES as REDIS_FAMILIES;
 use nokv_redis::fail::Fail;
 use nokv_redis::rdb::file::{Record, Rest, Trouble, check_with, rest_of};
 use nokv_redis::rdb::load::{Expired, Loaded, load};
@@ -21,6 +20,7 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 
 use super::args;
+use super::losses::{self, Carries};
 use super::rereadable::Rereadable;
 use crate::output;
 use crate::output::progress::{Progress, Unit};
@@ -146,13 +146,8 @@ impl<B: Backend> Session<'_, B> {
         }
 
         let store = self.open_records(dir, Access::Read)?;
-        let mut left_out = store.other_families();
-        left_out.retain(|family| !REDIS_FAMILIES.contains(&family.as_str()));
-        if !left_out.is_empty() {
-            self.note(&format!(
-                "a dump has only Redis's keys and functions, not the column families or typed tables {}: use nokv checkpoint to copy everything",
-                left_out.join(", ")
-            ))?;
+        if let Some(note) = losses::check(&store, Carries::Redis, args.accept_loss)? {
+            self.note(&note)?;
         }
 
         let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);

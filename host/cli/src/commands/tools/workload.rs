@@ -224,7 +224,8 @@ fn run(store: &impl Store, args: &WorkloadArgs, progress: &Progress, interrupt: 
             done.scans += 1;
             let (prefix, _) = key.split_at(key.len().saturating_sub(2));
             let mut left = SCAN_RECORDS;
-            store.scan(prefix.as_bytes(), false, &mut |_, _| {
+            let range = nokv_db::IterOptions { prefix: Some(prefix.into()), ..Default::default() };
+            store.scan(range, &mut |_| {
                 done.scanned += 1;
                 left -= 1;
                 Ok(if left == 0 { Walk::Stop } else { Walk::On })

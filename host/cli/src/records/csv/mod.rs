@@ -493,7 +493,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
         self.take_row(&columns, line)?;
         self.columns = Some(columns);
         check_limits(&self.key, &self.value, line)?;
-        Ok(Some(Record { key: &self.key, value: &self.value, line }))
+        Ok(Some(Record { key: &self.key, value: &self.value, expires_at: 0, line }))
     }
 }
 

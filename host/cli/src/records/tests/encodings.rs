@@ -40,7 +40,7 @@ fn utf16_becomes_utf8_with_and_without_a_mark() {
 fn half_a_character_of_utf16_is_an_error_with_its_line() {
     let text = [&utf16("\u{feff}a\t1\nb\t", u16::to_le_bytes)[..], b"\x3d\xd8", b"\n\0"].concat();
     let mut reader = tsv::Reader::new(open(&text).unwrap().reader, None, true);
-    assert_eq!(reader.next().unwrap().unwrap(), Record { key: b"a", value: b"1", line: 1 });
+    assert_eq!(reader.next().unwrap().unwrap(), Record { key: b"a", value: b"1", expires_at: 0, line: 1 });
     let error = reader.next().unwrap_err();
     assert!(error.line == 2 && error.what.contains("an incomplete character after 12 bytes"), "{error}");
 }

@@ -23,7 +23,7 @@ fn pairs(all: Vec<Owned>) -> Vec<(Vec<u8>, Vec<u8>)> {
 fn print(mut writer: impl RecordWriter, all: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, value) in all {
-        writer.write(&mut out, key, value).expect("a vector takes all");
+        writer.write(&mut out, crate::store::Row::new(key, value)).expect("a vector takes all");
     }
     out
 }

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use nokv_backup::internal::CREATE_SCRATCH_FILE;
 use nokv_backup::{BackupError, KeyRange, Survivors};
 use nokv_client::internal::Chunks;
-use nokv_client::{Bytes, Value, space};
+use nokv_client::{Value, space};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{CfId, Error, IterOptions};
 use nokv_metrics::{MetricsOptions, MetricsServer};
@@ -22,7 +22,8 @@ use crate::output::meter;
 use crate::output::progress::Progress;
 use crate::session::Session;
 use crate::store::{
-    Access, Backend, CheckReport, Exit, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
+    Access, Backend, CheckReport, Exit, Failure, Others, RepairReport, Result, Row, Store, Visit, WalEnd,
+    WalRecord, Walk, of_cluster,
 };
 
 /// The number of missing ranges that the notes name.
@@ -159,6 +160,14 @@ impl Backend for StoppedNode<'_> {
     type Store = Self;
 
     fn open(&self, _: &Path, _: Access) -> Result<Self> {
+        let numbering =
+            self.survivors.get(&of_cluster::numbering_key()).map_err(|error| self.fail(&error))?;
+        if of_cluster::is_swapped(numbering.as_ref()) {
+            return Err(Failure {
+                next: "use nokv cluster recover".to_owned(),
+                ..of_cluster::swapped(&self.dir.to_string_lossy())
+            });
+        }
         Ok(*self)
     }
 
@@ -200,40 +209,38 @@ impl Store for StoppedNode<'_> {
         Ok(Some(found.value.into()))
     }
 
-    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
-        self.scan_range(
-            IterOptions { prefix: Some(prefix.to_vec()), reverse, ..IterOptions::default() },
-            visit,
-        )
-    }
-
-    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+    fn scan(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
         let keys = self.range(&range)?;
         self.note_read(&keys);
         let mut pairs = self.survivors.pairs(&keys, range.reverse);
         let is_live = self.is_live();
         while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
-            let Some(name) = space::default_key(&key) else { continue };
-            if !is_live(&value) {
+            if space::default_key(&key).is_none() || !is_live(&value) {
                 continue;
             }
-            let value = if range.key_only { value } else { self.joined(&key, value)? };
-            if (range.key_only || space::redis_collection(&key, &value).is_none())
-                && visit(name, &value.value)? == Walk::Stop
-            {
+            let value = match range.key_only {
+                true if Chunks::of(&key, &value).is_some() => Value { meta: 0, ..value },
+                true => value,
+                false => self.joined(&key, value)?,
+            };
+            if visit(of_cluster::row(&key, &value, self.survivors.clock_offset()))? == Walk::Stop {
                 break;
             }
         }
         Ok(())
     }
 
-    fn export_note(&self) -> Result<Option<String>> {
-        // The fence key of co-located Redis rows is beyond the default column family too.
-        let beyond = KeyRange { start: self.range(&IterOptions::default())?.end, end: Bytes::new() };
-        let other = self.survivors.pairs(&beyond, false).next().map_err(|error| self.fail(&error))?;
-        let note = "only the plain values of the column family default are exported, not other families or Redis \
-                    collections and databases: use nokv cluster recover to copy everything";
-        Ok(other.map(|_| note.to_owned()))
+    fn others(&self) -> Result<Others> {
+        let is_live = self.is_live();
+        of_cluster::others("nokv cluster recover", |span| {
+            let mut pairs = self.survivors.pairs(&KeyRange { start: span.start, end: span.end }, false);
+            while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
+                if is_live(&value) {
+                    return Ok(Some(key));
+                }
+            }
+            Ok(None)
+        })
     }
 
     fn close(self) -> Result<()> {
@@ -252,7 +259,7 @@ impl Store for StoppedNode<'_> {
         self.refuse()
     }
 
-    fn write(&self, _: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
+    fn write(&self, _: &mut dyn Iterator<Item = Row<'_>>) -> Result<()> {
         self.refuse()
     }
 

@@ -6,22 +6,20 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use nokv_core::engine::table_name;
-use nokv_core::formats::redis::value::{StoredValue, has_head};
-use nokv_core::formats::redis::{self, FAMILY_ELEMENTS};
+use nokv_core::engine::{ReadMode, table_name};
+use nokv_core::formats::redis;
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::internal::State;
-use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Error, Expiry, IterOptions, Seq, Version, WriteBatch, WriteOptions};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_server::monitor::serve_source;
-use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 use super::failures::{NODE_FAMILY, announce, failure, is_running_node, notes_of, text_of};
 use crate::output::progress::Progress;
-use crate::store::{Failure, Result, Store, Visit, Walk};
+use crate::store::{Failure, Form, Others, Result, Row, Store, Visit, Walk};
 
 /// Interval between progress bar updates.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -58,10 +56,52 @@ impl FileStore {
         Ok(())
     }
 
-    /// Returns whether the meta byte marks a Redis collection, whose value is an internal head. If no Redis
-    /// server ever used the database, the byte is application-defined.
-    fn is_collection(&self, meta: u8) -> bool {
-        has_head(meta) && self.db.cf(FAMILY_ELEMENTS).is_some()
+    /// Commits what `fill` puts into a batch.
+    fn commit(&self, sync: bool, fill: impl FnOnce(&mut WriteBatch) -> nokv_db::Result<()>) -> Result<()> {
+        let mut batch = WriteBatch::new();
+        let options = WriteOptions { sync: Some(sync), ..WriteOptions::default() };
+        fill(&mut batch).and_then(|()| self.db.write(batch, &options)).map(drop).map_err(|e| self.fail(&e))
+    }
+
+    /// Whether `cf` has a live stored key in `range`.
+    fn has_keys(&self, cf: Option<CfId>, range: IterOptions) -> nokv_db::Result<bool> {
+        let Some(cf) = cf else { return Ok(false) };
+        let mut keys = self.db.iter_stored(IterOptions { cf, key_only: true, ..range })?;
+        keys.rewind()?;
+        while keys.valid() && (1..=self.db.engine().now_ms()).contains(&keys.expires_at()) {
+            keys.next_entry()?;
+        }
+        Ok(keys.valid())
+    }
+
+    fn find_others(&self) -> nokv_db::Result<Others> {
+        let mut families = Vec::new();
+        for (name, cf) in self.db.cfs() {
+            let is_own = cf != CfId::DEFAULT && !redis::families::NAMES.contains(&name.as_str());
+            if is_own && self.has_keys(Some(cf), IterOptions::default())? {
+                families.push(name);
+            }
+        }
+
+        // Each Redis database is the column family `default`, or a prefix in that of the other keys.
+        let with_prefix =
+            |prefix: &[u8]| IterOptions { prefix: Some(prefix.to_vec()), ..IterOptions::default() };
+        let (family, prefix) = self.db.stored_key(ReadMode::Latest, CfId::DEFAULT, b"")?;
+        let mut has_redis_databases =
+            family != CfId::DEFAULT && self.has_keys(Some(CfId::DEFAULT), IterOptions::default())?;
+        for space in (1..redis::SPACES as u8).filter(|space| *prefix != [*space]) {
+            has_redis_databases |= self.has_keys(self.db.cf(redis::FAMILY_KEYS), with_prefix(&[space]))?;
+        }
+
+        Ok(Others {
+            families,
+            has_redis_databases,
+            is_swapped: false,
+            has_redis_functions: self
+                .has_keys(self.db.cf(redis::FAMILY_SYSTEM), with_prefix(redis::SYSTEM_FUNCTION))?,
+            has_dumps: cfg!(feature = "redis"),
+            whole_copy: "nokv checkpoint",
+        })
     }
 }
 
@@ -102,60 +142,41 @@ fn bytes_below(dir: &Path) -> u64 {
 
 impl Store for FileStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        let Some(entry) = self.db.get_entry(CfId::DEFAULT, key).map_err(|e| self.fail(&e))? else {
-            return Ok(None);
-        };
-        if self.is_collection(entry.meta) {
-            let name = StoredValue::collection(entry.meta, &entry.value)
-                .map_or("a collection", |it| it.description());
-            let place = format!("key {} in {}", key.escape_ascii(), self.dir);
-            return Err(Failure::new(
-                format!("the key holds {name} of the Redis server"),
-                place,
-                "run nokv redis on this directory and read it with redis-cli",
-            ));
+        match self.db.get(key) {
+            Ok(value) => Ok(value.map(|value| value.to_vec())),
+            Err(error @ Error::RedisCollection(_)) => {
+                let place = format!("key {} in {}", key.escape_ascii(), self.dir);
+                let next = "run nokv redis on this directory and read it with redis-cli";
+                Err(Failure::new(error.to_string(), place, next))
+            }
+            Err(error) => Err(self.fail(&error)),
         }
-        Ok(Some(entry.value.to_vec()))
     }
 
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.replace(key, true, |batch| batch.put(CfId::DEFAULT, key, value))
+        self.commit(true, |batch| batch.put(CfId::DEFAULT, key, value))
     }
 
     fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
         let at = self.db.expires_at(Expiry::In(ttl));
-        self.replace(key, true, |batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
+        self.commit(true, |batch| batch.put_expiring(CfId::DEFAULT, key, value, at))
     }
 
     fn del(&self, key: &[u8]) -> Result<()> {
-        self.replace(key, true, |batch| batch.delete(CfId::DEFAULT, key))
+        self.commit(true, |batch| batch.delete(CfId::DEFAULT, key))
     }
 
     fn remove(&self, key: &[u8]) -> Result<()> {
-        self.replace(key, false, |batch| batch.delete(CfId::DEFAULT, key))
+        self.commit(false, |batch| batch.delete(CfId::DEFAULT, key))
     }
 
-    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        let has_redis = self.db.cf(FAMILY_ELEMENTS).is_some();
-        for (key, value) in pairs {
-            let old = if has_redis {
-                self.db.measure(CfId::DEFAULT, key).map_err(|e| self.fail(&e))?
-            } else {
-                None
-            };
-            if old.is_some_and(|(expires_at, meta, _)| expires_at != 0 || self.is_collection(meta)) {
-                // In its own batch, because the deletes for many keys could exceed the size limit.
-                self.replace(key, false, |own| own.put(CfId::DEFAULT, key, value))?;
-            } else {
-                batch.put(CfId::DEFAULT, key, value).map_err(|e| self.fail(&e))?;
+    fn write(&self, rows: &mut dyn Iterator<Item = Row<'_>>) -> Result<()> {
+        self.commit(false, |batch| {
+            for row in rows {
+                batch.put_expiring(CfId::DEFAULT, row.key, row.value, row.expires_at)?;
             }
-        }
-        let unsynced = WriteOptions { sync: Some(false), ..WriteOptions::default() };
-        if !batch.is_empty() {
-            self.db.write(batch, &unsynced).map_err(|e| self.fail(&e))?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn check_loaded(&self) -> Result<()> {
@@ -182,22 +203,22 @@ impl Store for FileStore {
         Ok(touched.is_some())
     }
 
-    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
-        let prefix = (!prefix.is_empty()).then(|| prefix.to_vec());
-        self.scan_range(IterOptions { prefix, reverse, ..IterOptions::default() }, visit)
-    }
-
-    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
-        let IterOptions { reverse, key_only, .. } = range;
+    fn scan(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        let reverse = range.reverse;
+        let is_of_redis = self.db.has_redis_keys(CfId::DEFAULT);
         let fail = |e: Error| self.fail(&e);
         let mut iter = self.db.iter(IterOptions { no_cache: true, ..range }).map_err(fail)?;
         iter.rewind().map_err(fail)?;
-        while let Some(key) = iter.key() {
-            let is_shown = |meta: u8| key_only || !self.is_collection(meta);
-            if iter.meta().is_some_and(is_shown)
-                && let Some(entry) = iter.entry().map_err(fail)?
-                && visit(key, &entry.value)? == Walk::Stop
-            {
+        while let (Some(key), Some(meta)) = (iter.key(), iter.meta()) {
+            let form = match meta {
+                0 if iter.version() == Some(Version::MAX) => Form::Plain,
+                1.. if is_of_redis => Form::of_redis(meta),
+                _ => Form::Tagged,
+            };
+            let value = if form == Form::RedisCollection { None } else { iter.value().map_err(fail)? };
+            let row =
+                Row { key, value: value.as_deref().unwrap_or_default(), expires_at: iter.expires_at(), form };
+            if visit(row)? == Walk::Stop {
                 break;
             }
             if reverse { iter.prev_entry() } else { iter.next_entry() }.map_err(fail)?;
@@ -205,8 +226,8 @@ impl Store for FileStore {
         Ok(())
     }
 
-    fn other_families(&self) -> Vec<String> {
-        self.db.cfs().into_iter().filter(|(_, cf)| *cf > CfId::WRITE).map(|(name, _)| name).collect()
+    fn others(&self) -> Result<Others> {
+        self.find_others().map_err(|e| self.fail(&e))
     }
 
     fn entries_about(&self) -> Option<u64> {
@@ -403,76 +424,5 @@ impl Store for FileStore {
 
     fn close(self) -> Result<()> {
         self.db.close().map_err(|e| self.fail(&e))
-    }
-}
-
-impl FileStore {
-    /// Writes or deletes `key` by `fill`, atomically with the removal of the Redis rows of its old value.
-    fn replace(
-        &self,
-        key: &[u8],
-        sync: bool,
-        fill: impl FnOnce(&mut WriteBatch) -> nokv_db::Result<()>,
-    ) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        fill(&mut batch).and_then(|()| self.delete_redis_rows(key, &mut batch)).map_err(|e| self.fail(&e))?;
-        let options = WriteOptions { sync: Some(sync), ..WriteOptions::default() };
-        self.db.write(batch, &options).map_err(|e| self.fail(&e))?;
-        Ok(())
-    }
-
-    /// Deletes the elements and the expiry row that belong to `key`. Nothing could find them once its value
-    /// is gone.
-    fn delete_redis_rows(&self, key: &[u8], batch: &mut WriteBatch) -> nokv_db::Result<()> {
-        /// The Redis key space of the column family `default`.
-        const SPACE: u8 = 0;
-        let families =
-            [FAMILY_ELEMENTS, redis::FAMILY_SCORES, redis::FAMILY_EXPIRIES].map(|name| self.db.cf(name));
-        let [Some(elements), Some(scores), Some(expiries)] = families else { return Ok(()) };
-        // The value of a string is not read, so that a corrupt one can be replaced.
-        let old = self.rows(CfId::DEFAULT, key, &[key, &[0]].concat())?;
-        let Some(meta) = old.stored_meta() else { return Ok(()) };
-        if old.expires_at() != 0 && key.len() <= redis::NAME_BYTES_MAX {
-            batch.delete(expiries, &redis::expiry_key(SPACE, old.expires_at(), key))?;
-        }
-        // Another program may use the same meta byte for a value that is no head.
-        if has_head(meta)
-            && let Some(head) = self.db.get_stored(CfId::DEFAULT, key)?
-            && let Some(rows) = StoredValue::collection(meta, &head.value).and_then(|head| head.rows())
-        {
-            let (lower, upper) = rows.bounds(SPACE);
-            self.delete_rows(elements, &lower, &upper, batch)?;
-            self.delete_rows(scores, &lower, &upper, batch)?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the first rows of `lower..upper` one by one, and any others as a range. Each range tombstone
-    /// slows down later writes, so small collections must not leave one.
-    fn delete_rows(
-        &self,
-        cf: CfId,
-        lower: &[u8],
-        upper: &[u8],
-        batch: &mut WriteBatch,
-    ) -> nokv_db::Result<()> {
-        const POINT_DELETES_MAX: usize = 128;
-        let mut rows = self.rows(cf, lower, upper)?;
-        for _ in 0..POINT_DELETES_MAX {
-            let Some(key) = rows.key() else { break };
-            batch.delete(cf, key)?;
-            rows.next_entry()?;
-        }
-        rows.key().map_or(Ok(()), |rest| batch.delete_range(cf, rest, upper))
-    }
-
-    /// Returns an iterator over the keys of `lower..upper`, positioned at the first.
-    fn rows(&self, cf: CfId, lower: &[u8], upper: &[u8]) -> nokv_db::Result<Iter<StdFs, BuiltinIndex>> {
-        let lower = Some(lower.to_vec());
-        let upper = Some(upper.to_vec());
-        let mut iter =
-            self.db.iter(IterOptions { cf, lower, upper, key_only: true, ..IterOptions::default() })?;
-        iter.rewind()?;
-        Ok(iter)
     }
 }

@@ -13,7 +13,7 @@ use crate::space::{cluster_key, family_span, redis_collection, user_key};
 /// Passes on the value of the cluster key `key`, unless it is the header of a Redis collection.
 pub(super) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
     match found.as_ref().and_then(|found| redis_collection(key, found)) {
-        Some(name) => Err(Error::InvalidArgument(format!("the key holds {name} of the Redis server"))),
+        Some(name) => Err(Error::RedisCollection(name)),
         None => Ok(found),
     }
 }

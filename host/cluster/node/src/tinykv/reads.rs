@@ -83,6 +83,15 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Replaces the head of a chunked string of the Redis server by the string.
+    async fn joined(&self, key: &[u8], value: Value, at: u64) -> RequestResult<Value> {
+        if Chunks::of(key, &value).is_none() || !is_there(&value, at) {
+            return Ok(value);
+        }
+        let joined = Box::pin(self.client().joined(at, key, value)).await;
+        joined.map_err(|error| Status::unavailable(error.to_string()).into())
+    }
+
     /// Reads distinct keys at timestamp `at`, one store response at a time. Passes each key's result to
     /// `emit`, in any order.
     async fn get_each(
@@ -109,6 +118,7 @@ impl RequestContext<'_> {
             match self.ask(&Command::Get(Get { keys, at, pushed: Vec::new() })).await? {
                 Ok(Answer::Values(found)) if expected.contains(&found.values.len()) => {
                     for (key, value) in open.drain(..found.values.len()).zip(found.values) {
+                        let value = self.joined(&key, value, at).await?;
                         // Check for a lock again: one may have been written while the read was in flight.
                         emit(&key, met(&key)?.map_or_else(|| response(&key, value, at), failed))?;
                     }
@@ -226,13 +236,7 @@ impl RequestContext<'_> {
 
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
-                // Report an error instead of skipping the key. Unlike a collection, it was a plain value, so
-                // the client would miss it.
-                if Chunks::of(&pair.key, &value).is_some() {
-                    let key = nokv_client::space::describe(&pair.key);
-                    let what = format!("the key {key} holds a chunked string of the Redis server");
-                    return Ok(ScanResponse { kvs, error: Some(errors::abort(&what)) });
-                }
+                let value = self.joined(&pair.key, value, at).await?;
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }

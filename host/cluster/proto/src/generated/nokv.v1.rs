@@ -1289,7 +1289,7 @@ pub struct Change {
     /// Expiry time in milliseconds of cluster time; 0 = never.
     #[prost(uint64, tag = "6")]
     pub expires_at: u64,
-    /// With `deleted`: the key still exists. It holds a Redis collection or chunked string that was written, and so has no plain value.
+    /// A Redis collection or chunked string was written. The key exists, but `value` is empty: read it through the Redis server.
     #[prost(bool, tag = "180")]
     pub collection: bool,
 }

@@ -110,7 +110,7 @@ fn sources<V: Vfs, I: MemIndex>(
     memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
 }
 
-/// Converts a write of a Redis collection's header into a delete that is marked as such. Other changes are
+/// Converts a write of a Redis collection's header into a change without a value. Other changes are
 /// returned unchanged.
 fn without_head(change: Change) -> Change {
     let is_head = attached::without_home(&change.key, change.meta as u8, &change.value)
@@ -119,7 +119,7 @@ fn without_head(change: Change) -> Change {
         Change {
             key: change.key,
             commit: change.commit,
-            deleted: true,
+            expires_at: change.expires_at,
             collection: true,
             ..Change::default()
         }

@@ -24,7 +24,7 @@ const EXEMPT_METHODS: &[(&str, &str)] = &[
         "state require_finished require_loaded allow_partial set_importing",
         "loads and restores, above the modelled calls: `half_loaded` in the engine suite",
     ),
-    ("open_table drop_table table_names is_chunked", "encodings above the modelled calls"),
+    ("open_table drop_table table_names has_redis_keys stored_key", "encodings above the modelled calls"),
 ];
 
 const EXEMPT_OPTIONS: &[(&str, &str)] = &[

@@ -9,16 +9,17 @@ use nokv_client::{Client, ClusterError, Net};
 use nokv_redis_cluster::internal::{ROLE_ROW, is_partial_role};
 
 use crate::output::meter::note;
-use crate::store::{Access, Failure, Result};
+use crate::store::{Access, Failure, Result, of_cluster};
 
 /// The rows are in the last regions. If only those are unavailable, the other keys must stay readable.
 const LOOK_MS: u64 = 2000;
 
-/// Fails during a restore or a full sync, and for a write to a cluster that follows a master.
-pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -> Result<()> {
+/// Fails during a restore or a full sync, and for a write to a cluster that follows a master. Otherwise
+/// returns whether `SWAPDB` has replaced Redis database 0.
+pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -> Result<bool> {
     let cluster = client.cluster();
     let rows = client.wait(async {
-        let keys = [RESTORE_MARK, SYSTEM.key(ROLE_ROW)?];
+        let keys = [RESTORE_MARK, SYSTEM.key(ROLE_ROW)?, of_cluster::numbering_key()];
         match select(pin!(cluster.get_many(&keys)), pin!(cluster.net().sleep(LOOK_MS))).await {
             Either::Left((rows, _)) => rows.map(Some),
             Either::Right(_) => Ok::<_, ClusterError>(None),
@@ -27,23 +28,24 @@ pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -
     let refuse = |what, next| Err(Failure::new(what, addresses, next));
 
     match rows.as_ref().map(Option::as_deref) {
-        Ok(Some([Some(_), _])) => refuse(
+        Ok(Some([Some(_), ..])) => refuse(
             "a restore into this cluster is not finished",
             "wait for it, or run nokv cluster restore again",
         ),
-        Ok(Some([_, Some(role)])) if is_partial_role(&role.value) => refuse(
+        Ok(Some([_, Some(role), _])) if is_partial_role(&role.value) => refuse(
             "the cluster holds only a part of its master's data",
             "wait for the full sync, or keep that part with REPLICAOF ABORT SYNC",
         ),
-        Ok(Some([_, Some(_)])) if !matches!(access, Access::Read | Access::Look) => refuse(
+        Ok(Some([_, Some(_), _])) if !matches!(access, Access::Read | Access::Look) => refuse(
             "the cluster follows a master, whose next full sync would undo this write",
             "write to the master, or send REPLICAOF NO ONE to a gateway",
         ),
         Ok(None) => {
             note("the cluster is slow to say whether a restore is under way; going on without that check");
-            Ok(())
+            Ok(false)
         }
+        Ok(Some([.., numbering])) => Ok(of_cluster::is_swapped(numbering.as_ref())),
         // The command's own request meets the same error, unless a token only lacks the right to these rows.
-        Ok(Some(_)) | Err(_) => Ok(()),
+        Ok(Some(_)) | Err(_) => Ok(false),
     }
 }

@@ -8,11 +8,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use nokv_client::internal::Chunks;
-use nokv_client::{Client, ClusterError, ClusterOptions, NextStep, Span, space};
+use nokv_client::{Client, ClusterError, ClusterOptions, Mutation, NextStep, Span, space};
+use nokv_core::formats::redis::chunked;
 use nokv_db::{CfId, Expiry, IterOptions};
 use nokv_metrics::internal::Listener;
 use nokv_metrics::{MetricsOptions, MetricsServer};
-use nokv_proto::attached::FENCE;
+use nokv_proto::attached::HOMED_KIND;
 use nokv_proto::v1::Purpose;
 use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
@@ -25,7 +26,8 @@ use crate::args::moment::Moment;
 use crate::commands::cluster::monitor::page;
 use crate::output::progress::Progress;
 use crate::store::{
-    Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
+    Access, Backend, CheckReport, Failure, Others, RepairReport, Result, Row, Store, Visit, WalEnd,
+    WalRecord, Walk, of_cluster,
 };
 
 const LOG_TARGET: &str = "nokv::cli::cluster::store";
@@ -67,6 +69,8 @@ pub struct ClusterStore {
     counters: Arc<OnceLock<page::Counters>>,
     /// Whether its metrics name keys.
     shows_keys: bool,
+    /// Whether Redis database 0 is not the column family `default`.
+    is_swapped: bool,
 }
 
 /// Returns whether every address refuses connections. Timeouts and other errors do not count as refusals.
@@ -198,10 +202,10 @@ impl Backend for Clusters {
         }
         // A token may be for a part of the keys, and each refusal would go to the audit log. A gateway checks
         // for itself.
-        let has_token = nokv_net::Credentials::of_process().files().token.is_some();
-        if !self.is_server && (self.purpose.is_some() || !has_token) {
-            refuse_partial(&client, &addresses, access)?;
-        }
+        let files = nokv_net::Credentials::of_process().files().clone();
+        let has_token = files.token.is_some() && files.ca.is_some();
+        let looks = !self.is_server && (self.purpose.is_some() || !has_token);
+        let is_swapped = looks && refuse_partial(&client, &addresses, access)?;
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
 
@@ -212,6 +216,7 @@ impl Backend for Clusters {
             past,
             counters: Arc::default(),
             shows_keys: false,
+            is_swapped,
         };
         if self.is_server {
             store.wait_until_served()?;
@@ -300,7 +305,12 @@ impl ClusterStore {
         Clusters::unsupported(Path::new(&self.addresses))
     }
 
+    fn require_numbering(&self) -> Result<()> {
+        if self.is_swapped { Err(of_cluster::swapped(&self.addresses)) } else { Ok(()) }
+    }
+
     fn key(&self, key: &[u8]) -> Result<nokv_client::Bytes> {
+        self.require_numbering()?;
         space::cluster_key(CfId::DEFAULT, key).map_err(|error| self.fail(error))
     }
 }
@@ -321,7 +331,7 @@ impl Store for ClusterStore {
     }
 
     fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write(&mut std::iter::once((key, value)))
+        self.write(&mut std::iter::once(Row::new(key, value)))
     }
 
     fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
@@ -349,10 +359,14 @@ impl Store for ClusterStore {
         self.wait(self.client.cluster().write(delete)).map(drop)
     }
 
-    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
+    fn write(&self, rows: &mut dyn Iterator<Item = Row<'_>>) -> Result<()> {
         let mut mutations = Vec::new();
-        for (key, value) in pairs {
-            mutations.push(nokv_client::put(self.key(key)?, value.to_vec()));
+        // The clock offset is known since the timestamp of `mark`.
+        let offset = self.client.cluster().clock_offset();
+        for row in rows {
+            let expires_at = if row.expires_at == 0 { 0 } else { offset.to_cluster(row.expires_at).max(1) };
+            mutations
+                .push(Mutation { expires_at, ..nokv_client::put(self.key(row.key)?, row.value.to_vec()) });
         }
         self.wait(overwrite::write(self.client.cluster(), mutations))
     }
@@ -371,12 +385,8 @@ impl Store for ClusterStore {
         Ok(found.iter().filter(|value| value.version > mark).count() as u64)
     }
 
-    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
-        let prefix = (!prefix.is_empty()).then(|| prefix.to_vec());
-        self.scan_range(IterOptions { prefix, reverse, ..IterOptions::default() }, visit)
-    }
-
-    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+    fn scan(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        self.require_numbering()?;
         let prefix = range.prefix.unwrap_or_default();
         let lower = range.lower.unwrap_or_default();
         let span = space::family_span(range.cf, &prefix, &lower, range.upper.as_deref())
@@ -391,12 +401,18 @@ impl Store for ClusterStore {
             let page = self.wait(cluster.scan(at, &span, 0))?;
             for pair in page.pairs {
                 let mut value = pair.value.unwrap_or_default();
-                if Chunks::of(&pair.key, &value).is_some() {
-                    value = self.wait(cluster.joined(at, &pair.key, value))?;
+                // Only its head tells a chunked string from a Bloom filter.
+                if range.key_only && value.meta as u8 & !HOMED_KIND == chunked::KIND as u8 {
+                    let heads = self.wait(cluster.stored(at, std::slice::from_ref(&pair.key)))?;
+                    value = heads.into_iter().next().unwrap_or_default();
                 }
-                if space::redis_collection(&pair.key, &value).is_none()
-                    && visit(&space::user_key(&pair.key), &value.value)? == Walk::Stop
-                {
+                if Chunks::of(&pair.key, &value).is_some() {
+                    value = match range.key_only {
+                        true => nokv_client::Value { meta: 0, ..value },
+                        false => self.wait(cluster.joined(at, &pair.key, value))?,
+                    };
+                }
+                if visit(of_cluster::row(&pair.key, &value, cluster.clock_offset()))? == Walk::Stop {
                     return Ok(());
                 }
             }
@@ -405,25 +421,27 @@ impl Store for ClusterStore {
         Ok(())
     }
 
-    fn export_note(&self) -> Result<Option<String>> {
-        // Look for any key beyond the default column family, or for the fence key, which is written before
-        // the first co-located row.
-        let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
-        let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
-        while let Some(span) = rest {
-            let page = match self.client.wait(self.client.cluster().scan(self.at(), &span, 1)) {
-                // The caller could not export data that it may not read, so there is nothing to point out.
-                Err(ClusterError::Denied { .. }) => return Ok(None),
-                page => page.map_err(|error| self.fail(error))?,
-            };
-            if !page.pairs.is_empty() || self.wait(self.client.cluster().get(FENCE.into()))?.is_some() {
-                let note = "only the plain values of the column family default are exported, not other families or Redis \
-                            collections and databases: use nokv cluster export to copy everything";
-                return Ok(Some(note.to_owned()));
+    fn others(&self) -> Result<Others> {
+        let others = of_cluster::others("nokv cluster export", |span| {
+            let mut rest = Some(Span { keys_only: true, ..span });
+            while let Some(span) = rest {
+                let page = match self.client.wait(self.client.cluster().scan(self.at(), &span, 1)) {
+                    // Data that the caller may not read is not its own to copy.
+                    Err(ClusterError::Denied { .. }) => break,
+                    page => page.map_err(|error| self.fail(error))?,
+                };
+                if let Some(pair) = page.pairs.into_iter().next() {
+                    return Ok(Some(pair.key));
+                }
+                rest = page.rest;
             }
-            rest = page.rest;
-        }
-        Ok(None)
+            Ok(None)
+        })?;
+        Ok(Others {
+            has_dumps: cfg!(feature = "redis") && self.past.is_none(),
+            is_swapped: self.is_swapped,
+            ..others
+        })
     }
 
     /// Does nothing: an acknowledged write is already synced on a majority of the replicas.

@@ -1,7 +1,7 @@
 //! `nokv cluster changes`: prints a change feed, one line per event.
 //!
 //! ```text
-//! line := position TAB "put" TAB key TAB value | position TAB "delete" TAB key | position TAB "resolved"
+//! line := position TAB "put" TAB key TAB value | position TAB ("delete" | "update") TAB key | position TAB "resolved"
 //! ```
 
 use std::io::{self, Write};
@@ -43,12 +43,18 @@ fn print(
 ) -> io::Result<()> {
     let position = position.to_string();
     let key = user_key(&change.key);
-    let op = if change.deleted { "delete" } else { "put" };
+    // A node of release 0.8.0 marks the update of a collection as deleted too.
+    let op = match change {
+        Change { collection: true, .. } => "update",
+        Change { deleted: true, .. } => "delete",
+        _ => "put",
+    };
+    let has_value = op == "put";
 
     if json {
         let mut line = json!({"position": position, "op": op, "commit": change.commit.to_string()});
         insert(&mut line, "key", &key);
-        if !change.deleted {
+        if has_value {
             insert(&mut line, "value", &change.value);
             line["meta"] = change.meta.into();
             line["expires_at"] = (change.expires_at != 0).then(|| offset.to_wall(change.expires_at)).into();
@@ -61,7 +67,7 @@ fn print(
 
     write!(out, "{position}\t{op}\t")?;
     tsv::write_escaped(out, &key)?;
-    if !change.deleted {
+    if has_value {
         out.write_all(b"\t")?;
         tsv::write_escaped(out, &change.value)?;
     }

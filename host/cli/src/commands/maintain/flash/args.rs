@@ -87,4 +87,8 @@ pub struct Build {
     /// ERASE_SIZE of the driver
     #[arg(long, value_name = "SIZE", default_value = "4KiB", value_parser = size::<usize>(..))]
     pub erase_size: usize,
+
+    /// Go on although the image cannot hold all data, such as expiry times or other column families
+    #[arg(long)]
+    pub accept_loss: bool,
 }

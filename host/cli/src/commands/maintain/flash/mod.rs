@@ -13,11 +13,13 @@ use nokv_flash::Image;
 use serde_json::{Value as Json, json};
 
 use crate::args::Cli;
+use crate::commands::data::losses::{self, Carries};
 use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::{Progress, Unit};
 use crate::session::{Session, unnamed};
 use crate::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
+use crate::store::{Form, Row};
 
 mod args;
 mod files;
@@ -75,12 +77,15 @@ impl<B: Backend> Session<'_, B> {
         let mut target = target.map_err(of_image)?;
 
         let store = self.open_records(workdir, Access::Read)?;
-        if let Some(note) = store.export_note()? {
+        if let Some(note) = losses::check(&store, Carries::Nothing, args.accept_loss)? {
             self.note(&note)?;
         }
         let mut progress = Meter::new("build", Unit::Records);
         let mut records = 0;
-        store.scan(b"", false, &mut |key, value| {
+        store.scan(Default::default(), &mut |Row { key, value, form, .. }| {
+            if form == Form::RedisCollection {
+                return Ok(Walk::On);
+            }
             target.set(key, value).map_err(|error| failure(error, format!("key {}", key.escape_ascii())))?;
             records += 1;
             progress.at(records, None);

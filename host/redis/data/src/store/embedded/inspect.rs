@@ -20,7 +20,7 @@ pub(super) const NO_SYSTEM_FAMILY: &str =
 const RECOVERED: &str = "recovered-";
 
 fn first_of<V: Vfs, I: MemIndex>(db: &Db<V, I>, cf: CfId) -> Result<Iter<V, I>> {
-    let mut iter = db.iter(IterOptions { cf, no_cache: true, ..IterOptions::default() })?.with_expired();
+    let mut iter = db.iter_stored(IterOptions { cf, no_cache: true, ..IterOptions::default() })?;
     iter.rewind()?;
     Ok(iter)
 }

@@ -481,7 +481,7 @@ impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
         let location = self.places.of(table);
         // A one-time full scan should not pollute the block cache.
         let options = || IterOptions { no_cache: true, ..location.range(lower, upper) };
-        let iter = || self.db.iter_at(&self.at, options()).map(nokv_db::Iter::with_expired);
+        let iter = || self.db.iter_stored_in(self.at.read_mode(), options());
         Ok(match table {
             Table::Keys(_) => Walk::scouted([iter()?, iter()?], location),
             _ => Walk::boxed(iter()?, location, false),

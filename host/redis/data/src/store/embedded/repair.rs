@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
             Remedy::PutRow(table, key, value) => batch.put(cf(*table), key, value)?,
             Remedy::Recount => batch.delete(cf(Table::System), &[PREFIX, 0])?,
         }
-        self.backend.db.write(batch, &UNSYNCED).map(drop)
+        self.backend.db.write_replicated(batch, &UNSYNCED).map(drop)
     }
 
     /// If the record that the database has the optimized format is lost, writes it again.
