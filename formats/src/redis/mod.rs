@@ -27,7 +27,7 @@
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
 //! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows
 //! load   := file name          system "load": a load from this file is incomplete
-//! started := [32 x u8]         system "started": never load a file automatically; the fingerprint of the last dump
+//! started := bytes             system "started": never load a file automatically; the server's record of known files
 //! chunks := nothing            system "chunks": large strings of space 0 are split, unless a setting says otherwise
 //! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
 //!                              and the database that its stream has selected

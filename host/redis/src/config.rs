@@ -227,6 +227,9 @@ pub struct Config {
     pub is_protected: bool,
     /// Directory of the database.
     pub dir: PathBuf,
+    /// The configured `dir`, if the database is elsewhere. A new database loads the files of Redis there.
+    #[doc(hidden)]
+    pub overridden_dir: Option<PathBuf>,
     /// Name of the file that SAVE and BGSAVE write there: `dbfilename`.
     pub dump_file: String,
     /// Replication.
@@ -263,7 +266,7 @@ pub struct Config {
     pub set_log_level: Option<fn(LogLevel)>,
     /// The configured `appendonly`. Writes always go to the WAL regardless.
     pub appendonly: bool,
-    /// Save points as (seconds, changes). They trigger no snapshots.
+    /// Save points as (seconds, changes). They trigger no snapshots, but say when a dump is outdated.
     pub save: Vec<(i64, i64)>,
     /// `save` was set explicitly, in a file or an argument.
     pub has_save: bool,
@@ -333,6 +336,7 @@ impl Default for Config {
             tls: TlsConfig::default(),
             is_protected: true,
             dir: PathBuf::new(),
+            overridden_dir: None,
             dump_file: "dump.rdb".to_owned(),
             replicated: Replicated::default(),
             options_file: None,
@@ -387,18 +391,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// A warning for an operator who may rely on the periodic dumps of Redis.
-    pub(crate) fn save_warning(&self) -> Option<String> {
-        let dump = self.dir.join(&self.dump_file);
-        (!self.save.is_empty() && (self.has_save || dump.exists())).then(|| {
-            format!(
-                "the setting save has no effect, so copies of {} are no backup: set nokv-backup (on a cluster, run nokv \
-                 cluster backup), or send BGSAVE before each copy; save \"\" ends this warning",
-                dump.display()
-            )
-        })
-    }
-
     /// The value of a setting, as `CONFIG GET` shows it.
     #[doc(hidden)]
     pub fn text_of(&self, name: &str) -> String {

@@ -58,8 +58,6 @@ pub struct Plan {
     pub storage: PathBuf,
     /// Whether the server would start empty in its `dir`, whatever other files that holds.
     pub has_no_data_source: bool,
-    /// A `dir` with data of Redis, which a new database elsewhere does not load.
-    unread_dir: Option<PathBuf>,
     is_gateway: bool,
     settings: Settings,
 }
@@ -83,26 +81,24 @@ impl Plan {
         };
         let named_dir = std::mem::replace(&mut config.dir, std::path::absolute(&home).unwrap_or(home));
         let storage = if is_gateway { storage.to_owned() } else { locate(storage) };
-        let is_left_out = !is_gateway && !is_database(&storage) && has_unread_files(&named_dir, &config);
-        let unread_dir = is_left_out.then_some(named_dir);
+        let is_other = named_dir.is_dir() && named_dir.canonicalize().ok() != config.dir.canonicalize().ok();
+        if is_other && !is_gateway {
+            config.overridden_dir = Some(std::path::absolute(&named_dir).unwrap_or(named_dir));
+        }
 
         if is_in_dir && let Some(unused) = settings.unused_work_dir.take() {
             settings.overridden.extend(check_unused_work_dir(unused, &storage)?);
         }
         let has_no_data_source = is_in_dir && !has_data_source;
-        Ok(Self { config, storage, has_no_data_source, unread_dir, is_gateway, settings })
+        Ok(Self { config, storage, has_no_data_source, is_gateway, settings })
     }
 
     /// Divides the memory budget, listens, and checks the backup. This comes before the database is opened,
     /// so that a server that cannot start creates no database. `note` gets lines for the operator.
     pub fn bind(self, budget: Budget, note: &mut dyn FnMut(&str)) -> Result<Listening> {
-        let Self { config, storage, unread_dir, is_gateway, settings, .. } = self;
+        let Self { config, storage, is_gateway, settings, .. } = self;
         for overridden in &settings.overridden {
             tracing::warn!(target: LOG_TARGET, "{overridden}");
-        }
-        if let Some(dir) = unread_dir {
-            let next = "to load them, remove --workdir or work_dir";
-            tracing::warn!(target: LOG_TARGET, "the data files in {} are not read: {next}", dir.display());
         }
 
         let mut options = settings.options.unwrap_or_default();
@@ -150,13 +146,6 @@ impl Plan {
         }
         Ok(Listening { options, listener, storage, master, backup, backup_bytes: shares.backup_bytes() })
     }
-}
-
-/// Whether `dir` has a dump or append-only files, and is not the directory that `config` reads them from.
-fn has_unread_files(dir: &Path, config: &Config) -> bool {
-    let is_other = !dir.as_os_str().is_empty() && dir.canonicalize().ok() != config.dir.canonicalize().ok();
-    let names = [config.dump_file.clone(), config.text_of("appenddirname"), config.text_of("appendfilename")];
-    is_other && names.iter().any(|name| dir.join(name).exists())
 }
 
 /// `dir` has won over a `work_dir`. Refuses to start empty beside a database there. Otherwise returns what to
@@ -246,10 +235,10 @@ impl Server {
         Some(serve_source(WithBackup { source, backup }, addr, options))
     }
 
-    /// Names files of Redis that a new database does not load.
-    pub fn warning(&self, backend: &dyn Backend) -> Option<String> {
-        // A storage error also stops `run`, which reports it.
-        self.bound.warning(backend).ok()?
+    /// Fails if the server would start beside data of Redis that it does not read.
+    pub fn check_files(&self, backend: &dyn Backend) -> Result<()> {
+        let refusal = self.bound.check_files(backend).map_err(|error| error.to_string());
+        refusal.map_err(|what| Error::new(what.trim_start_matches("ERR "), "", ""))
     }
 
     /// Serves until `stop` fires or a client sends `SHUTDOWN`.

@@ -213,12 +213,12 @@ fn a_part_of_an_imported_dump_is_refused_until_an_import_finishes() {
 }
 
 #[test]
-fn health_warns_of_save_and_of_an_unusable_destination_until_it_works() {
+fn health_warns_of_an_unusable_destination_until_it_works() {
     let (temp, metrics) = (tempfile::tempdir().unwrap(), nokv_testkit::reserve_address());
     let (dir, obstacle) = (temp.path(), temp.path().join("bk"));
     std::fs::write(&obstacle, "not a directory").unwrap();
     let (_server, mut client) =
-        serve(dir, &format!("--workdir db --nokv-backup bk --save 60 1 --metrics-addr {metrics}"));
+        serve(dir, &format!("--workdir db --nokv-backup bk --metrics-addr {metrics}"));
     let page = |path: &str| {
         let (mut stream, mut page) = (std::net::TcpStream::connect(metrics).unwrap(), String::new());
         stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
@@ -226,7 +226,7 @@ fn health_warns_of_save_and_of_an_unusable_destination_until_it_works() {
     };
     assert_eq!(client.ask("SET a 1"), "+OK");
     let health = until(|| Some(page("/health")).filter(|page| page.contains("the backup is")));
-    assert!(health.contains(" 200 ") && health.contains("save has no effect"), "{health}");
+    assert!(health.contains(" 200 "), "{health}");
     std::fs::remove_file(obstacle).unwrap();
     until(|| (!page("/health").contains("the backup is")).then_some(()));
     assert!(page("/metrics").contains("\nnokv_backup_age_seconds "));

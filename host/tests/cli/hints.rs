@@ -173,26 +173,15 @@ fn commands_on_a_served_directory_suggest_redis_cli() {
     assert!(said.starts_with("nokv: the key holds a hash of the Redis server: key h in db: "), "{said}");
 }
 
-/// Whoever starts on the directory of a Redis server sees what is not read, whatever is logged.
 #[test]
-fn append_only_files_of_redis_are_reported() {
+fn a_start_beside_newer_append_only_files_names_both_ways_on() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let files = dir.path().join("old/appendonlydir");
-    fs::create_dir_all(&files).expect("a writable directory");
-    fs::write(files.join("appendonly.aof.1.incr.aof"), "").expect("a writable directory");
-    let mut server = Command::new(env!("CARGO_BIN_EXE_nokv"))
-        .args(["redis", "--dir", "old", "--addr", "127.0.0.1:0", "--loglevel", "nothing"])
-        .current_dir(dir.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary runs");
-    let mut greeting = String::new();
-    BufReader::new(server.stdout.take().expect("a pipe")).read_line(&mut greeting).expect("a line");
-    stop(&server, &greeting);
-    let said = text(&server.wait_with_output().expect("it runs").stderr);
-    assert!(said.starts_with("nokv: note: the append-only file of Redis is not read: "), "{said}");
-    assert!(said.contains("appendonlydir, and the database starts empty: run `redis-cli save`"), "{said}");
+    fs::create_dir(dir.path().join("old")).expect("a writable directory");
+    fs::write(dir.path().join("old/dump.rdb"), b"REDIS0004\xff").expect("a writable directory");
+    fs::write(dir.path().join("old/appendonly.aof"), "*1\r\n").expect("a writable directory");
+    let said =
+        refused(dir.path(), &["redis", "--dir", "old", "--addr", "127.0.0.1:0", "--loglevel", "nothing"]);
+    assert!(said.contains("--appendonly yes") && said.contains("move appendonly.aof away"), "{said}");
 }
 
 #[test]

@@ -234,7 +234,7 @@ fn a_new_server_loads_the_append_only_files_once_and_serves_nothing_of_damaged_o
     assert_eq!(Server::start(dir.path(), "redis --dir d --port 0").ask("INCR k"), ":3");
     assert_eq!(Server::start(dir.path(), START).ask("GET k"), "3");
     let log = fs::read_to_string(dir.path().join("log")).expect("a log");
-    assert!(log.lines().all(|line| !line.contains("dump.rdb") || line.contains("the setting save")), "{log}");
+    assert!(!log.contains("dump.rdb"), "{log}");
 
     // To restore the server's own dump, the operator deletes the database.
     assert_eq!(Server::start(dir.path(), START).ask("SAVE"), "+OK");
@@ -244,10 +244,24 @@ fn a_new_server_loads_the_append_only_files_once_and_serves_nothing_of_damaged_o
 }
 
 #[test]
-fn a_new_database_names_the_data_files_of_a_dir_that_workdir_overrides() {
+fn a_new_database_loads_the_dump_of_a_dir_that_workdir_overrides_and_stops_at_a_replaced_one() {
+    const START: &str = "redis --dir d --workdir db --port 0";
     let dir = with_files(&[("d/dump.rdb", DUMP)]);
-    assert_eq!(Server::start(dir.path(), "redis --dir d --workdir db --port 0").ask("DBSIZE"), ":0");
-    assert!(fs::read_to_string(dir.path().join("log")).expect("a log").contains("are not read"));
+    assert_eq!(Server::start(dir.path(), START).ask("INCR k"), ":2");
+    assert_eq!(Server::start(dir.path(), START).ask("GET k"), "2");
+
+    fs::write(dir.path().join("d/dump.rdb"), b"REDIS0004\x00\x01k\x017\xff").expect("a file");
+    let (has_served, said) = run(dir.path(), START);
+    assert!(!has_served && said.contains("dump.rdb has data that this database has not read"), "{said}");
+    assert!(run(dir.path(), "import --workdir db d/dump.rdb").0);
+    assert_eq!(Server::start(dir.path(), START).ask("GET k"), "7");
+}
+
+#[test]
+fn an_import_names_its_own_flag_for_an_unsupported_type() {
+    let dir = with_files(&[("a.aof", b"*2\r\n$9\r\nFT.CREATE\r\n$1\r\ni\r\n")]);
+    let (is_done, said) = run(dir.path(), "import --workdir db a.aof");
+    assert!(!is_done && said.contains("--skip-unsupported") && !said.contains("nokv-skip"), "{said}");
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub enum Next {
     End,
     /// The file ends within a command.
     Cut,
+    /// There is no command at this offset.
+    Damaged(u64),
 }
 
 pub struct Commands<'i> {
@@ -41,7 +43,7 @@ impl<'i> Commands<'i> {
     /// Appends the next command to `out`, if it is whole.
     ///
     /// # Errors
-    /// The input is unreadable, or is no command.
+    /// The input is unreadable.
     pub fn next_into(&mut self, out: &mut Vec<u8>) -> Outcome<Next> {
         let start = out.len();
         let next = self.command(out);
@@ -65,14 +67,20 @@ impl<'i> Commands<'i> {
         }
 
         let at = self.offset;
-        let Some(count) = self.number(b'*', out)? else { return Ok(Next::Cut) };
+        let count = match self.number(b'*', out)? {
+            Ok(count) => count,
+            Err(end) => return Ok(end),
+        };
         if count == 0 {
-            return Err(damaged(at));
+            return Ok(Next::Damaged(at));
         }
 
         for _ in 0..count {
             let at = self.offset;
-            let Some(len) = self.number(b'$', out)? else { return Ok(Next::Cut) };
+            let len = match self.number(b'$', out)? {
+                Ok(len) => len,
+                Err(end) => return Ok(end),
+            };
             if len > STRING_BYTES_MAX as u64 {
                 return Err(Trouble::File { offset: at, what: "a string is longer than 512 MiB".into() });
             }
@@ -83,14 +91,14 @@ impl<'i> Commands<'i> {
                 return Ok(Next::Cut);
             }
             if !out.ends_with(b"\r\n") {
-                return Err(damaged(at));
+                return Ok(Next::Damaged(at));
             }
         }
         Ok(Next::Command)
     }
 
-    /// Copies a line of `mark` and a number. `None` if the input ends within it.
-    fn number(&mut self, mark: u8, out: &mut Vec<u8>) -> Outcome<Option<u64>> {
+    /// Copies a line of `mark` and a number. Otherwise returns what is there instead.
+    fn number(&mut self, mark: u8, out: &mut Vec<u8>) -> Outcome<Result<u64, Next>> {
         let at = self.offset;
         let start = out.len();
         let read = (&mut *self.input)
@@ -99,19 +107,29 @@ impl<'i> Commands<'i> {
             .map_err(|error| unreadable(at, &error))?;
         self.offset += read as u64;
 
-        let Some((first, rest)) = out[start..].split_first() else { return Ok(None) };
+        let Some((first, rest)) = out[start..].split_first() else { return Ok(Err(Next::Cut)) };
         let (digits, end) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
         let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-        match (end, number) {
-            _ if *first != mark || read as u64 == LINE_BYTES_MAX => Err(damaged(at)),
-            (b"\r\n", Some(number)) => Ok(Some(number)),
-            (b"" | b"\r", _) => Ok(None),
-            _ => Err(damaged(at)),
-        }
+        Ok(match (end, number) {
+            _ if *first != mark || read as u64 == LINE_BYTES_MAX => Err(Next::Damaged(at)),
+            (b"\r\n", Some(number)) => Ok(number),
+            (b"" | b"\r", _) => Err(Next::Cut),
+            _ => Err(Next::Damaged(at)),
+        })
+    }
+
+    /// Skips the rest of the input, but at most `bytes_max`.
+    ///
+    /// # Errors
+    /// The input is unreadable.
+    pub fn skip(&mut self, bytes_max: u64) -> Outcome<()> {
+        let skipped = std::io::copy(&mut (&mut *self.input).take(bytes_max), &mut std::io::sink());
+        self.offset += skipped.map_err(|error| unreadable(self.offset, &error))?;
+        Ok(())
     }
 }
 
-fn damaged(offset: u64) -> Trouble {
+pub(super) fn damaged(offset: u64) -> Trouble {
     let what = "this is no command: the file is damaged, and redis-check-aof --fix can cut it here";
     Trouble::File { offset, what: what.into() }
 }

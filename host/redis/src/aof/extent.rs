@@ -3,7 +3,7 @@
 //! A load has no readers, and starts again after a crash. So its transactions need not be atomic, only
 //! complete. Knowing their end in advance, it applies one of any size in bounded memory.
 
-use super::commands::{Commands, Next};
+use super::commands::{Commands, Next, damaged};
 use super::logged::Filter;
 use crate::fail::Answer;
 use crate::rdb::file::Outcome;
@@ -34,16 +34,20 @@ pub(super) struct Extent {
     pub(super) file_bytes: u64,
     /// What the file ends within, if it is truncated.
     pub(super) cut: Option<&'static str>,
+    /// The cut is at damage that the settings allow.
+    pub(super) is_damaged: bool,
 }
 
 impl Extent {
-    /// Reads `commands` to their end, unless `may_go_on` fails.
+    /// Reads `commands` to their end, unless `may_go_on` fails. A damaged end must be shorter than
+    /// `damage_bytes_max`.
     ///
     /// # Errors
     /// The file is unreadable or damaged, or has a command that `filter` refuses.
     pub(super) fn find(
         mut commands: Commands<'_>,
         filter: &mut Filter,
+        damage_bytes_max: u64,
         may_go_on: &dyn Fn() -> Answer<()>,
     ) -> Outcome<Self> {
         let mut command = Vec::new();
@@ -54,6 +58,12 @@ impl Extent {
             command.clear();
             let offset = commands.offset();
             let next = commands.next_into(&mut command)?;
+            if let Next::Damaged(at) = next {
+                commands.skip(damage_bytes_max)?;
+                if commands.offset() - offset >= damage_bytes_max {
+                    return Err(damaged(at));
+                }
+            }
             if next != Next::Command {
                 break next;
             }
@@ -72,11 +82,14 @@ impl Extent {
             }
         };
 
-        let cut = if is_in_transaction {
+        let is_damaged = matches!(last, Next::Damaged(_));
+        let cut = if is_damaged {
+            Some("damaged data")
+        } else if is_in_transaction {
             Some("a transaction")
         } else {
             (last == Next::Cut).then_some("a command")
         };
-        Ok(Self { end, file_bytes: commands.offset(), cut })
+        Ok(Self { end, file_bytes: commands.offset(), cut, is_damaged })
     }
 }

@@ -9,6 +9,7 @@ use nokv_redis_data::envelope;
 use crate::commands::{Flags, Table};
 use crate::rdb::file::{Outcome, Trouble};
 use crate::replication::apply::LIMITS;
+use crate::replication::resharding::{Dropped, translate};
 use crate::resp::request::Parser;
 
 /// The logged commands without [`Flags::WRITE`].
@@ -18,6 +19,7 @@ const OTHERS: &[&str] = &[
     "exec",
     "multi",
     "pfcount",
+    "ping",
     "publish",
     "script|flush",
     "script|load",
@@ -52,7 +54,10 @@ impl Filter {
 
         // A third argument shows that this is no envelope.
         let start: Vec<&[u8]> = self.parser.args(command).take(3).collect();
-        let args = envelope::open(&start).unwrap_or(start);
+        let args = translate(envelope::open(&start).unwrap_or(start));
+        if args.is_empty() || Dropped::by(&args).is_some() {
+            return Ok(());
+        }
         // An unknown command cannot run. The replay reports it, or skips it as that of an unsupported type.
         let Some(entry) = self.table.named(&args) else { return Ok(()) };
 

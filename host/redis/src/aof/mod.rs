@@ -7,6 +7,7 @@
 //!
 //! 1. Nothing expires during the load, because a later command may extend a key's life.
 //! 2. The last file may end within a command or a transaction, after a crash. That end is left out.
+//!    So is a damaged end, within `aof-load-corrupt-tail-max-size`.
 //! 3. Any other damage, or a command that cannot be applied, fails the load.
 //!
 //! Unlike a master, a file is not trusted: it runs only the commands of `logged`, within [`Limits`].
@@ -44,17 +45,17 @@ pub(crate) fn is_enabled(config: &Config) -> bool {
 ///
 /// # Errors
 /// It is unknown whether there is one, or the directory has files and no manifest.
-pub(crate) fn wanted(config: &Config) -> Answer<Option<String>> {
+pub(crate) fn wanted(dir: &Path, config: &Config) -> Answer<Option<String>> {
     let folder = config.text_of("appenddirname");
     let file = config.text_of("appendfilename");
     for name in [format!("{folder}/{file}.{MANIFEST_EXTENSION}"), file.clone()] {
-        let path = config.dir.join(&name);
+        let path = dir.join(&name);
         if path.try_exists().map_err(|error| unreadable(&path, &error))? {
             return Ok(Some(format!("{NAME_PREFIX}{name}")));
         }
     }
 
-    let folder = config.dir.join(folder);
+    let folder = dir.join(folder);
     let mut entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
     if entries.any(|entry| entry.file_name().to_string_lossy().starts_with(&file)) {
         let next = "restore the manifest, or move the directory away";
@@ -115,7 +116,7 @@ fn only_manifest_in(dir: &Path) -> Answer<PathBuf> {
     }
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> Fail {
+pub(crate) fn unreadable(path: &Path, error: &std::io::Error) -> Fail {
     Fail::text(format!("ERR {} cannot be read: {error}", path.display()))
 }
 

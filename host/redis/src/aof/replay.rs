@@ -72,6 +72,8 @@ pub struct Replay<'p> {
     replayed: Replayed,
     /// Whether a file that ends in an incomplete command may still be loaded (`aof-load-truncated`).
     allows_cut: bool,
+    /// The last file may end in less damaged data than this.
+    damage_bytes_max: u64,
     /// The bytes of the files before the current one.
     bytes_before: u64,
     logged: Instant,
@@ -103,6 +105,7 @@ impl<'p> Replay<'p> {
             progress,
             replayed: Replayed::default(),
             allows_cut: config.is_on("aof-load-truncated"),
+            damage_bytes_max: damage_bytes_max(config),
             bytes_before: 0,
             logged: Instant::now(),
         })
@@ -142,7 +145,7 @@ impl<'p> Replay<'p> {
     pub fn file(&mut self, open: &dyn Fn() -> Answer<Box<dyn BufRead>>, is_last: bool) -> Outcome<()> {
         let (has_dump, extent) = self.check(open()?)?;
         if let Some(within) = extent.cut {
-            if !is_last || !self.allows_cut {
+            if !is_last || !(self.allows_cut || extent.is_damaged) {
                 let why = if is_last { "aof-load-truncated is no" } else { "another file follows" };
                 let what = format!("the file ends within {within}, and {why}");
                 return Err(Trouble::File { offset: extent.end, what: what.into() });
@@ -177,7 +180,8 @@ impl<'p> Replay<'p> {
         }
         let offset = u64::MAX - input.limit();
         let filter = &mut Filter::new(self.server.state.table);
-        let extent = Extent::find(Commands::new(&mut input, offset), filter, &|| check_stop(self.progress))?;
+        let commands = Commands::new(&mut input, offset);
+        let extent = Extent::find(commands, filter, self.damage_bytes_max, &|| check_stop(self.progress))?;
         Ok((has_dump, extent))
     }
 
@@ -208,7 +212,7 @@ impl<'p> Replay<'p> {
                 let start = run.bytes.len();
                 let offset = commands.offset();
                 if commands.next_into(&mut run.bytes)? != Next::Command {
-                    let what = "the file became shorter while it was read".into();
+                    let what = "the file has changed while it was read".into();
                     return Err(Trouble::File { offset, what });
                 }
                 // The file may have changed since it was checked.
@@ -249,6 +253,13 @@ impl<'p> Replay<'p> {
     pub fn finish(self) -> (Keyspace, Replayed) {
         (self.server.keys, self.replayed)
     }
+}
+
+/// `aof-load-corrupt-tail-max-size`, or its two predecessors.
+fn damage_bytes_max(config: &Config) -> u64 {
+    let bytes = |name| config.text_of(name).parse().unwrap_or(0);
+    let broken = if config.is_on("aof-load-broken") { bytes("aof-load-broken-max-size") } else { 0 };
+    bytes("aof-load-corrupt-tail-max-size").max(broken)
 }
 
 fn check_stop(progress: &Progress) -> Answer<()> {

@@ -271,3 +271,42 @@ fn the_manifest_is_found_before_a_single_file() {
     let manifest = dir.path().join(wanted(&config).expect("an answer").expect("a name"));
     assert_eq!(files_of(&manifest).expect("files"), [dir.path().join("appendonly.aof")]);
 }
+
+#[test]
+fn the_file_of_a_resharded_node_loads() {
+    // The slots of `a`, `b` and `c` are 15495, 3300 and 7365.
+    let mut file =
+        encoded(&["MSET a 1 b 2 c 3", "CLUSTER SYNCSLOTS ESTABLISH NAME x", "SELECT 1", "SET c 4"]);
+    let payload = b"\x00\xc0\x0a\x09\x00\xbe\x6d\x06\x89\x5a\x28\x00\x0a";
+    push_command(&mut file, &[&b"RESTORE-ASKING"[..], b"moved", b"0", payload].map(Vec::from));
+    for key in 0..600 {
+        file.extend(encoded(&[&format!("SADD {{b}}{key} member")]));
+    }
+    file.extend(encoded(&["TRIMSLOTS RANGES 2 1 1 3300 3301", "CLUSTER FLUSHSLOT 7365 ASYNC", "SET b 5"]));
+    let (mut bench, _) = replay(&[&file], &Config::default()).expect("a load");
+    assert_eq!(bench.run("MGET a b c"), "[1 nil nil]");
+    bench.run("SELECT 1");
+    assert_eq!([bench.run("MGET moved b c"), bench.run("DBSIZE")], ["[10 5 nil]", ":2"]);
+
+    for wrong in ["TRIMSLOTS RANGES 1 5 4", "TRIMSLOTS RANGES 2 1 2", "CLUSTER FLUSHSLOT 16384"] {
+        let error = replay(&[&encoded(&[wrong])], &Config::default()).err().expect("a refusal");
+        assert!(error.contains("invalid slot ranges"), "{wrong}: {error}");
+    }
+}
+
+#[test]
+fn a_damaged_end_is_left_out_only_within_the_setting() {
+    let file = [encoded(&["SET a 1", "MULTI", "SET b 2"]), vec![0; 600]].concat();
+    for (settings, loads) in [
+        ("", false),
+        ("aof-load-corrupt-tail-max-size 600", false),
+        ("aof-load-corrupt-tail-max-size 1kb\naof-load-truncated no", true),
+        ("aof-load-broken yes", true),
+    ] {
+        let mut config = Config::default();
+        crate::conf_file::read(settings, &mut config).expect("settings");
+        let found = replay(&[&file], &config).ok().map(|(mut bench, _)| bench.run("MGET a b"));
+        assert_eq!(found.as_deref(), loads.then_some("[1 nil]"), "{settings}");
+        assert!(replay(&[&file, b""], &config).is_err(), "only the last file may be damaged");
+    }
+}

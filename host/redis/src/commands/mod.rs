@@ -35,7 +35,7 @@ mod call;
 mod command;
 pub(crate) mod sentinel;
 mod table;
-mod topology;
+pub(crate) mod topology;
 
 pub use call::Call;
 pub use command::{Command, HELP, Handler, help, unknown_subcommand};

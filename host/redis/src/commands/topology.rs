@@ -23,7 +23,7 @@ use crate::resp::reply::Reply;
 use crate::server::clients::client::Client;
 use crate::server::remote::Peer;
 
-const SLOTS: u16 = 16_384;
+pub(crate) const SLOTS: u16 = 16_384;
 /// First and last slot of each shard.
 const SHARDS: [(u16, u16); 2] = [(0, SLOTS / 2 - 1), (SLOTS / 2, SLOTS - 1)];
 static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
@@ -44,7 +44,7 @@ struct Shard {
 }
 
 /// The slot of a key: that of its first `{tag}`, if that is not empty.
-fn slot_of(key: &[u8]) -> u16 {
+pub(crate) fn slot_of(key: &[u8]) -> u16 {
     let rest = key.iter().position(|byte| *byte == b'{').map(|open| &key[open + 1..]);
     let tag = rest.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
     CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)) % SLOTS

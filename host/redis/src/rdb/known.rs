@@ -1,26 +1,41 @@
-//! Remembers the dump that the database last read or wrote, so that a start can name any other.
+//! Remembers the files of Redis that a database has read or written, so that a start can tell any other.
 //!
 //! ```text
-//! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)      the value of the system row `started`
+//! started     := form u8 = 1, flags u8, { origin u8, fingerprint }     the value of that system row
+//!                up to release 0.8.0: [ fingerprint ] of the last dump
+//! flags       1: the database has followed a master; 2: its dump lacks later writes
+//! origin      0: read; 1: written
+//! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)
 //! ```
-//! A dump starts with its time and ends with its checksum. A load stores the fingerprint in its last batch,
-//! and a save after its rename. A crash between those two steps causes only a needless warning.
+//! A dump starts with its time and ends with its checksum, and an append-only file only grows.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nokv_core::formats::redis::SYSTEM_STARTED;
 use sha2::{Digest, Sha256};
 
+use super::start::{committed, is_own_dump};
+use crate::aof;
 use crate::fail::{Answer, Fail};
-use crate::server::exec::Server;
-use crate::store::backend::Table;
+use crate::store::backend::{Backend, Table};
+use crate::store::txn::Txn;
 
 const END_BYTES: u64 = 4096;
+const FORM: u8 = 1;
+const HAS_FOLLOWED: u8 = 1;
+const IS_DUMP_BEHIND: u8 = 2;
+const FILES_MAX: usize = 1024;
 
-pub(super) fn fingerprint(path: &Path) -> Answer<Vec<u8>> {
-    let read = || -> io::Result<Vec<u8>> {
+/// Orders the updates of the connection thread, a save and a load.
+static UPDATING: Mutex<()> = Mutex::new(());
+
+pub(crate) type Fingerprint = [u8; 32];
+
+pub(crate) fn fingerprint(path: &Path) -> Answer<Fingerprint> {
+    let read = || -> io::Result<Fingerprint> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
         let mut bytes = length.to_be_bytes().to_vec();
@@ -28,96 +43,180 @@ pub(super) fn fingerprint(path: &Path) -> Answer<Vec<u8>> {
             file.seek(SeekFrom::Start(offset))?;
             (&mut file).take(END_BYTES).read_to_end(&mut bytes)?;
         }
-        Ok(Sha256::digest(bytes).to_vec())
+        Ok(Sha256::digest(bytes).into())
     };
-    read().map_err(|error| Fail::text(format!("ERR {} cannot be read: {error}", path.display())))
+    read().map_err(|error| aof::unreadable(path, &error))
 }
 
-impl Server {
-    /// Stores the fingerprint of a dump; an empty one only marks the database as used. A failure is logged: a
-    /// server with a full disk must still start and save.
-    pub(super) fn record_dump(&mut self, fingerprint: Vec<u8>) {
-        self.begin();
-        self.keys.txn().set(Table::System, SYSTEM_STARTED, fingerprint);
-        if let Err(fail) = self.commit_deletions() {
-            tracing::warn!(error = %fail.line(), "cannot record which dump belongs to the database");
-        }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The database has loaded the file, or a newer one beside it.
+    Read = 0,
+    Written = 1,
+}
+
+/// The decoded row.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Known {
+    /// Oldest first.
+    files: Vec<(Origin, Fingerprint)>,
+    /// A master's data has replaced the database's, so that master's files are superseded.
+    pub has_followed: bool,
+    /// There were writes after the last dump that was read or written.
+    pub is_dump_behind: bool,
+    /// The row is of a release that did not record append-only files.
+    pub is_incomplete: bool,
+}
+
+impl Known {
+    pub(crate) fn of(backend: &dyn Backend) -> Answer<Self> {
+        let row = backend.get(Table::System, SYSTEM_STARTED)?;
+        row.map_or_else(|| Ok(Self::default()), |row| Self::decode(&row.value))
     }
 
-    /// For a start that loads nothing: returns a warning if `dir` has an unknown dump, and keeps later starts
-    /// from loading it.
-    pub(crate) fn ignore_dump(&mut self) -> Answer<Option<String>> {
-        let path = self.state.config.dir.join(&self.state.config.dump_file);
-        if self.state.config.dir.as_os_str().is_empty() || !path.is_file() {
-            return Ok(None);
+    fn decode(bytes: &[u8]) -> Answer<Self> {
+        const DAMAGED: Fail = Fail::of("ERR storage: the record of loaded files is damaged");
+        if let (last @ ([] | [_]), []) = bytes.as_chunks::<32>() {
+            let files = last.iter().map(|file| (Origin::Written, *file)).collect();
+            return Ok(Self { files, has_followed: true, is_dump_behind: true, is_incomplete: true });
         }
 
-        let shown = path.display();
-        if self.keys.is_shared() {
-            return Ok(Some(format!("{shown} is not loaded: a cluster takes a dump only by nokv import")));
-        }
-
-        let row = self.keys.txn().backend().get(Table::System, SYSTEM_STARTED)?;
-        let known = row.map(|row| row.value.into_vec());
-        if known.is_none() {
-            self.record_dump(Vec::new());
-        }
-
-        let why = match fingerprint(&path) {
-            Ok(found) if known.as_ref() == Some(&found) => return Ok(None),
-            Ok(_) => "this database has no record of reading or writing it".to_owned(),
-            Err(fail) => fail.line().into_owned(),
+        let [FORM, flags, rest @ ..] = bytes else { return Err(DAMAGED) };
+        let (entries, []) = rest.as_chunks::<33>() else { return Err(DAMAGED) };
+        let file = |[origin, file @ ..]: &[u8; 33]| match origin {
+            0 => Ok((Origin::Read, *file)),
+            1 => Ok((Origin::Written, *file)),
+            _ => Err(DAMAGED),
         };
-        let next = "it may be older than the database: move it away, and start in a directory that has only the \
-                    dump to see its keys, because nokv import would replace those of the same names";
-        Ok(Some(format!(
-            "{shown} is not loaded ({why}): only a new database loads a dump, and the next save replaces it; {next}"
-        )))
+        Ok(Self {
+            files: entries.iter().map(file).collect::<Answer<_>>()?,
+            has_followed: flags & HAS_FOLLOWED != 0,
+            is_dump_behind: flags & IS_DUMP_BEHIND != 0,
+            is_incomplete: false,
+        })
     }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let flags =
+            u8::from(self.has_followed) * HAS_FOLLOWED + u8::from(self.is_dump_behind) * IS_DUMP_BEHIND;
+        let mut bytes = vec![FORM, flags];
+        for (origin, file) in &self.files {
+            bytes.push(*origin as u8);
+            bytes.extend(file);
+        }
+        bytes
+    }
+
+    /// Changes the row in a commit of its own, which is not synced.
+    pub(crate) fn update(backend: &Arc<dyn Backend>, change: impl FnOnce(&mut Self)) -> Answer<()> {
+        let _updating = UPDATING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = Self::of(&**backend)?;
+        change(&mut known);
+        let mut txn = Txn::new(backend.clone());
+        // It may use the reserve of a full disk.
+        txn.note_command(false);
+        txn.set(Table::System, SYSTEM_STARTED, known.encode());
+        committed(txn.commit())
+    }
+
+    pub(crate) fn has(&self, file: &Fingerprint) -> bool {
+        self.files.iter().any(|(_, known)| known == file)
+    }
+
+    /// Returns whether the database has written the dump at `path`, whose fingerprint is `file`.
+    pub(crate) fn has_written(&self, path: &Path, file: &Fingerprint) -> bool {
+        // Earlier releases recorded a loaded dump as they did their own.
+        self.files.contains(&(Origin::Written, *file)) && is_own_dump(path)
+    }
+
+    pub(crate) fn add(&mut self, origin: Origin, files: &[Fingerprint]) {
+        for file in files {
+            self.forget(file);
+            if self.files.len() >= FILES_MAX {
+                // Dumps that a job has moved away pile up. Files that were read may lie there for good.
+                let oldest = self.files.iter().position(|(origin, _)| *origin == Origin::Written);
+                self.files.remove(oldest.unwrap_or(0));
+            }
+            self.files.push((origin, *file));
+        }
+    }
+
+    pub(crate) fn forget(&mut self, file: &Fingerprint) {
+        self.files.retain(|(_, known)| known != file);
+    }
+}
+
+/// Returns those of `paths` that are regular files and not empty.
+pub(super) fn with_data(paths: impl IntoIterator<Item = PathBuf>) -> Answer<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for path in paths {
+        match std::fs::metadata(&path) {
+            Ok(about) if about.is_file() && about.len() > 0 => found.push(path),
+            Err(error) if !is_absent(&error) => return Err(aof::unreadable(&path, &error)),
+            _ => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the files in `dir` that are not empty. `dir` may be missing.
+pub(super) fn files_in(dir: &Path) -> Answer<Vec<PathBuf>> {
+    let listed = std::fs::read_dir(dir)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>());
+    match listed {
+        Ok(paths) => with_data(paths),
+        Err(error) if is_absent(&error) => Ok(Vec::new()),
+        Err(error) => Err(aof::unreadable(dir, &error)),
+    }
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Records that `input` was imported, so that a server starts beside it. It is a file, a manifest or a
+/// directory of append-only files.
+///
+/// # Errors
+/// A file is unreadable, or a storage error.
+pub fn note_imported(backend: &Arc<dyn Backend>, input: &Path) -> Answer<()> {
+    let mut paths = with_data([input.to_owned()])?;
+    if input.is_dir() {
+        paths = files_in(input)?;
+    } else if aof::is_manifest_or_directory(input) {
+        paths.extend(aof::files_of(input)?);
+    }
+    let files = paths.iter().map(|path| fingerprint(path)).collect::<Answer<Vec<_>>>()?;
+    Known::update(backend, |known| {
+        known.add(Origin::Read, &files);
+        known.is_dump_behind = true;
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::rdb::load::Expired;
-    use crate::rdb::start::{Progress, fill, wanted};
-    use crate::testing::Bench;
+    use super::*;
 
-    const DUMP: &[u8] = b"REDIS0004\x00\x01k\x01v\xff";
+    #[test]
+    fn rows_of_every_release_are_read() {
+        assert!(Known::decode(b"").is_ok_and(|known| known.is_incomplete && known.files.is_empty()));
+        assert!(Known::decode(&[1; 32]).is_ok_and(|known| known.is_incomplete && known.has(&[1; 32])));
 
-    fn beside_dump() -> (tempfile::TempDir, Bench) {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut bench = Bench::new();
-        std::fs::write(dir.path().join("dump.rdb"), DUMP).expect("a file");
-        bench.server.state.config.dir = dir.path().to_owned();
-        (dir, bench)
+        let mut known = Known { is_dump_behind: true, ..Known::default() };
+        known.add(Origin::Written, &[[7; 32]]);
+        let golden = [&[1, 2, 1][..], &[7; 32]].concat();
+        assert_eq!(known.encode(), golden);
+        assert_eq!(Known::decode(&golden).ok(), Some(known));
+        assert!(Known::decode(&golden[..34]).is_err());
     }
 
     #[test]
-    fn start_names_any_dump_but_the_one_last_read_or_written() {
-        let (dir, mut bench) = beside_dump();
-        let backend = bench.server.keys.txn().backend().clone();
-        let file = (dir.path(), "dump.rdb");
-        let filled = fill(backend, file, 1000, Expired::LeftOut, &Progress::default(), |_, _| {});
-        bench.server.keys = filled.expect("a load").0;
-        assert_eq!(bench.server.ignore_dump().expect("a store"), None);
-        bench.run("BGSAVE");
-        while bench.server.state.saver.is_busy() {
-            bench.server.look_at_saver();
-            std::thread::yield_now();
-        }
-        assert_eq!(bench.server.ignore_dump().expect("a store"), None);
-        std::fs::write(dir.path().join("dump.rdb"), DUMP).expect("a file");
-        let warning = bench.server.ignore_dump().expect("a store").expect("a warning");
-        assert!(warning.contains("dump.rdb is not loaded"), "{warning}");
-    }
-
-    #[test]
-    fn ignored_dump_is_not_loaded_after_flushall() {
-        let (dir, mut bench) = beside_dump();
-        assert_eq!(bench.run("SET own 1"), "+OK");
-        assert!(bench.server.ignore_dump().expect("a store").is_some());
-        assert_eq!(bench.run("FLUSHALL"), "+OK");
-        let backend = bench.server.keys.txn().backend().clone();
-        assert_eq!(wanted(&*backend, dir.path(), "dump.rdb").expect("a store"), None);
+    fn many_dumps_do_not_displace_a_file_that_was_read() {
+        let mut known = Known::default();
+        known.add(Origin::Read, &[[0; 32]]);
+        let dumps = Vec::from_iter((0..2000_u32).map(|n| Sha256::digest(n.to_le_bytes()).into()));
+        known.add(Origin::Written, &dumps);
+        assert_eq!(known.files.len(), FILES_MAX);
+        assert!(known.has(&[0; 32]) && known.has(&dumps[1999]));
     }
 }

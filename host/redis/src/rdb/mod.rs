@@ -5,12 +5,14 @@ pub(crate) mod admitted;
 pub mod dump;
 pub mod file;
 pub mod functions;
-mod known;
+mod install;
+pub mod known;
 pub mod load;
+mod outdated;
 mod rules;
 pub mod save;
 pub mod start;
-pub mod unread;
+pub(crate) mod unread;
 
 pub use nokv_redis_data::rdb::{Element, TYPE_OF_STREAMS, Target, Writer, payload, write_stream};
 

@@ -1,13 +1,10 @@
 //! `SAVE` and `BGSAVE`: a background thread writes `dump.rdb` from a snapshot, without blocking other
 //! clients.
 //!
-//! ```text
-//! a. `dump.rdb.tmp` written and synced     crash: the next save overwrites it
-//! b. renamed to `dump.rdb`                 crash: the old file or the new one, each complete
-//! c. the directory synced
-//! d. its fingerprint stored                crash before: the next start warns of an unknown dump
-//! ```
-//! Durability comes from the database itself, which is synced before a. The file is only an export.
+//! The dump is written and synced as `dump.rdb.tmp`, which the next save overwrites after a crash. Then
+//! `install` gives it its name.
+//!
+//! Durability comes from the database itself, which is synced first. The file is only an export.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -24,8 +21,8 @@ use nokv_db::internal::BulkFile;
 
 use super::admitted::Admitted;
 use super::dump::{Source, Written, not_written, write};
-use super::known::fingerprint;
-use super::start::note_started;
+use super::install::install;
+use super::outdated::Watched;
 use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
@@ -41,8 +38,8 @@ const RUNNING: Fail = Fail::of("ERR Background save already in progress");
 /// A save in progress.
 struct Running {
     thread: JoinHandle<()>,
-    /// The statistics and the fingerprint of the file.
-    result: Receiver<Answer<(Written, Vec<u8>)>>,
+    /// The statistics and the finished file.
+    result: Receiver<Answer<(Written, Watched)>>,
     stop: Arc<AtomicBool>,
     since: Instant,
     /// The seq of the last write in the snapshot.
@@ -59,8 +56,8 @@ pub struct Saver {
     waiting: Vec<u64>,
     /// A save is scheduled.
     is_wanted: bool,
-    /// The fingerprint of the last dump, until it is stored.
-    unrecorded: Option<Vec<u8>>,
+    /// The dump that is to be renamed once it is outdated.
+    pub(super) watched: Option<Watched>,
     /// The error of the last save, if it failed.
     pub failure: Option<String>,
     /// When the last successful save ended, in Unix seconds; 0 if none.
@@ -105,16 +102,8 @@ impl Saver {
     }
 }
 
-/// Writes `source` to `path` atomically.
-///
-/// # Errors
-/// A storage or I/O error, or `stop` was set.
-pub fn write_file(source: &Source, path: &Path, stop: &AtomicBool) -> Answer<Written> {
-    write_via(source, path, ".tmp", stop)
-}
-
-/// Writes a dump like [`write_file`], through a temporary file that is named `path` plus `suffix`.
-fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> Answer<Written> {
+/// Writes `source` to `path` atomically, through a temporary file that is named `path` plus `suffix`.
+fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> Answer<(Written, Watched)> {
     let failed = |error: std::io::Error| not_written(&error);
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
@@ -127,15 +116,13 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
         let written = write(source, &mut out, stop)?;
         // ORDER: sync the contents before the rename.
         out.get_ref().out.file.sync_all().map_err(failed)?;
-        std::fs::rename(&temporary, path).map_err(failed)?;
-        Ok(written)
+        let file = install(&source.backend, &temporary, path)?;
+        Ok((written, Watched::just_written(path.to_owned(), file, source.backend.is_shared())))
     });
     if written.is_err() {
         // If removal fails, the next save overwrites the file.
         let _ = std::fs::remove_file(&temporary);
-        return written;
     }
-    sync_dir(path.parent()).map_err(failed)?;
     written
 }
 
@@ -175,9 +162,6 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
     // server.
     let suffix = if keys.is_shared() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
-    if !keys.is_shared() {
-        note_started(keys)?;
-    }
 
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let seq = backend.seq();
@@ -189,7 +173,6 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let run = move || {
         let written =
             backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &stop_flag));
-        let written = written.and_then(|written| fingerprint(&path).map(|known| (written, known)));
         // Release the snapshot and the backend before reporting completion.
         drop((source, backend));
         let _ = sender.send(written);
@@ -275,8 +258,7 @@ impl Server {
             saver.seconds = Some(seconds);
             saver.failure = result.as_ref().err().map(|fail| fail.line().into_owned());
             match &result {
-                Ok((written, known)) => {
-                    saver.unrecorded = (!self.keys.is_shared()).then(|| known.clone());
+                Ok((written, _)) => {
                     saver.at_unix = now_ms() / 1000;
                     saver.seq = seq;
                     saver.changes -= running.changes;
@@ -296,18 +278,13 @@ impl Server {
                     self.state.stop_waiting(&client, Some(reply));
                 }
             }
+            if let Ok((_, watched)) = result {
+                self.state.saver.watched = Some(watched);
+            }
         }
 
         // A dump of a half-loaded database must not replace the last good one.
         let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
-        if may_start
-            && self.state.saver.unrecorded.is_some()
-            && !self.are_writes_stopped()
-            && let Some(known) = self.state.saver.unrecorded.take()
-        {
-            self.record_dump(known);
-        }
-
         if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
             self.begin();
             let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());

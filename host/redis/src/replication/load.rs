@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nokv_core::formats::redis::{Followed, SPACES, SYSTEM_MASTER};
+use nokv_core::formats::redis::{Followed, SPACES, SYSTEM_MASTER, SYSTEM_STARTED};
 use nokv_redis_data::rdb::producers;
 
 use super::apply::place;
@@ -21,13 +21,15 @@ use super::receive::not_stored;
 use super::room::Growth;
 use super::temporary::Temporary;
 use crate::aof;
-use crate::config::LOADED;
+use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
 use crate::rdb::file::{Record, check_supported, check_with, rest_of};
+use crate::rdb::known::{Known, Origin};
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
 use crate::rdb::start::{check_file, fill_at, fill_from_aof, give_up, open};
+use crate::rdb::unread::Found;
 use crate::scripts::libraries::Libraries;
 use crate::server::connection::Shared;
 use crate::server::exec::{Server, now_ms};
@@ -159,12 +161,12 @@ fn check_rest(input: &mut dyn BufRead, skips: bool) -> Answer<()> {
 }
 
 /// Loads a dump or append-only files at startup, for a new database or after an interrupted load.
-pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
-    let (dir, is_replica, skips) = {
+pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String) {
+    let (is_replica, skips) = {
         let state = &mut shared.server.borrow_mut().state;
         // The loaded data has no known replication position, which rules out a partial resync.
         state.replication.is_anchored = false;
-        (state.config.dir.clone(), state.is_replica(), state.config.skips_unsupported())
+        (state.is_replica(), state.config.skips_unsupported())
     };
     let path = dir.join(&name);
     let is_copy = name == SYNC_FILE;
@@ -254,6 +256,7 @@ impl Server {
         self.begin();
         self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
         self.commit_deletions()?;
+        self.watch_dump()?;
         // ORDER: report an excess before eviction can start.
         self.state.report_with_size(self.keys.size());
         self.state.loading = None;
@@ -278,7 +281,7 @@ async fn fill_server(
     position: Option<(String, u64)>,
 ) -> Answer<Loaded> {
     let file = name.clone();
-    let config = aof::is_name(&name).then(|| shared.server.borrow().state.config.clone());
+    let config = Config { dir: dir.clone(), ..shared.server.borrow().state.config.clone() };
     let request_bytes = shared.server.borrow().state.request_bytes_max();
     let (progress, backend) = {
         let server = &mut *shared.server.borrow_mut();
@@ -286,13 +289,30 @@ async fn fill_server(
     };
 
     let work = move || -> Answer<_> {
-        if let Some(config) = config {
+        // The load also supersedes the files beside the one that it reads.
+        let mut known = None;
+        if name == SYNC_FILE {
+            Known::update(&backend, |known| {
+                known.has_followed = true;
+                known.is_dump_behind = true;
+            })?;
+        } else {
+            known.insert(Known::default()).add(Origin::Read, &Found::in_dir(&dir, &config)?.fingerprints()?);
+        }
+        let record_files = |keys: &mut Keyspace| {
+            if let Some(known) = &known {
+                keys.txn().set(Table::System, SYSTEM_STARTED, known.encode());
+            }
+        };
+
+        if aof::is_name(&name) {
             let limits = aof::Limits { request_bytes, ..aof::Limits::default() };
-            return fill_from_aof(backend, &config, limits, &name, now_ms(), &progress);
+            return fill_from_aof(backend, &config, limits, &name, now_ms(), &progress, record_files);
         }
         let place_in = |db| position.as_ref().and_then(|(id, offset)| place(id, *offset, db));
         // Only the dump itself says which database the stream has selected.
         let note = |keys: &mut Keyspace, loaded: &Loaded| {
+            record_files(keys);
             if let Some(place) = place_in(loaded.stream_db) {
                 keys.txn().set(Table::System, SYSTEM_MASTER, place);
             }

@@ -46,6 +46,7 @@ mod read_ahead;
 pub mod receive;
 pub mod replicas;
 pub(crate) mod report;
+pub mod resharding;
 pub(crate) mod retention;
 pub(crate) mod role;
 mod room;

@@ -32,6 +32,7 @@ use super::state::State;
 use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
+use crate::rdb::known::{Known, Origin};
 use crate::rdb::{start, unread};
 use crate::replication::stored_role::StoredRole;
 use crate::replication::temporary::remove_leftovers;
@@ -279,12 +280,12 @@ impl Bound {
         self.config.unix_socket.as_deref()
     }
 
-    /// Returns a startup warning if there are Redis data files that a new database will not load.
+    /// Checks the dumps and append-only files that the server would start beside. [`Bound::run`] does so too.
     ///
     /// # Errors
-    /// A storage error.
-    pub fn warning(&self, backend: &dyn Backend) -> Result<Option<String>, ServeError> {
-        Ok(unread::warning(backend, &self.config)?)
+    /// They have data that the server would not read, or a storage error.
+    pub fn check_files(&self, backend: &dyn Backend) -> Result<(), ServeError> {
+        Ok(unread::plan(backend, &self.config).map(drop)?)
     }
 
     /// Serves `backend` until `stop` fires or is dropped, or a client sends `SHUTDOWN`. Blocks the calling
@@ -330,7 +331,11 @@ impl Bound {
         } else {
             StoredRole::recall(&mut self.config, start::is_new(&*backend)?, self.directory.owns_role)?
         };
-        let to_load = start::wanted_by(&*backend, &self.config)?;
+        let unread::Start { dir: load_dir, load: to_load, unrecorded } =
+            unread::plan(&*backend, &self.config)?;
+        if !unrecorded.is_empty() {
+            Known::update(&backend, |known| known.add(Origin::Read, &unrecorded))?;
+        }
         let mut keys = open_keyspace(&backend, &mut self.config)?;
         if backend.wants_synced_writes() {
             if self.config.sync != SyncPolicy::Always && self.config.is_chosen("appendfsync") {
@@ -376,10 +381,8 @@ impl Bound {
 
         let clock = Clock::of(&*backend);
         let mut server = Server { keys, state, clock };
-        if to_load.is_none()
-            && let Some(warning) = server.ignore_dump()?
-        {
-            tracing::warn!("{warning}");
+        if to_load.is_none() {
+            server.watch_dump()?;
         }
 
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
@@ -388,7 +391,7 @@ impl Bound {
         let timeout = tokio::time::sleep(BEFORE_SERVING);
         remote::attach(&shared, connector, start_worker, bound.map(|at| at.ip()), timeout).await?;
         if let Some(name) = to_load {
-            tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
+            tokio::task::spawn_local(load::load_at_start(shared.clone(), load_dir, name));
         }
 
         let routed = shared.server.borrow().state.gateway();
@@ -584,6 +587,7 @@ impl Server {
         // Completing a save or a job needs its own transaction, so wait until no script is paused.
         if !self.is_busy() {
             self.look_at_saver();
+            self.look_at_dump(false);
             self.poll_erasure();
             self.look_at_jobs();
         }
@@ -614,6 +618,7 @@ impl Server {
         if self.state.is_gateway() || self.state.is_committing() {
             return;
         }
+        self.look_at_dump(true);
         if let Err(error) = self.store_position() {
             tracing::warn!(%error, "the replication position was not stored: the next start may need a full sync");
         }

@@ -178,7 +178,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         is_list: true,
         ..live(
             "save",
-            "Seconds and changes after which Redis writes a snapshot; changes nothing: every write is logged",
+            "Seconds and changes after which Redis writes a dump; NoKV logs every write, and renames an outdated dump",
             |c| {
                 c.save
                     .iter()

@@ -14,7 +14,7 @@ use nokv_db::{Db, Options};
 use nokv_redis::aof::{self, Replay};
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::rdb::dump;
-use nokv_redis::rdb::file::Outcome;
+use nokv_redis::rdb::file::{Outcome, SKIP_ADVICE};
 use nokv_redis::rdb::start::Progress;
 use nokv_redis::store::embedded::on_files;
 use nokv_redis::store::keyspace::Keyspace;
@@ -87,7 +87,12 @@ impl<B: Backend> Session<'_, B> {
             read(&mut replay)?;
             Ok(replay.finish())
         });
-        let (mut keys, replayed) = replayed.map_err(|trouble| failed(&trouble, &name, NOTHING_STORED))?;
+        let (mut keys, replayed) = replayed.map_err(|trouble| {
+            // The replay is that of a server, but an import has no settings.
+            let mut failure = failed(&trouble, &name, NOTHING_STORED);
+            failure.what = failure.what.replace(SKIP_ADVICE, "--skip-unsupported skips such keys").into();
+            failure
+        })?;
         if let Some(cut) = &replayed.cut {
             self.note(cut)?;
         }

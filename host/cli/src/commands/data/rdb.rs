@@ -13,10 +13,10 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nokv_redis::fail::Fail;
 use nokv_redis::rdb::file::{Record, Rest, Trouble, check_with, rest_of};
+use nokv_redis::rdb::known::note_imported;
 use nokv_redis::rdb::load::{Expired, Loaded, load};
-use nokv_redis::rdb::start::{is_new, note_started};
+use nokv_redis::rdb::start::is_new;
 use nokv_redis::rdb::{Target, dump};
-use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 
 use super::args;
@@ -117,7 +117,7 @@ impl<B: Backend> Session<'_, B> {
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
         let reopen = || input.open().map(|source| source.reader);
-        let result = store_keys(&store, Watched::new(source, &progress), reopen, &mut loaded);
+        let result = store_keys(&store, &args.file, Watched::new(source, &progress), reopen, &mut loaded);
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
@@ -226,9 +226,10 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Stores the keys and makes them durable. `reopen` gives another reader of the input.
+/// Stores the keys and makes them durable. `input` comes from `file`, and `reopen` gives another reader of it.
 fn store_keys(
     store: &impl Store,
+    file: &Path,
     mut input: impl Read,
     reopen: impl Fn() -> Result<Box<dyn BufRead>>,
     loaded: &mut Loaded,
@@ -250,15 +251,7 @@ fn store_keys(
 
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
 
-    // Mark the database as initialized, so that a server does not load its own RDB file.
-    let mut mark = || -> std::result::Result<(), Fail> {
-        note_started(&mut keys)?;
-        keys.commit().map(drop).map_err(|error| match error {
-            CommitError::Store(error) => Fail::from(error),
-            CommitError::Conflict => Fail::of("ERR another writer has changed the database"),
-        })
-    };
-    let marked = mark();
+    let marked = if result.is_ok() { note_imported(keys.txn().backend(), file) } else { Ok(()) };
 
     // If the close fails, the next server recounts the keys.
     let _ = keys.close(now);

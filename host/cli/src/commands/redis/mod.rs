@@ -21,8 +21,6 @@ pub(crate) mod client;
 mod process;
 pub(crate) mod settings;
 
-const LOG_TARGET: &str = "nokv::cli::redis";
-
 /// `nokv redis`.
 #[derive(Debug, Args)]
 #[command(mut_arg("memory", |flag| flag.display_order(0)))]
@@ -203,7 +201,6 @@ impl<B: Backend> Session<'_, B> {
 
         let dir = plan.storage.clone();
         let pid_file = plan.config.pid_file.clone();
-        let has_log_file = plan.config.log_file.is_some();
         let listening = plan.bind(Budget::new(args.budget.memory), &mut meter::note)?;
         self.config = Some(listening.options.clone());
         let store = self.open_records(&dir, Access::Serve)?;
@@ -216,13 +213,7 @@ impl<B: Backend> Session<'_, B> {
             })?;
 
         let (backend, connector) = store.redis_with_connector()?;
-        if let Some(warning) = server.warning(&*backend) {
-            // Always print the warning to standard error, regardless of the log settings.
-            self.note(&warning)?;
-            if has_log_file {
-                tracing::warn!(target: LOG_TARGET, "{warning}");
-            }
-        }
+        server.check_files(&*backend)?;
 
         // Install the handlers before printing the startup line, because a script may signal the server as
         // soon as it sees it.

@@ -27,7 +27,7 @@ use nokv_core::formats::redis::Kind;
 
 pub use self::rest::{Rest, rest_of};
 pub(crate) use self::validate::refusal;
-pub use self::validate::{check, check_supported, check_with};
+pub use self::validate::{SKIP_ADVICE, check, check_supported, check_with};
 use super::unsupported::{shown, type_name};
 use super::value::Element;
 use super::*;

@@ -61,9 +61,12 @@ pub fn check_supported(record: &Record, skips: bool) -> Answer<()> {
     Ok(())
 }
 
+/// The end of the server's error for data of an unsupported type.
+pub const SKIP_ADVICE: &str = "set nokv-skip-unsupported to yes to skip such keys";
+
 /// The server's error for data of an unsupported type.
 pub(crate) fn refusal(what: &str) -> Fail {
-    Fail::text(format!("ERR {what}; set nokv-skip-unsupported to yes to skip such keys"))
+    Fail::text(format!("ERR {what}; {SKIP_ADVICE}"))
 }
 
 /// Adds the key's name and database to a consumer's error.

@@ -26,17 +26,16 @@ use lz4_flex::frame::FrameDecoder;
 use nokv_core::formats::redis::{SPACES, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER, SYSTEM_STARTED};
 
 use super::file::{Checked, FileReader, Record, Trouble, check};
-use super::known::fingerprint;
+use super::known::Known;
 use super::load::{Expired, Loaded, load};
 use crate::aof::{self, Replay};
 use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
-use crate::replication::follow::SYNC_FILE;
 use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
 const BUFFER_BYTES: usize = 256 << 10;
-/// The number of leading aux fields that `is_own_dump` reads. A dump starts with fewer.
+/// The number of leading aux fields that `about` reads. A dump starts with fewer.
 const ABOUT_FIELDS_MAX: usize = 16;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
@@ -51,7 +50,7 @@ pub struct Progress {
     pub stop: AtomicBool,
 }
 
-fn committed(result: Result<u64, CommitError>) -> Answer<()> {
+pub(super) fn committed(result: Result<u64, CommitError>) -> Answer<()> {
     match result {
         Ok(_) => Ok(()),
         Err(CommitError::Conflict) => Err(Fail::of("TRYAGAIN others write to the database meanwhile")),
@@ -85,9 +84,9 @@ pub fn check_file(path: &Path) -> Answer<Checked> {
 ///
 /// # Errors
 /// A storage error.
-pub fn note_started(keys: &mut Keyspace) -> Answer<()> {
+fn note_started(keys: &mut Keyspace) -> Answer<()> {
     if keys.txn().get(Table::System, SYSTEM_STARTED)?.is_none() {
-        keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
+        keys.txn().set(Table::System, SYSTEM_STARTED, Known::default().encode());
     }
     Ok(())
 }
@@ -126,52 +125,22 @@ pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Opti
     Err(Fail::text(format!("ERR {} cannot be read: {problem}", path.display())))
 }
 
-/// As [`wanted`], but prefers the append-only files where Redis would read them.
-pub(crate) fn wanted_by(backend: &dyn Backend, config: &Config) -> Answer<Option<String>> {
-    let interrupted = backend.get(Table::System, SYSTEM_LOAD)?.map(|row| row.value.into_vec());
-    let is_first_load = match &interrupted {
-        Some(name) => name != SYNC_FILE.as_bytes(),
-        None => aof::is_enabled(config) && is_new(backend)?,
-    };
-    let dump = config.dir.join(&config.dump_file);
-    if is_first_load
-        && aof::is_enabled(config)
-        && let Some(name) = aof::wanted(config)?
-    {
-        // NoKV never updates those files, so its own dump may be months ahead of them.
-        if is_own_dump(&dump) {
-            return Err(Fail::text(format!(
-                "ERR {} was written by NoKV, and Redis's append-only files are beside it: move the older away, or pass --appendonly no to load the dump",
-                dump.display()
-            )));
-        }
-        return Ok(Some(name));
-    }
-
-    // Only the operator's explicit choice replaces an unfinished load of append-only files by the dump.
-    let name = wanted(backend, &config.dir, &config.dump_file)?;
-    if name.as_deref().is_some_and(aof::is_name) && !config.appendonly && dump.is_file() {
-        tracing::warn!("appendonly is no, so {} is loaded instead of the append-only files", dump.display());
-        return Ok(Some(config.dump_file.clone()));
-    }
-    Ok(name)
-}
-
 /// Returns whether NoKV wrote this dump. Redis and Valkey write the field `used-mem` into every dump that has
 /// a time. NoKV does not.
-fn is_own_dump(path: &Path) -> bool {
-    let Some(mut reader) = open(path).ok().and_then(|input| FileReader::new(input).ok()) else {
-        return false;
-    };
-    let mut has_time = false;
+pub(super) fn is_own_dump(path: &Path) -> bool {
+    about(path, b"ctime").is_some() && about(path, b"used-mem").is_none()
+}
+
+/// Returns one of the aux fields that a dump starts with.
+pub(super) fn about(path: &Path, field: &[u8]) -> Option<Vec<u8>> {
+    let mut reader = FileReader::new(open(path).ok()?).ok()?;
     for _ in 0..ABOUT_FIELDS_MAX {
-        match reader.next_record() {
-            Ok(Some(Record::About(name, _))) if name == b"used-mem" => return false,
-            Ok(Some(Record::About(name, _))) => has_time |= name == b"ctime",
-            _ => break,
+        let Ok(Some(Record::About(name, value))) = reader.next_record() else { break };
+        if name == field {
+            return Some(value);
         }
     }
-    has_time
+    None
 }
 
 /// Returns whether the database may load `dump.rdb`: it is empty, not shared, and not marked as started.
@@ -218,7 +187,6 @@ pub(crate) fn fill_at(
 ) -> Answer<(Keyspace, Loaded)> {
     let path = dir.join(name);
     let mut keys = begin_load(backend, name, position, now)?;
-    let known = (name != SYNC_FILE).then(|| fingerprint(&path)).transpose()?;
 
     let mut loaded = Loaded::default();
     let mut look = |loaded: &Loaded| {
@@ -236,7 +204,7 @@ pub(crate) fn fill_at(
         trouble => Fail::text(format!("ERR {}: {trouble}", path.display())),
     })?;
 
-    end_load(&mut keys, now, known, |keys| note(keys, &loaded))?;
+    end_load(&mut keys, now, |keys| note(keys, &loaded))?;
     Ok((keys, loaded))
 }
 
@@ -248,6 +216,7 @@ pub(crate) fn fill_from_aof(
     name: &str,
     now: u64,
     progress: &Progress,
+    note: impl FnOnce(&mut Keyspace),
 ) -> Answer<(Keyspace, Loaded)> {
     let files = aof::files_of(&config.dir.join(name))?;
     let mut replay = Replay::new(begin_load(backend, name, None, now)?, config, limits, progress)?;
@@ -258,10 +227,7 @@ pub(crate) fn fill_from_aof(
     }
     tracing::info!(target: LOADED, commands = replayed.commands, "the append-only files are applied");
 
-    // These files have superseded the dump beside them, so no later start warns of it.
-    let dump = config.dir.join(&config.dump_file);
-    let known = dump.is_file().then(|| fingerprint(&dump)).transpose()?;
-    end_load(&mut keys, now, known, |_| {})?;
+    end_load(&mut keys, now, note)?;
 
     // The replay ran as a replica, at a time before all expiries. The server needs its own view of the keys.
     committed(keys.close(now).map(|_| 0))?;
@@ -288,20 +254,11 @@ fn begin_load(
     Ok(keys)
 }
 
-/// Marks the load as complete, and syncs (steps d and e). `known` is the fingerprint of the dump that the
-/// database has seen.
-fn end_load(
-    keys: &mut Keyspace,
-    now: u64,
-    known: Option<Vec<u8>>,
-    note: impl FnOnce(&mut Keyspace),
-) -> Answer<()> {
+/// Marks the load as complete, and syncs (steps d and e).
+fn end_load(keys: &mut Keyspace, now: u64, note: impl FnOnce(&mut Keyspace)) -> Answer<()> {
     keys.begin(now);
     keys.txn().delete(Table::System, SYSTEM_LOAD);
     note_started(keys)?;
-    if let Some(known) = known {
-        keys.txn().set(Table::System, SYSTEM_STARTED, known);
-    }
     note(keys);
     committed(keys.commit())?;
     // ORDER: sync before the caller may delete the file.
@@ -333,7 +290,7 @@ pub fn give_up(backend: Arc<dyn Backend>, now: u64) -> Answer<Keyspace> {
     keys.begin(now);
     clear(&mut keys)?;
     keys.txn().delete(Table::System, SYSTEM_LOAD);
-    keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
+    note_started(&mut keys)?;
     committed(keys.commit())?;
     Ok(keys)
 }

@@ -18,6 +18,7 @@ use nokv_core::formats::redis::Followed;
 use nokv_redis_data::envelope;
 pub use nokv_redis_executor::replication::strict::shown;
 
+use super::resharding::{Dropped, translate};
 use super::times::absolute;
 use super::unsupported::{self, Skipper};
 use crate::acl::User;
@@ -27,6 +28,8 @@ use crate::resp::request::{Limits, Parser};
 use crate::server::clients::client::{Client, ClientRef};
 use crate::server::exec::{Clock, Server, now_ms};
 use crate::server::pipeline::{Apart, Pipeline};
+
+mod slots;
 
 /// Commands applied before yielding to clients.
 const AT_ONCE: usize = 256;
@@ -147,7 +150,7 @@ impl Master {
             };
 
             let sent: Vec<&[u8]> = parser.args(rest).collect();
-            let sent = envelope::open(&sent).unwrap_or(sent);
+            let sent = translate(envelope::open(&sent).unwrap_or(sent));
             let timed = absolute(&sent, now_ms);
             let args = timed.as_ref().map_or(sent, |timed| timed.iter().map(Vec::as_slice).collect());
             let end = at + request.len;
@@ -245,6 +248,11 @@ impl Master {
         if is(name, "replconf") {
             self.wants_ack |= args.get(1).is_some_and(|word| is(word, "getack"));
             return Ok(());
+        }
+
+        if let Some(slots) = Dropped::by(args) {
+            let dropped = slots.and_then(|slots| self.drop_slots(server, &slots));
+            return dropped.map_err(|fail| self.reject(server, &shown(args), &fail));
         }
 
         let skips = server.state.config.skips_unsupported();

@@ -362,3 +362,22 @@ fn fields_expire_when_the_master_says_so_and_far_times_are_clamped() {
     master.apply(&mut bench.server, &bytes).expect("a good stream");
     assert_eq!(bench.run("HPEXPIRETIME h FIELDS 3 old kept far"), "[:-2 :-1 :70368744177663]");
 }
+
+#[test]
+fn a_replica_drops_the_slots_that_its_master_gives_up() {
+    // The slots of `a`, `b` and `c` are 15495, 3300 and 7365.
+    let bytes = stream(&[
+        "MSET a 1 b 2 c 3",
+        "CLUSTER SYNCSLOTS CONF ASM-TASK x",
+        "CLUSTER FLUSHSLOT 7365",
+        "MULTI",
+        "SET {b}early 1",
+        "TRIMSLOTS RANGES 1 3300 3300",
+        "SET {b}late 1",
+        "EXEC",
+    ]);
+    let (mut bench, mut master) = replica();
+    assert_eq!(master.apply(&mut bench.server, &bytes).expect("a stream").taken, bytes.len());
+    assert_eq!(bench.run("MGET a b c {b}early {b}late"), "[1 nil nil nil 1]");
+    assert_eq!(noted(&mut bench), Some((bytes.len() as u64, 0)));
+}

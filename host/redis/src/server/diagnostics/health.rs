@@ -18,9 +18,6 @@ pub(crate) struct Health {
     pub(in crate::server) excess: crate::server::memory::over_limit::Excess,
     pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
     pub(in crate::server) standing: Option<super::role_status::SharedStanding>,
-    /// The warning about `save`, computed once at startup: a dump that is saved later is no sign that an
-    /// operator relies on `save`.
-    save_warning: std::cell::OnceCell<Option<String>>,
 }
 
 const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: nothing is backed up";
@@ -72,8 +69,6 @@ impl State {
 
     pub(in crate::server) fn report_conditions(&self) {
         let warning = |name, cause: &str, action| Condition::new(name, Severity::Warning, cause, action);
-        let save = self.health.save_warning.get_or_init(|| self.config.save_warning());
-        let save = if self.config.save.is_empty() { None } else { save.as_deref() };
         let all = [
             self.contact_condition(),
             self.replication_condition(),
@@ -105,7 +100,6 @@ impl State {
             self.health.excess.condition(),
             self.ignores_backup()
                 .then(|| warning("backup", NO_BACKUP, "use nokv redis, or take checkpoints")),
-            save.map(|cause| warning("save", cause, "set up a backup")),
             self.saver
                 .failure
                 .is_some()

@@ -12,8 +12,16 @@
 use crate::config::Config;
 
 /// The compatibility settings that do take effect: `aof` and `server::memory::oom` read them.
-const APPLIED: [&str; 5] =
-    ["aof-load-truncated", "appenddirname", "appendfilename", "oom-score-adj", "oom-score-adj-values"];
+const APPLIED: [&str; 8] = [
+    "aof-load-broken",
+    "aof-load-broken-max-size",
+    "aof-load-corrupt-tail-max-size",
+    "aof-load-truncated",
+    "appenddirname",
+    "appendfilename",
+    "oom-score-adj",
+    "oom-score-adj-values",
+];
 
 /// The ignored settings that get a warning, each group with what the server does instead.
 const WARNED: &[(&[&str], &str)] = &[

@@ -17,6 +17,7 @@ use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::{Request, TRIES, borrowed};
 use nokv_redis::replication::apply::shown;
+use nokv_redis::replication::resharding::translate;
 use nokv_redis::replication::times::absolute;
 use nokv_redis::replication::unsupported::{self, Skipper};
 use nokv_redis::resp::request::{Limits, Parser};
@@ -84,7 +85,7 @@ impl Decoder {
             };
 
             let args: Vec<&[u8]> = self.parser.args(rest).collect();
-            let args = envelope::open(&args).unwrap_or(args);
+            let args = translate(envelope::open(&args).unwrap_or(args));
             let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
             match args.first() {
                 Some(name) if is(name, "multi") => self.in_multi = true,

@@ -1,0 +1,211 @@
+//! Takes an outdated dump away while `save` has save points. Redis would rewrite it, and a job may copy it as
+//! a backup. That job must fail rather than copy old data for good.
+//!
+//! A dump that lacks writes is renamed:
+//!
+//! 1. at once, if the server did not write it;
+//! 2. when it is older than the longest interval of `save`, so that a job has time to copy what `BGSAVE` wrote;
+//! 3. at a shutdown, if `save` was set explicitly.
+//!
+//! The rename is durable before the dump is forgotten. A crash between them leaves only a needless record.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use super::install::{is_written, retire};
+use super::known::{Fingerprint, Known, fingerprint};
+use super::start::is_own_dump;
+use crate::config::LOADED;
+use crate::fail::{Answer, Fail};
+use crate::server::exec::Server;
+
+/// The dump that the server has last read or written.
+pub(super) struct Watched {
+    path: PathBuf,
+    file: Fingerprint,
+    written_at: SystemTime,
+    is_own: bool,
+    /// Whether it is known to lack writes. A gateway does not see those of the others, and assumes so.
+    is_behind: bool,
+}
+
+impl Watched {
+    pub(super) fn just_written(path: PathBuf, file: Fingerprint, is_shared: bool) -> Self {
+        Self { path, file, written_at: SystemTime::now(), is_own: true, is_behind: is_shared }
+    }
+}
+
+impl Server {
+    /// Finds the dump to watch, after a start or a load.
+    pub(crate) fn watch_dump(&mut self) -> Answer<()> {
+        let config = &self.state.config;
+        self.state.saver.watched = None;
+        // Redis may still run in a `dir` that `--workdir` has overridden, so only an explicit `save` counts.
+        let overridden = config.overridden_dir.iter().filter(|_| config.is_chosen("save"));
+        let dirs = std::iter::once(&config.dir).chain(overridden).filter(|dir| !dir.as_os_str().is_empty());
+        let Some(path) = dirs.map(|dir| dir.join(&config.dump_file)).find(|path| path.is_file()) else {
+            return Ok(());
+        };
+
+        let backend = self.keys.txn().backend().clone();
+        if backend.is_shared() && !is_own_dump(&path) {
+            tracing::warn!("{} is not loaded: a cluster takes a dump only by nokv import", path.display());
+            return Ok(());
+        }
+        // A dump that cannot be read is not one that the server has read or written.
+        let Ok(file) = fingerprint(&path) else { return Ok(()) };
+        let (is_watched, is_behind) = if backend.is_shared() {
+            (config.is_chosen("save"), true)
+        } else {
+            Known::of(&*backend).map(|known| (known.has(&file), known.is_dump_behind))?
+        };
+        if is_watched {
+            let written_at = path.metadata().and_then(|about| about.modified());
+            let written_at = written_at.map_err(|error| crate::aof::unreadable(&path, &error))?;
+            let is_own = is_written(&*backend, &path, &file)?;
+            self.state.saver.watched = Some(Watched { path, file, written_at, is_own, is_behind });
+        }
+        Ok(())
+    }
+
+    /// Renames the dump if it is outdated. A failure counts as that of a save.
+    pub(crate) fn look_at_dump(&mut self, is_stopping: bool) {
+        let saver = &self.state.saver;
+        if saver.watched.is_none() || saver.is_busy() || self.state.loading.is_some() {
+            return;
+        }
+        if self.are_writes_stopped() {
+            return;
+        }
+        if let Err(fail) = self.retire_if_outdated(is_stopping) {
+            tracing::error!(error = %fail.line(), "an outdated dump keeps its name");
+            self.state.saver.watched = None;
+            self.state.saver.failure = Some(fail.line().into_owned());
+        }
+    }
+
+    fn retire_if_outdated(&mut self, is_stopping: bool) -> Answer<()> {
+        let backend = self.keys.txn().backend().clone();
+        let saver = &mut self.state.saver;
+        let Some(dump) = &mut saver.watched else { return Ok(()) };
+        if saver.changes > 0 && !dump.is_behind {
+            Known::update(&backend, |known| known.is_dump_behind = true)?;
+            dump.is_behind = true;
+        }
+
+        let config = &self.state.config;
+        let Some(seconds) = config.save.iter().map(|(seconds, _)| seconds.unsigned_abs()).max() else {
+            return Ok(());
+        };
+        let is_old = dump.written_at.elapsed().is_ok_and(|age| age >= Duration::from_secs(seconds));
+        let is_last_chance = is_stopping && config.is_chosen("save");
+        if !dump.is_behind || (dump.is_own && !is_old && !is_last_chance) {
+            return Ok(());
+        }
+
+        let Some(Watched { path, file, is_own, .. }) = saver.watched.take() else { return Ok(()) };
+        // A job may have moved it away, or another program may have replaced it.
+        if !path.is_file() || fingerprint(&path)? != file {
+            return Ok(());
+        }
+        let renamed = retire(&path, is_own)
+            .map_err(|error| Fail::text(format!("ERR {} cannot be renamed: {error}", path.display())))?;
+        tracing::info!(
+            target: LOADED,
+            "{} lacks later writes, and is now {}: only SAVE and BGSAVE write a dump",
+            path.display(),
+            renamed.display()
+        );
+        if backend.is_shared() { Ok(()) } else { Known::update(&backend, |known| known.forget(&file)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rdb::known::Origin;
+    use crate::testing::Bench;
+
+    fn server(settings: &str) -> (tempfile::TempDir, Bench) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut bench = Bench::new();
+        crate::conf_file::read(settings, &mut bench.server.state.config).expect("settings");
+        bench.server.state.config.dir = dir.path().to_owned();
+        (dir, bench)
+    }
+
+    fn save(bench: &mut Bench) {
+        bench.run("BGSAVE");
+        while bench.server.state.saver.is_busy() {
+            bench.server.look_at_saver();
+            std::thread::yield_now();
+        }
+    }
+
+    fn files_after_look(bench: &mut Bench, is_stopping: bool) -> String {
+        bench.server.look_at_dump(is_stopping);
+        let entries = std::fs::read_dir(&bench.server.state.config.dir).expect("a directory");
+        let mut names = Vec::from_iter(entries.map(|entry| entry.expect("a file").file_name()));
+        names.sort();
+        names.join(" ".as_ref()).to_string_lossy().into_owned()
+    }
+
+    fn age(bench: &mut Bench, seconds: u64) {
+        bench.server.state.saver.watched.as_mut().expect("a dump").written_at -= Duration::from_secs(seconds);
+    }
+
+    #[test]
+    fn a_loaded_dump_is_renamed_at_the_first_write_unless_there_are_no_save_points() {
+        for (settings, after) in [("", "dump.kept.rdb"), ("save \"\"", "dump.rdb")] {
+            let (dir, mut bench) = server(settings);
+            std::fs::write(dir.path().join("dump.rdb"), "loaded").expect("a file");
+            let file = fingerprint(&dir.path().join("dump.rdb")).expect("a file");
+            let backend = bench.server.keys.txn().backend().clone();
+            Known::update(&backend, |known| known.add(Origin::Read, &[file])).expect("a record");
+            bench.server.watch_dump().expect("a dump");
+            assert_eq!(files_after_look(&mut bench, true), "dump.rdb");
+            bench.run("SET k 1");
+            assert_eq!(files_after_look(&mut bench, false), after);
+        }
+    }
+
+    #[test]
+    fn a_saved_dump_stays_for_the_longest_interval_and_replaces_the_last_outdated_one() {
+        let (_dir, mut bench) = server("save 60 1 3600 1");
+        save(&mut bench);
+        age(&mut bench, 4000);
+        assert_eq!(files_after_look(&mut bench, true), "dump.rdb", "it lacks nothing");
+        for before in ["dump.rdb", "dump.outdated.rdb dump.rdb"] {
+            save(&mut bench);
+            bench.run("INCR k");
+            age(&mut bench, 600);
+            assert_eq!(files_after_look(&mut bench, false), before);
+            age(&mut bench, 3000);
+            assert_eq!(files_after_look(&mut bench, false), "dump.outdated.rdb");
+        }
+        assert_eq!(bench.server.state.saver.saves, 3);
+    }
+
+    #[test]
+    fn a_restart_remembers_that_the_dump_lacks_writes() {
+        let (_dir, mut bench) = server("save 3600 1");
+        save(&mut bench);
+        bench.run("SET k 1");
+        assert_eq!(files_after_look(&mut bench, false), "dump.rdb");
+        bench.server.state.saver = Default::default();
+        bench.server.watch_dump().expect("a dump");
+        assert_eq!(files_after_look(&mut bench, true), "dump.outdated.rdb");
+    }
+
+    #[test]
+    fn a_save_keeps_each_file_that_it_did_not_write() {
+        let (dir, mut bench) = server("");
+        for text in ["first", "second"] {
+            std::fs::write(dir.path().join("dump.rdb"), text).expect("a file");
+            save(&mut bench);
+            save(&mut bench);
+        }
+        assert_eq!(files_after_look(&mut bench, false), "dump.kept-2.rdb dump.kept.rdb dump.rdb");
+        assert_eq!(std::fs::read(dir.path().join("dump.kept.rdb")).expect("a file"), b"first");
+    }
+}
