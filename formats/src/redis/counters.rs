@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! name   := '#', number u8          in `redis.system`; rows 0 to 15 hold the totals of that space
-//! row    := form u8 = 1, writes varint, totals
+//! row    := form u8 = 2, writes varint, totals
 //! totals := keys, bytes, expiring, expiry_sum low, expiry_sum high, volatile_hashes      varints; trailing zeros are omitted
 //! ```
+//! Form 1 had larger sizes of collections. Such a row counts as absent, so the keys are counted again.
+//!
 //! The names sort before all other system entries, so no scan of those steps over their many versions.
 
 use alloc::vec::Vec;
@@ -14,7 +16,7 @@ use crate::bytes::{Malformed, Reader};
 use crate::varint;
 use crate::versions::REDIS_COUNTERS;
 
-/// Accounted overhead per key or element.
+/// Accounted overhead per key.
 pub const ENTRY_BYTES: u64 = 32;
 /// The first byte of a row's name.
 pub const PREFIX: u8 = b'#';
@@ -158,7 +160,7 @@ mod tests {
         Row { writes: 300, totals: Totals { keys: 2, bytes: 70, ..Totals::of_expiry(9) } }
             .encode(&mut stored);
         let golden: &[&[u8]] = &[
-            &[1],       // form
+            &[2],       // form
             &[0xac, 2], // writes
             &[2, 70],   // keys, bytes
             &[1, 9],    // expiring, expiry_sum low

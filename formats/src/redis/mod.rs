@@ -59,6 +59,7 @@ pub mod packed;
 pub mod stream;
 #[doc(hidden)]
 pub mod value;
+mod weight;
 
 /// The number of databases, and of the key spaces that they map to.
 pub const SPACES: usize = 16;
@@ -212,12 +213,6 @@ impl Head {
             Some(bytes) => bytes,
             None => self.count.saturating_mul(self.longest as u64),
         }
-    }
-
-    /// The accounted size of the collection, excluding its key.
-    #[doc(hidden)]
-    pub const fn weight(&self) -> u64 {
-        self.element_bytes().saturating_add(self.count.saturating_mul(counters::ENTRY_BYTES))
     }
 
     /// Appends the stored form.

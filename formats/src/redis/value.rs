@@ -5,8 +5,7 @@
 //! byte itself.
 //!
 //! 1. Decoding reads only the head. It does not validate packed elements, nor look at rows.
-//! 2. [`weight_of`] and [`totals_of`] are part of a cluster's replicated state, so their results never
-//!    change.
+//! 2. Stored counters are sums of [`weight_of`] and [`totals_of`]: see `weight.rs`.
 
 use alloc::vec::Vec;
 
@@ -181,7 +180,7 @@ impl<'v> StoredValue<'v> {
     fn of_head(kind: Kind, value: &'v [u8]) -> Result<Self, Malformed> {
         let head = Head::decode(value)?;
         let count = head.count;
-        let weight = head.weight();
+        let weight = head.weight(kind);
         let rows = OwnedRows { collection: head.collection, weight };
         let has_gaps = head.has(Head::HAS_GAPS);
         let has_stale_rows = head.has(Head::STALE_ROWS);
@@ -295,15 +294,16 @@ mod tests {
 
     #[test]
     fn decoding_names_the_overloaded_fields_of_a_head() {
-        let rows = OwnedRows { collection: 7, weight: 70 };
+        let rows = OwnedRows { collection: 7, weight: 7 };
         let hash = stored(Head::EXPIRING_FIELDS | Head::HAS_GAPS, Some((9, 1)));
         let expiries = Some(FieldExpiries { first_ms: 9, fields: 1, has_resume_row: true });
         assert_eq!(StoredValue::decode(4, &hash), Ok(StoredValue::Hash { rows, count: 2, expiries }));
+        let rows = OwnedRows { collection: 7, weight: 70 };
         let string = stored(Head::CHUNKED_STRING, None);
         let string = StoredValue::decode(6, &string).expect("a head");
         assert_eq!((string.kind(), string.rows(), string.is_optimized()), (Kind::String, Some(rows), true));
         let packed = StoredValue::decode(4, b"\x02\x00\x01\x01\x04\x01a\x011").expect("a head");
-        assert_eq!((packed.kind(), packed.rows(), packed.weight()), (Kind::Hash, None, 36));
+        assert_eq!((packed.kind(), packed.rows(), packed.weight()), (Kind::Hash, None, 3));
     }
 
     #[test]
@@ -313,12 +313,13 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn weight_is_that_of_the_head_or_else_the_length(type_byte in 0..9u8, flags in 0..64u8, cut in 0..34usize) {
-                let mut value = stored(flags, None);
-                value.truncate(cut);
-    let head = if (1..=6).contains(&type_byte) { Head::decode(&value).ok() } else { None };
-                prop_assert_eq!(weight_of(type_byte, &value), head.map_or(value.len() as u64, |head| head.weight()));
-            }
+        #[test]
+        fn weight_is_that_of_the_head_or_else_the_length(type_byte in 0..9u8, flags in 0..64u8, cut in 0..34usize) {
+            let mut value = stored(flags, None);
+            value.truncate(cut);
+            let kind = Kind::from_byte(type_byte).filter(|kind| !kind.is_single());
+            let weight = kind.zip(Head::decode(&value).ok()).map(|(kind, head)| head.weight(kind));
+            prop_assert_eq!(weight_of(type_byte, &value), weight.unwrap_or(value.len() as u64));
         }
+    }
 }

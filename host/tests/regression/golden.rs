@@ -341,13 +341,20 @@ fn a_killed_redis_server_keeps_its_counters_order_and_cursors() {
 }
 
 #[test]
-fn the_counter_rows_of_a_killed_redis_server_load_without_a_recount() {
+fn counter_rows_with_the_former_sizes_are_replaced_by_one_recount() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack("e1318dea/redis", dir.path());
-    let db = Db::open(Options::new(dir.path().join("db"))).expect("a database");
-    let backend = Embedded::new(db).expect("the families");
-    let loaded = backend.counter_store().expect("a counter store").load().expect("a read");
-    let totals = loaded.expect("the rows account for every write");
+    let path = dir.path().join("db").display().to_string();
+    let load = || {
+        let backend =
+            Embedded::new(Db::open(Options::new(&path)).expect("a database")).expect("the families");
+        backend.counter_store().expect("a counter store").load().expect("a read")
+    };
+    assert_eq!(load(), None);
+    assert_eq!(Server::start("--workdir", &path).connect().ask("DBSIZE"), ":30");
+
+    ok(&["check", "--workdir", &path]);
+    let totals = load().expect("the rows account for every write");
     let counts =
         [0, 1, 2, 3, 7].map(|space| totals[space]).map(|of| (of.keys, of.expiring, of.volatile_hashes));
     assert_eq!(counts, [(30, 6, 1), (27, 4, 0), (2, 0, 0), (0, 0, 0), (27, 4, 0)]);

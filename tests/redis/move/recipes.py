@@ -190,7 +190,7 @@ def shards(move: Move) -> None:
         mistaken = move.servers.embedded("--replicaof", "127.0.0.1", old[0].port)
         mistaken.find("(one_shard)")
         mistaken.kill()
-    new = move.start_new("--maxmemory", 0)
+    new = move.start_new()
     new.stop()
     move.env["TARGET"] = f"--cluster {move.cluster}" if move.cluster else f"--workdir {new.folder / 'db'}"
     move.run(copy)

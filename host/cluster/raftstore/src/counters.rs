@@ -42,15 +42,16 @@ pub(crate) struct CounterRow {
     pub partial_since: u64,
     pub totals: [Totals; SPACES],
     pub newest: u64,
+    pub has_compact_sizes: bool,
 }
 
 impl CounterRow {
     pub(crate) fn decode(stored: &[u8]) -> Result<Self> {
         let damaged =
             || Error::corrupt(format!("family {}", rows::FAMILY_NAME), 0, "the counters of a region");
-        let RegionCounters { region_version, partial_since, totals, newest } =
+        let RegionCounters { region_version, partial_since, totals, newest, has_compact_sizes } =
             RegionCounters::decode(stored).map_err(|_| damaged())?;
-        let mut row = Self { region_version, partial_since, newest, ..Self::default() };
+        let mut row = Self { region_version, partial_since, newest, has_compact_sizes, ..Self::default() };
         for (to, from) in row.totals.iter_mut().zip(totals) {
             *to = Totals::decode(&from).map_err(|_| damaged())?;
         }
@@ -59,8 +60,14 @@ impl CounterRow {
 
     pub(crate) fn to_message(&self) -> RegionCounters {
         let used = self.totals.iter().rposition(|totals| *totals != Totals::ZERO).map_or(0, |last| last + 1);
-        let Self { region_version, partial_since, newest, .. } = *self;
-        RegionCounters { region_version, partial_since, totals: encode_totals(&self.totals[..used]), newest }
+        let Self { region_version, partial_since, newest, has_compact_sizes, .. } = *self;
+        RegionCounters {
+            region_version,
+            partial_since,
+            totals: encode_totals(&self.totals[..used]),
+            newest,
+            has_compact_sizes,
+        }
     }
 }
 

@@ -260,15 +260,15 @@ fn the_manifest_is_found_before_a_single_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
     let config = Config { dir: dir.path().to_owned(), ..Config::default() };
-    assert_eq!(wanted(&config).expect("an answer"), None);
+    assert_eq!(wanted(&config.dir, &config).expect("an answer"), None);
     std::fs::create_dir(dir.path().join("appendonlydir")).expect("a directory");
     write("appendonlydir/appendonly.aof.1.incr.aof", "");
-    assert!(wanted(&config).is_err());
+    assert!(wanted(&config.dir, &config).is_err());
 
     write("appendonly.aof", "");
-    assert_eq!(wanted(&config).expect("an answer").as_deref(), Some("./appendonly.aof"));
+    assert_eq!(wanted(&config.dir, &config).expect("an answer").as_deref(), Some("./appendonly.aof"));
     write("appendonlydir/appendonly.aof.manifest", "file appendonly.aof seq 1 type b\n");
-    let manifest = dir.path().join(wanted(&config).expect("an answer").expect("a name"));
+    let manifest = dir.path().join(wanted(&config.dir, &config).expect("an answer").expect("a name"));
     assert_eq!(files_of(&manifest).expect("files"), [dir.path().join("appendonly.aof")]);
 }
 

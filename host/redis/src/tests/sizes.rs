@@ -49,7 +49,7 @@ fn incremental_sizes_match_the_stored_data() {
 }
 
 #[test]
-fn size_is_payload_plus_32_bytes_of_overhead() {
+fn small_collections_count_no_more_than_in_redis() {
     let mut bench = Bench::new();
     bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();
@@ -57,7 +57,12 @@ fn size_is_payload_plus_32_bytes_of_overhead() {
     assert_eq!(both(&mut bench).0, 3 + 32 + 5);
     bench.run("DEL key");
     bench.run("HSET hash field 1 f 22");
-    assert_eq!(both(&mut bench).0, 4 + 32 + (5 + 1 + 32) + (1 + 2 + 32));
+    assert_eq!(both(&mut bench).0, 4 + 32 + 10);
     bench.run("HDEL hash f field");
+    // Redis 8.8 needs 5,872 bytes for the elements alone.
+    bench.run(&format!("RPUSH list{}", String::from_iter((0..2000).map(|n| format!(" {n}")))));
+    let (added, measured) = both(&mut bench);
+    assert!(added == measured && (5000..5872).contains(&added), "{added} {measured}");
+    bench.run("DEL list");
     assert_eq!(both(&mut bench).0, 0);
 }

@@ -794,6 +794,9 @@ pub struct RegionCounters {
     /// The highest commit timestamp that the totals include.
     #[prost(uint64, tag = "4")]
     pub newest: u64,
+    /// Whether the sizes are those of `formats/src/redis/weight.rs`. Releases up to 0.8.0 count more, and drop this field.
+    #[prost(bool, tag = "5")]
+    pub has_compact_sizes: bool,
 }
 /// Replaces `PeerState.tombstones`, and the region's counters and `PeerState.flushes` if they are given.
 #[derive(Clone, PartialEq, ::prost::Message)]

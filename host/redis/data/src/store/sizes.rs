@@ -3,7 +3,7 @@
 //! ```text
 //! key         name length + 32
 //! string      value length
-//! collection  element bytes + 32 per element, according to its head
+//! collection  about its size in Redis, according to its head
 //! ```
 //! The totals are among the [counters](super::counts).
 
@@ -17,7 +17,7 @@ use super::effects::CountChanges;
 use super::txn::Txn;
 use crate::fail::Answer;
 
-/// Accounted overhead per key or element, which approximates the engine's.
+/// Accounted overhead per key, which approximates the engine's.
 pub const ENTRY_BYTES: u64 = nokv_core::formats::redis::counters::ENTRY_BYTES;
 
 /// The accounted size of a key name.

@@ -11,8 +11,6 @@ use crate::eviction::Policy;
 use crate::server::exec::Server;
 use crate::server::state::State;
 
-const COUNTING: &str =
-    "each key and each element counts as its bytes plus 32, often several times its size in Redis";
 /// A small excess is reported after this many ticks without an eviction. A condition also outlasts its cause
 /// by as many, so that data near the limit does not flood the log.
 const SETTLE_TICKS: u32 = 20;
@@ -78,13 +76,12 @@ impl State {
         let is_lasting = !evicts || !when.is_empty() || excess.stuck_ticks >= SETTLE_TICKS;
         if is_over && (is_lasting || size - limit > limit / LARGE_PARTS) {
             let effect = if evicts { "keys are evicted" } else { "new data is refused" };
-            excess.cause =
-                format!("{size} bytes of data exceed maxmemory {limit}, so {effect}{when}; {COUNTING}");
+            excess.cause = format!("{size} bytes of data exceed maxmemory {limit}, so {effect}{when}");
             excess.ticks_left = SETTLE_TICKS;
         }
 
         if has_evicted && !std::mem::replace(&mut excess.has_logged_eviction, true) {
-            tracing::warn!(maxmemory = limit, "the first keys were evicted; {COUNTING}");
+            tracing::warn!(maxmemory = limit, "the first keys were evicted");
         }
         self.report_conditions();
     }

@@ -11,6 +11,7 @@
 //! 3. GC subtracts the expired keys that it removes because no gateway has deleted them.
 //! 4. A command reads the versions that it replaces before it writes anything, so that it can still be
 //!    parked.
+//! 5. A row that an earlier release has written last has other sizes. It becomes partial, and the scan corrects it.
 
 use std::task::Poll;
 
@@ -80,11 +81,13 @@ impl Group {
 
     /// Returns the counters if they are complete, and starts them if they are absent.
     pub(super) fn complete_counters(&mut self) -> Option<&Tally> {
-        if self.leader.overlay.tally.is_none() {
-            let region_version = self.region().version;
+        if !self.leader.overlay.tally.as_ref().is_some_and(|tally| tally.row.has_compact_sizes) {
+            let absent = CounterRow { region_version: self.region().version, ..CounterRow::default() };
             let partial_since = self.next_index();
-            let row = CounterRow { region_version, partial_since, ..CounterRow::default() };
-            self.leader.overlay.tally.insert(Tally::new(row)).is_dirty = true;
+            let tally = self.leader.overlay.tally.get_or_insert_with(|| Tally::new(absent));
+            tally.row.partial_since = partial_since;
+            tally.row.has_compact_sizes = true;
+            tally.is_dirty = true;
             self.leader.counting.is_wanted = true;
             self.push_counters(Kind::Put, rows::COUNTERS_WANTED, &[]);
         }
@@ -187,8 +190,9 @@ impl Group {
     pub(in crate::group) fn needs_count(&self) -> bool {
         let counting = &self.leader.counting;
         let tally = self.leader.overlay.tally.as_ref();
+        let is_unfinished = |row: &CounterRow| row.partial_since != 0 || !row.has_compact_sizes;
         self.serves()
-            && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| tally.row.partial_since != 0))
+            && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| is_unfinished(&tally.row)))
     }
 
     /// Takes the results of the scans that count keys and find flushed rows, and returns the next scan. Call

@@ -164,7 +164,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         let mut rows = [Row::default(); SPACES + LANES];
         for (number, row) in (0..).zip(&mut rows) {
             if let Some(entry) = self.db.get_stored(system, &[PREFIX, number])? {
-                // A row of a later release counts as absent, which leaves a gap.
+                // A row of another release counts as absent, which leaves a gap.
                 *row = Row::decode(&entry.value).unwrap_or_default();
             }
         }

@@ -46,7 +46,7 @@ impl Keyspace {
     /// The stored head is corrupt.
     pub fn collection_of<'k>(&self, db: u8, key: &'k [u8], found: &Found) -> Answer<Collection<'k>> {
         let head = Head::decode(&found.value)?;
-        let mut elements = Elements::of(&head);
+        let mut elements = Elements::of(found.kind, &head);
         elements.packed = Packed::decode(found.kind, &found.value)?;
         elements.order.may_be_stored.set(elements.packed.is_none() && has_order_row(found.kind, &head));
         Ok(Collection {
@@ -80,7 +80,7 @@ impl Keyspace {
         let number = if packed.is_some() { PACKED_NUMBER } else { self.place_new(key) };
         let head = Head { collection: number, count: 0, longest: 0, flags: 0, ends: None, bytes: Some(0) };
         let stream = State::default();
-        let mut elements = Elements::of(&head);
+        let mut elements = Elements::of(kind, &head);
         let space = self.space(db);
         elements.packed = packed;
         Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }
@@ -119,7 +119,7 @@ impl Keyspace {
 
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
-        let weight = head.weight();
+        let weight = head.weight(*kind);
         let before = elements.weight.replace(weight);
 
         let first = field_expiry::first(&head);

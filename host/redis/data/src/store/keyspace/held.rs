@@ -111,12 +111,12 @@ pub(in crate::store) struct Elements {
 
 impl Elements {
     /// Initializes the bookkeeping from a stored head.
-    pub(in crate::store) const fn of(head: &Head) -> Self {
+    pub(in crate::store) fn of(kind: Kind, head: &Head) -> Self {
         let bytes = head.element_bytes();
         Self {
             count: head.count,
             bytes,
-            weight: Cell::new(head.weight()),
+            weight: Cell::new(head.weight(kind)),
             first_expiry: Cell::new(field_expiry::first(head)),
             is_first_stale: false,
             packed: None,

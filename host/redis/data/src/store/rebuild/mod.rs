@@ -17,6 +17,7 @@
 
 use std::cmp::Reverse;
 
+use nokv_core::formats::redis::counters::ENTRY_BYTES;
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind};
 use nokv_core::{Error, Result};
@@ -70,7 +71,8 @@ impl Changed {
     fn is_small(&self) -> bool {
         self.kind != Kind::Bloom
             && self.head.count <= MOVED_ELEMENTS_MAX
-            && self.head.weight() <= MOVED_BYTES_MAX
+            && self.head.element_bytes().saturating_add(self.head.count.saturating_mul(ENTRY_BYTES))
+                <= MOVED_BYTES_MAX
             && (self.head.longest as usize) < redis::NAME_BYTES_MAX / 2
     }
 }
@@ -200,7 +202,7 @@ impl Keyspace {
             stream: old.stream,
             exists: true,
             space: old.space,
-            elements: Elements::of(&head),
+            elements: Elements::of(old.kind, &head),
         };
 
         let prefix = collection.element(&[]);
