@@ -58,7 +58,7 @@ pub(crate) const REDIS_PACKED: u8 = 2;
 /// Head of a Redis collection with a flag that [`REDIS_HEAD`] lacks.
 pub(crate) const REDIS_EXTENDED_HEAD: u8 = 3;
 /// Counters of Redis keys. An exception to rule 4: earlier releases ignore these rows, and their writes
-/// invalidate them. A row of another number causes a recount.
+/// invalidate them. A row of number 1 causes a recount.
 pub(crate) const REDIS_COUNTERS: u8 = 2;
 /// Descriptor, keys and values of a typed table: see `host/db/src/typed`.
 pub const TYPED_TABLE: u8 = 1;

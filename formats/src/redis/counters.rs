@@ -5,7 +5,7 @@
 //! row    := form u8 = 2, writes varint, totals
 //! totals := keys, bytes, expiring, expiry_sum low, expiry_sum high, volatile_hashes      varints; trailing zeros are omitted
 //! ```
-//! Form 1 had larger sizes of collections. Such a row counts as absent, so the keys are counted again.
+//! Form 1 has the same fields, but larger sizes of collections. A row keeps it until the keys are counted again.
 //!
 //! The names sort before all other system entries, so no scan of those steps over their many versions.
 
@@ -114,12 +114,14 @@ pub struct Row {
     pub writes: u64,
     /// The totals of its space.
     pub totals: Totals,
+    /// Whether it has form 1.
+    pub has_former_sizes: bool,
 }
 
 impl Row {
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.push(REDIS_COUNTERS);
+        out.push(if self.has_former_sizes { 1 } else { REDIS_COUNTERS });
         varint::encode(self.writes, out);
         self.totals.encode(out);
     }
@@ -130,11 +132,13 @@ impl Row {
     /// [`Malformed`] for another form or a wrong length.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        if reader.u8("counter row")? != REDIS_COUNTERS {
+        let form = reader.u8("counter row")?;
+        if !(1..=REDIS_COUNTERS).contains(&form) {
             return Err(Malformed::new(0, "form of a counter row"));
         }
         let writes = reader.varint("counter row")?;
-        Ok(Self { writes, totals: Totals::decode(reader.take(reader.remaining(), "counter row")?)? })
+        let totals = Totals::decode(reader.take(reader.remaining(), "counter row")?)?;
+        Ok(Self { writes, totals, has_former_sizes: form == 1 && totals != Totals::ZERO })
     }
 }
 
@@ -147,7 +151,8 @@ mod tests {
         #[test]
         fn a_row_reads_back(writes: u64, fields: [Option<i64>; 4], expiry_sum: i128) {
             let [keys, bytes, expiring, volatile_hashes] = fields.map(Option::unwrap_or_default);
-            let row = Row { writes, totals: Totals { keys, bytes, expiring, expiry_sum, volatile_hashes } };
+            let totals = Totals { keys, bytes, expiring, expiry_sum, volatile_hashes };
+            let row = Row { writes, totals, has_former_sizes: keys % 2 == 1 };
             let mut stored = Vec::new();
             row.encode(&mut stored);
             prop_assert_eq!(Row::decode(&stored), Ok(row));
@@ -157,7 +162,7 @@ mod tests {
     #[test]
     fn a_row_matches_the_golden_bytes() {
         let mut stored = Vec::new();
-        Row { writes: 300, totals: Totals { keys: 2, bytes: 70, ..Totals::of_expiry(9) } }
+        Row { writes: 300, totals: Totals { keys: 2, bytes: 70, ..Totals::of_expiry(9) }, ..Row::default() }
             .encode(&mut stored);
         let golden: &[&[u8]] = &[
             &[2],       // form

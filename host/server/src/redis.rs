@@ -82,7 +82,8 @@ impl Plan {
         let named_dir = std::mem::replace(&mut config.dir, std::path::absolute(&home).unwrap_or(home));
         let storage = if is_gateway { storage.to_owned() } else { locate(storage) };
         let is_other = named_dir.is_dir() && named_dir.canonicalize().ok() != config.dir.canonicalize().ok();
-        if is_other && !is_gateway {
+        // The dumps beside another database are that one's, as when a restored copy starts with its settings.
+        if is_other && !is_gateway && !is_database(&locate(&named_dir)) {
             config.overridden_dir = Some(std::path::absolute(&named_dir).unwrap_or(named_dir));
         }
 

@@ -168,7 +168,12 @@ fn commands_on_a_served_directory_suggest_redis_cli() {
     assert_eq!(ok(dir, &["get", "--workdir", "db", "k"]), "v\n");
     // What is stored under the name of a hash is no value of people.
     assert_eq!(ok(dir, &["scan", "--workdir", "db"]), "k\tv\n");
-    assert_eq!(nokv(dir, &["export", "--workdir", "db", "--format", "tsv"]).stdout, b"k\tv\n");
+    let said = refused(dir, &["export", "--workdir", "db", "--format", "tsv"]);
+    assert!(said.contains("1 key of Redis types") && said.contains("--format rdb"), "{said}");
+    assert_eq!(
+        nokv(dir, &["export", "--workdir", "db", "--format", "tsv", "--accept-loss"]).stdout,
+        b"k\tv\n"
+    );
     let said = refused(dir, &["get", "--workdir", "db", "h"]);
     assert!(said.starts_with("nokv: the key holds a hash of the Redis server: key h in db: "), "{said}");
 }

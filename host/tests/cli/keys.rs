@@ -96,8 +96,10 @@ fn csv_keeps_formulas_as_text_and_imports_again() {
 
     let formulas = "@k\t=1+1\nf\t-1+A1\ng\t +1\nh\t\\t1\ni\t＝A1\nj\t=\\xff\nk\ta\\x00\n";
     ok(&db, "import --format tsv --escapes yes", formulas.as_bytes());
-    let (_, csv, notes) = run(&db, &["export", "--format", "csv"], b"");
+    let (code, csv, refusal) = run(&db, &["export", "--format", "csv"], b"");
+    assert!(code == 2 && csv.is_empty() && refusal.contains("--format jsonl"), "{refusal}");
+    let (_, csv, notes) = run(&db, &["export", "--format", "csv", "--accept-loss"], b"");
     let rest = "f,\"'-1+A1\"\r\ng,\"' +1\"\r\nh,\"'\t1\"\r\ni,\"'＝A1\"\r\nj,\"'=\\xff\"\r\nk,a\\x00\r\n";
     assert_eq!(String::from_utf8_lossy(&csv), format!("key,value\r\n\"'@k\",\"'=1+1\"\r\n{plain}{rest}"));
-    assert!(notes.contains("8 cells changed"), "{notes}");
+    assert!(notes.contains("the exact bytes of 8 cells"), "{notes}");
 }

@@ -159,10 +159,15 @@ fn what_root_creates_in_another_users_database_is_that_users() {
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), "set --workdir db hello world");
     let entries = || {
-        let files = crate::fixture::files(&dir.path().join("db"))
-            .into_keys()
-            .map(|path| dir.path().join("db").join(path));
-        Vec::from_iter(files.flat_map(|path| [path.parent().unwrap().to_owned(), path]))
+        let mut paths = vec![dir.path().join("db")];
+        let mut next = 0;
+        while let Some(path) = paths.get(next).cloned() {
+            if path.is_dir() {
+                paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            }
+            next += 1;
+        }
+        paths
     };
     // Only root can give files away. For any other user, they stay that user's own.
     let own = dir.path().metadata().unwrap().uid();

@@ -396,7 +396,7 @@ fn the_optimized_directory_has_chunked_strings_and_stale_rows() {
         (keys, "\x01chunked:text", Head::CHUNKED_STRING),
         (keys, "\x01chunked:sparse", Head::CHUNKED_STRING),
     ] {
-        let head = db.get_cf(cf, key.as_bytes()).expect("a read").expect("a key");
+        let head = db.get_stored(cf, key.as_bytes()).expect("a read").expect("a key").value;
         assert!(Head::decode(&head).expect("a head").has(flag), "{key}");
     }
 }

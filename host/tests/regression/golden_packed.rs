@@ -24,7 +24,7 @@ fn large_packed_rows_convert_at_their_first_write_and_keep_their_order() {
         drop(server);
         let db = Db::open(Options::new(path.clone())).expect("a database");
         for key in keys {
-            let row = db.get_cf(CfId::DEFAULT, key.as_bytes()).expect("a read").expect("a key");
+            let row = db.get_stored(CfId::DEFAULT, key.as_bytes()).expect("a read").expect("a key").value;
             assert_eq!((is_packed(&row), row.len() > 2048), (stays_packed, stays_packed), "{file}: {key}");
         }
     }

@@ -28,6 +28,12 @@ pub struct Writer {
     pub changed: u64,
 }
 
+/// The number of cells of `row` that would differ from the stored bytes.
+pub fn changed_cells(row: &Row<'_>) -> u64 {
+    let mut writer = Writer::default();
+    writer.write(&mut io::sink(), *row).map_or(0, |()| writer.changed)
+}
+
 fn is_negative_number(text: &str) -> bool {
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     text.strip_prefix('-').is_some_and(|number| number.splitn(2, '.').all(is_digits))

@@ -3,7 +3,7 @@
 use nokv_client::space::front::{KEYS, SYSTEM};
 use nokv_client::space::{self, Space};
 use nokv_client::{Bytes, ClockOffset, Span, Value};
-use nokv_core::formats::redis::{SYSTEM_FUNCTION, SYSTEM_SPACES, decode_spaces};
+use nokv_core::formats::redis::{SYSTEM_FUNCTION, decode_spaces};
 use nokv_db::CfId;
 use nokv_proto::attached::HOMED_KIND;
 
@@ -57,7 +57,7 @@ pub(crate) fn others(
 
 /// The key of the row that numbers the Redis databases.
 pub(crate) fn numbering_key() -> Bytes {
-    SYSTEM.span(SYSTEM_SPACES, &[], None).start
+    Bytes::from_static(nokv_proto::spaces::NUMBERING_KEY)
 }
 
 /// Whether the row of [`numbering_key`] says that Redis database 0 is not the column family `default`.

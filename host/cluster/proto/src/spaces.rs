@@ -14,6 +14,9 @@ const KEYS: u8 = 201;
 const ELEMENTS: u8 = 202;
 const EXPIRIES: u8 = 204;
 
+/// The key of the row that says which space each Redis database has. `SWAPDB` writes it.
+pub const NUMBERING_KEY: &[u8] = b"\xcdspaces";
+
 /// The space and the name of a Redis key. `None` for any other row.
 pub fn key_of(row: &[u8]) -> Option<(u8, &[u8])> {
     let named = match row {

@@ -21,7 +21,7 @@ use crate::{Db, Iter, IterOptions};
 /// Each range tombstone slows down later writes, so a small collection is deleted row by row. The second limit
 /// keeps a batch that replaces many of them within a memtable.
 const POINT_DELETES_OF_KEY_MAX: usize = 128;
-const POINT_DELETES_OF_BATCH_MAX: usize = 16 << 10;
+const POINT_DELETE_BYTES_MAX: usize = 512 << 10;
 
 /// The rows that a batch adds to those of its caller.
 struct Upkeep<'a, V: Vfs, I: MemIndex> {
@@ -122,8 +122,8 @@ impl<V: Vfs, I: MemIndex> Upkeep<'_, V, I> {
     /// Deletes the first rows of `lower..upper` one by one, and any others as a range.
     fn delete_rows(&mut self, cf: CfId, lower: &[u8], upper: &[u8]) -> Result<()> {
         let mut rows = self.keys(cf, lower, upper)?;
-        for _ in 0..POINT_DELETES_OF_KEY_MAX.min(POINT_DELETES_OF_BATCH_MAX.saturating_sub(self.rows.len())) {
-            let Some(key) = rows.key() else { break };
+        for _ in 0..POINT_DELETES_OF_KEY_MAX {
+            let Some(key) = rows.key().filter(|_| self.rows.bytes() < POINT_DELETE_BYTES_MAX) else { break };
             self.rows.delete(cf, key)?;
             rows.next_entry()?;
         }

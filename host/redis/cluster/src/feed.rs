@@ -112,9 +112,10 @@ impl<N: Net> RedisFeed<N> {
         let last: BTreeMap<&Bytes, &Change> = changes.iter().map(|change| (&change.key, change)).collect();
         let mut after = 0;
         let mut unknown = Vec::new();
-        for Change { key, commit, deleted, value, meta, expires_at, .. } in last.values().copied().cloned() {
-            // The feed shows a write of a collection as a delete.
-            if deleted {
+        for change in last.values().copied().cloned() {
+            let Change { key, commit, deleted, value, meta, expires_at, collection } = change;
+            // The feed has no value of a collection, and nodes of 0.8.0 call its write a delete.
+            if deleted || collection {
                 unknown.push(key);
             } else {
                 after += weight(&key, Value { value, version: commit, meta, expires_at, deleted });

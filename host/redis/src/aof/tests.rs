@@ -112,7 +112,7 @@ fn a_file_that_shrinks_during_the_load_is_refused() {
     let mut replay = Replay::new(keyspace(&MemFs::new()), &Config::default(), Limits::default(), &progress)
         .expect("a server");
     let error = replay.file(&open, true).expect_err("a refusal").to_string();
-    assert!(error.contains("became shorter"), "{error}");
+    assert!(error.contains("has changed while it was read"), "{error}");
 }
 
 #[test]

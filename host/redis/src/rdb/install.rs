@@ -104,7 +104,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::fail::Fail;
-    use crate::rdb::known::note_imported;
+    use crate::rdb::known::Imported;
     use crate::rdb::unread::plan;
     use crate::testing::Bench;
 
@@ -116,7 +116,7 @@ mod tests {
             std::fs::write(&path, "of the user").expect("a file");
             std::fs::write(&temporary, "of the server").expect("a file");
             let backend = Bench::new().server.keys.txn().backend().clone();
-            note_imported(&backend, &path).expect("a record");
+            Imported::of(&path).and_then(|files| files.record(&backend)).expect("a record");
 
             let mut left = 0..steps;
             let mut between = || left.next().map(drop).ok_or(Fail::of("ERR crash"));

@@ -3,7 +3,8 @@
 //! ```text
 //! started     := form u8 = 1, flags u8, { origin u8, fingerprint }     the value of that system row
 //!                up to release 0.8.0: [ fingerprint ] of the last dump
-//! flags       1: the database has followed a master; 2: its dump lacks later writes
+//! flags       1: the database has followed a master; 2: its dump lacks later writes;
+//!             4: a release that did not record append-only files has run last
 //! origin      0: read; 1: written
 //! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)
 //! ```
@@ -27,6 +28,7 @@ const END_BYTES: u64 = 4096;
 const FORM: u8 = 1;
 const HAS_FOLLOWED: u8 = 1;
 const IS_DUMP_BEHIND: u8 = 2;
+const IS_INCOMPLETE: u8 = 4;
 const FILES_MAX: usize = 1024;
 
 /// Orders the updates of the connection thread, a save and a load.
@@ -64,7 +66,7 @@ pub(crate) struct Known {
     pub has_followed: bool,
     /// There were writes after the last dump that was read or written.
     pub is_dump_behind: bool,
-    /// The row is of a release that did not record append-only files.
+    /// No server has started since a release that did not record append-only files.
     pub is_incomplete: bool,
 }
 
@@ -92,13 +94,14 @@ impl Known {
             files: entries.iter().map(file).collect::<Answer<_>>()?,
             has_followed: flags & HAS_FOLLOWED != 0,
             is_dump_behind: flags & IS_DUMP_BEHIND != 0,
-            is_incomplete: false,
+            is_incomplete: flags & IS_INCOMPLETE != 0,
         })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let flags =
-            u8::from(self.has_followed) * HAS_FOLLOWED + u8::from(self.is_dump_behind) * IS_DUMP_BEHIND;
+        let flags = u8::from(self.has_followed) * HAS_FOLLOWED
+            + u8::from(self.is_dump_behind) * IS_DUMP_BEHIND
+            + u8::from(self.is_incomplete) * IS_INCOMPLETE;
         let mut bytes = vec![FORM, flags];
         for (origin, file) in &self.files {
             bytes.push(*origin as u8);
@@ -130,8 +133,8 @@ impl Known {
     }
 
     pub(crate) fn add(&mut self, origin: Origin, files: &[Fingerprint]) {
+        files.iter().for_each(|file| self.forget(file));
         for file in files {
-            self.forget(file);
             if self.files.len() >= FILES_MAX {
                 // Dumps that a job has moved away pile up. Files that were read may lie there for good.
                 let oldest = self.files.iter().position(|(origin, _)| *origin == Origin::Written);
@@ -141,8 +144,11 @@ impl Known {
         }
     }
 
+    /// Forgets one file. Another may have the same bytes, as a dump and the base of append-only files can.
     pub(crate) fn forget(&mut self, file: &Fingerprint) {
-        self.files.retain(|(_, known)| known != file);
+        if let Some(at) = self.files.iter().position(|(_, known)| known == file) {
+            self.files.remove(at);
+        }
     }
 }
 
@@ -174,23 +180,34 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Records that `input` was imported, so that a server starts beside it. It is a file, a manifest or a
-/// directory of append-only files.
-///
-/// # Errors
-/// A file is unreadable, or a storage error.
-pub fn note_imported(backend: &Arc<dyn Backend>, input: &Path) -> Answer<()> {
-    let mut paths = with_data([input.to_owned()])?;
-    if input.is_dir() {
-        paths = files_in(input)?;
-    } else if aof::is_manifest_or_directory(input) {
-        paths.extend(aof::files_of(input)?);
+/// The files of an import, as they were before it read them. Their server may still be writing.
+pub struct Imported(Vec<Fingerprint>);
+
+impl Imported {
+    /// Looks at `input`, which is a file, a manifest or a directory.
+    ///
+    /// # Errors
+    /// A file is unreadable.
+    pub fn of(input: &Path) -> Answer<Self> {
+        let mut paths = with_data([input.to_owned()])?;
+        if input.is_dir() {
+            paths = files_in(input)?;
+        } else if aof::is_manifest_or_directory(input) {
+            paths.extend(aof::files_of(input)?);
+        }
+        paths.iter().map(|path| fingerprint(path)).collect::<Answer<_>>().map(Self)
     }
-    let files = paths.iter().map(|path| fingerprint(path)).collect::<Answer<Vec<_>>>()?;
-    Known::update(backend, |known| {
-        known.add(Origin::Read, &files);
-        known.is_dump_behind = true;
-    })
+
+    /// Records that the database has read the files.
+    ///
+    /// # Errors
+    /// A storage error.
+    pub fn record(&self, backend: &Arc<dyn Backend>) -> Answer<()> {
+        Known::update(backend, |known| {
+            known.add(Origin::Read, &self.0);
+            known.is_dump_behind = true;
+        })
+    }
 }
 
 #[cfg(test)]
@@ -201,6 +218,9 @@ mod tests {
     fn rows_of_every_release_are_read() {
         assert!(Known::decode(b"").is_ok_and(|known| known.is_incomplete && known.files.is_empty()));
         assert!(Known::decode(&[1; 32]).is_ok_and(|known| known.is_incomplete && known.has(&[1; 32])));
+
+        let old = Known::decode(&[1; 32]).expect("a row");
+        assert_eq!(Known::decode(&old.encode()).ok(), Some(old), "an import keeps the flags");
 
         let mut known = Known { is_dump_behind: true, ..Known::default() };
         known.add(Origin::Written, &[[7; 32]]);

@@ -7,6 +7,9 @@
 //! 2. when it is older than the longest interval of `save`, so that a job has time to copy what `BGSAVE` wrote;
 //! 3. at a shutdown, if `save` was set explicitly.
 //!
+//! A `dir` that `--workdir` overrides may belong to a server that still runs, or is the way back. A dump there
+//! keeps its name, and counts as a failed save.
+//!
 //! The rename is durable before the dump is forgotten. A crash between them leaves only a needless record.
 
 use std::path::PathBuf;
@@ -40,8 +43,8 @@ impl Server {
     pub(crate) fn watch_dump(&mut self) -> Answer<()> {
         let config = &self.state.config;
         self.state.saver.watched = None;
-        // Redis may still run in a `dir` that `--workdir` has overridden, so only an explicit `save` counts.
-        let overridden = config.overridden_dir.iter().filter(|_| config.is_chosen("save"));
+        let may_be_copied = config.is_chosen("save") && config.replicated.master.is_none();
+        let overridden = config.overridden_dir.iter().filter(|_| may_be_copied);
         let dirs = std::iter::once(&config.dir).chain(overridden).filter(|dir| !dir.as_os_str().is_empty());
         let Some(path) = dirs.map(|dir| dir.join(&config.dump_file)).find(|path| path.is_file()) else {
             return Ok(());
@@ -108,6 +111,12 @@ impl Server {
         if !path.is_file() || fingerprint(&path)? != file {
             return Ok(());
         }
+        if config.overridden_dir.as_ref().is_some_and(|dir| path == dir.join(&config.dump_file)) {
+            return Err(Fail::text(format!(
+                "ERR {} lacks later writes, and is no backup: move it away, or set save \"\"",
+                path.display()
+            )));
+        }
         let renamed = retire(&path, is_own)
             .map_err(|error| Fail::text(format!("ERR {} cannot be renamed: {error}", path.display())))?;
         tracing::info!(
@@ -167,6 +176,23 @@ mod tests {
             bench.run("SET k 1");
             assert_eq!(files_after_look(&mut bench, false), after);
         }
+    }
+
+    #[test]
+    fn a_dump_in_an_overridden_dir_keeps_its_name_and_ends_the_status_ok() {
+        let (_dir, mut bench) = server("save 3600 1");
+        let old = tempfile::tempdir().expect("a directory");
+        let dump = old.path().join("dump.rdb");
+        std::fs::write(&dump, "loaded").expect("a file");
+        bench.server.state.config.overridden_dir = Some(old.path().to_owned());
+        let file = fingerprint(&dump).expect("a file");
+        let backend = bench.server.keys.txn().backend().clone();
+        Known::update(&backend, |known| known.add(Origin::Read, &[file])).expect("a record");
+        bench.server.watch_dump().expect("a dump");
+
+        bench.run("SET k 1");
+        bench.server.look_at_dump(true);
+        assert!(dump.exists() && bench.run("INFO persistence").contains("rdb_last_bgsave_status:err"));
     }
 
     #[test]

@@ -333,10 +333,14 @@ impl Bound {
         };
         let unread::Start { dir: load_dir, load: to_load, unrecorded } =
             unread::plan(&*backend, &self.config)?;
-        if !unrecorded.is_empty() {
-            Known::update(&backend, |known| known.add(Origin::Read, &unrecorded))?;
-        }
         let mut keys = open_keyspace(&backend, &mut self.config)?;
+        // ORDER: an earlier write would count as that of another program, and end the replication position.
+        if !backend.is_shared() && Known::of(&*backend)?.is_incomplete {
+            Known::update(&backend, |known| {
+                known.add(Origin::Read, &unrecorded);
+                known.is_incomplete = false;
+            })?;
+        }
         if backend.wants_synced_writes() {
             if self.config.sync != SyncPolicy::Always && self.config.is_chosen("appendfsync") {
                 tracing::warn!(

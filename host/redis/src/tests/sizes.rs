@@ -57,7 +57,7 @@ fn small_collections_count_no_more_than_in_redis() {
     assert_eq!(both(&mut bench).0, 3 + 32 + 5);
     bench.run("DEL key");
     bench.run("HSET hash field 1 f 22");
-    assert_eq!(both(&mut bench).0, 4 + 32 + 10);
+    assert_eq!(both(&mut bench).0, 4 + 32 + 8);
     bench.run("HDEL hash f field");
     // Redis 8.8 needs 5,872 bytes for the elements alone.
     bench.run(&format!("RPUSH list{}", String::from_iter((0..2000).map(|n| format!(" {n}")))));

@@ -58,17 +58,17 @@ fn the_header_of_a_collection_is_never_shown_as_a_value() {
             let output = nokv(&["get", name, "--pd-addr", &world.addresses[0]]);
             assert_eq!((output.status.code(), &output.stdout[..]), (Some(2), &b""[..]), "{name}");
             assert!(String::from_utf8_lossy(&output.stderr).contains("of the Redis server"), "{name}");
-            assert!(
-                matches!(world.client.get(name.as_bytes()), Err(nokv::Error::InvalidArgument(_))),
-                "{name}"
-            );
+            let read = world.client.get(name.as_bytes());
+            assert!(matches!(read, Err(nokv::Error::RedisCollection { .. })), "{name}");
         }
         let plain = "own\tvalue\ntext\tplain\n";
         assert_eq!(world.cli(&["scan"]), plain);
         assert_eq!(world.cli(&["scan", "--reverse", "--limit", "1"]), "text\tplain\n");
-        let export = nokv(&["export", "--format", "tsv", "--pd-addr", &world.addresses[0]]);
-        assert_eq!(export.stdout, plain.as_bytes());
-        assert!(String::from_utf8_lossy(&export.stderr).contains("nokv cluster export"));
+        let export = ["export", "--format", "tsv", "--pd-addr", &world.addresses[0]];
+        let refused = nokv(&export);
+        assert_eq!((refused.status.code(), &refused.stdout[..]), (Some(2), &b""[..]));
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("6 keys of Redis types"));
+        assert_eq!(nokv(&[&export[..], &["--accept-loss"]].concat()).stdout, plain.as_bytes());
         assert_eq!(world.client.iter(IterOptions::default()).expect("an iterator").count(), 2);
         let hash = "the key holds a hash of the Redis server".to_owned();
         assert_eq!(read_as_0_7(world), (hash, vec!["own".into(), "text".into()]));
@@ -78,7 +78,7 @@ fn the_header_of_a_collection_is_never_shown_as_a_value() {
         let puts: Vec<&str> =
             changes.lines().filter_map(|line| Some(line.split_once("\tput\t")?.1)).collect();
         assert_eq!(puts, ["text\tplain", "own\tvalue"]);
-        assert!(changes.contains("\tdelete\thash\n"), "{changes}");
+        assert!(changes.contains("\tupdate\thash\n") && changes.contains("\tdelete\th\n"), "{changes}");
     });
 }
 

@@ -8,7 +8,7 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nokv_db::{Db, Options};
 use nokv_redis::aof::{self, Replay};
@@ -21,7 +21,7 @@ use nokv_redis::store::keyspace::Keyspace;
 use nokv_server::memory::Budget;
 
 use super::args;
-use super::rdb::{NOTHING_STORED, failed, now_ms};
+use super::rdb::{NOTHING_STORED, Started, failed, now_ms};
 use super::rereadable::Rereadable;
 use crate::output::meter::{Meter, note};
 use crate::output::progress::Unit;
@@ -65,7 +65,7 @@ impl<B: Backend> Session<'_, B> {
         name: String,
         read: impl FnOnce(&mut Replay<'_>) -> Outcome<()>,
     ) -> Result<()> {
-        let started = Instant::now();
+        let started = Started::now(&args.file)?;
         args.service.start_log()?;
 
         let no_space = |error: &dyn std::fmt::Display| {
@@ -101,7 +101,7 @@ impl<B: Backend> Session<'_, B> {
         drop(keys);
         db.close().map_err(|error| no_space(&error))?;
         drop(scratch);
-        self.store_dump(dir, args, &Rereadable::of_file(dump, name), started)
+        self.store_dump(dir, args, &Rereadable::of_file(dump, name), &started)
     }
 }
 

@@ -155,11 +155,12 @@ impl<B: Backend> Session<'_, B> {
     }
 
     pub(crate) fn export(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
-        let mut csv = spreadsheet::Writer::default();
         let (writer, header, carries): (&mut dyn RecordWriter, _, _) = match args.format {
             args::OutputFormat::Jsonl => (&mut jsonl::Writer::default(), "", Carries::Expiry),
             args::OutputFormat::Tsv => (&mut tsv::Export::default(), "", Carries::Nothing),
-            args::OutputFormat::Csv => (&mut csv, spreadsheet::HEADER, Carries::Nothing),
+            args::OutputFormat::Csv => {
+                (&mut spreadsheet::Writer::default(), spreadsheet::HEADER, Carries::Text)
+            }
             #[cfg(feature = "redis")]
             args::OutputFormat::Rdb => return self.export_rdb(dir, args),
         };
@@ -170,14 +171,7 @@ impl<B: Backend> Session<'_, B> {
         self.out.write_all(header.as_bytes()).map_err(|e| Failure::output(&e))?;
         let progress = self.draw.then(|| Meter::new("export", Unit::Records));
         let whole = (!args.accept_loss).then_some(carries);
-        self.print_records(store, IterOptions::default(), None, whole, progress, writer)?;
-        if csv.changed == 0 {
-            return Ok(());
-        }
-        self.note(&format!(
-            "{} changed to stay text (an apostrophe before a formula, escapes in binary data): use --format jsonl for an exact copy",
-            output::plural(csv.changed, "cell")
-        ))
+        self.print_records(store, IterOptions::default(), None, whole, progress, writer).map(drop)
     }
 
     /// Prints up to `limit` records of `range`, closes the store, and returns the number of records. With

@@ -3,11 +3,14 @@
 use nokv_db::IterOptions;
 
 use crate::output::plural;
+use crate::records::spreadsheet;
 use crate::store::{Failure, Form, Result, Row, Store, Walk};
 
 /// What a format holds besides the plain keys and values of the column family `default`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Carries {
+    /// Not even all of those: only what a spreadsheet shows as it is.
+    Text,
     Nothing,
     Expiry,
     /// All data of the Redis server, with its expiry times.
@@ -21,36 +24,47 @@ impl Carries {
             Form::Tagged => None,
             Form::RedisJson | Form::RedisCollection => Some(Self::Redis),
             Form::Plain if row.expires_at != 0 => Some(Self::Expiry),
-            Form::Plain => Some(Self::Nothing),
+            Form::Plain => Some(Self::Text),
         }
     }
 
     pub(crate) fn holds(self, row: &Row<'_>) -> bool {
-        Self::needed_by(row).is_some_and(|needed| needed <= self)
+        Self::needed_by(row).is_some_and(|needed| needed <= self) && self.changed_cells(row) == 0
+    }
+
+    fn changed_cells(self, row: &Row<'_>) -> u64 {
+        if self == Self::Text { spreadsheet::changed_cells(row) } else { 0 }
     }
 }
 
 /// Fails if a format that `carries` so much would leave data of `store` out. With `accepts_loss`, returns a note
 /// about that data instead.
 pub(crate) fn check(store: &impl Store, carries: Carries, accepts_loss: bool) -> Result<Option<String>> {
-    let (mut expiring, mut of_redis, mut tagged) = (0, 0, 0);
+    let (mut expiring, mut of_redis, mut tagged, mut cells) = (0, 0, 0, 0);
     let mut count = |row: Row<'_>| {
         match Carries::needed_by(&row) {
             None => tagged += 1,
             Some(Carries::Redis) => of_redis += 1,
             Some(Carries::Expiry) => expiring += 1,
-            Some(Carries::Nothing) => {}
+            Some(Carries::Nothing | Carries::Text) => {}
         }
+        cells += carries.changed_cells(&row);
         Ok(Walk::On)
     };
     let others = store.others()?;
     // A dump follows the numbering itself.
     if !(others.is_swapped && carries == Carries::Redis) {
-        store.scan(IterOptions { key_only: true, ..IterOptions::default() }, &mut count)?;
+        store
+            .scan(IterOptions { key_only: carries != Carries::Text, ..IterOptions::default() }, &mut count)?;
     }
 
     // Each part, with the least that a format needs for it.
     let parts = [
+        (
+            cells > 0,
+            format!("the exact bytes of {} with a formula or binary data", plural(cells, "cell")),
+            Some(Carries::Nothing),
+        ),
         (expiring > 0, format!("the expiry of {}", plural(expiring, "key")), Some(Carries::Expiry)),
         (
             of_redis > 0,
@@ -74,7 +88,7 @@ pub(crate) fn check(store: &impl Store, carries: Carries, accepts_loss: bool) ->
         return Ok(Some(format!("the copy leaves out {list}")));
     }
     let whole = match lost.iter().try_fold(carries, |most, (.., needed)| Some(most.max((*needed)?))) {
-        Some(Carries::Expiry) => "nokv export --format jsonl",
+        Some(Carries::Nothing | Carries::Expiry) => "nokv export --format jsonl",
         Some(Carries::Redis) if others.has_dumps => "nokv export --format rdb",
         _ => others.whole_copy,
     };

@@ -13,7 +13,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nokv_redis::fail::Fail;
 use nokv_redis::rdb::file::{Record, Rest, Trouble, check_with, rest_of};
-use nokv_redis::rdb::known::note_imported;
+use nokv_redis::rdb::known::Imported;
 use nokv_redis::rdb::load::{Expired, Loaded, load};
 use nokv_redis::rdb::start::is_new;
 use nokv_redis::rdb::{Target, dump};
@@ -75,10 +75,23 @@ pub(super) fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
     }
 }
 
+/// The state before an import has read its input.
+pub(super) struct Started {
+    at: Instant,
+    files: Imported,
+}
+
+impl Started {
+    pub(super) fn now(input: &Path) -> Result<Self> {
+        let refused = |fail| failed(&Trouble::Taker(fail), &input.display().to_string(), NOTHING_STORED);
+        Ok(Self { at: Instant::now(), files: Imported::of(input).map_err(refused)? })
+    }
+}
+
 impl<B: Backend> Session<'_, B> {
     /// Imports a dump, or an append-only file.
     pub(crate) fn import_of_redis(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
-        let started = Instant::now();
+        let started = Started::now(&args.file)?;
         let is_commands = source.head.is_commands();
         let input = Rereadable::of(source, &args.file)?;
         let rest = if is_commands { Rest::Commands } else { self.check_rdb(args, &input)? };
@@ -96,7 +109,7 @@ impl<B: Backend> Session<'_, B> {
             }
             None => {}
         }
-        self.store_dump(dir, args, &input, started)
+        self.store_dump(dir, args, &input, &started)
     }
 
     /// Stores a dump that has been checked.
@@ -105,7 +118,7 @@ impl<B: Backend> Session<'_, B> {
         dir: &Path,
         args: &args::Import,
         input: &Rereadable,
-        started: Instant,
+        started: &Started,
     ) -> Result<()> {
         let name = &input.name;
         let source = input.open()?;
@@ -117,7 +130,7 @@ impl<B: Backend> Session<'_, B> {
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
         let reopen = || input.open().map(|source| source.reader);
-        let result = store_keys(&store, &args.file, Watched::new(source, &progress), reopen, &mut loaded);
+        let result = store_keys(&store, &started.files, Watched::new(source, &progress), reopen, &mut loaded);
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
@@ -128,7 +141,7 @@ impl<B: Backend> Session<'_, B> {
         }
         store.set_importing(false)?;
         store.close()?;
-        self.report_keys(&loaded, started.elapsed().as_secs_f64())
+        self.report_keys(&loaded, started.at.elapsed().as_secs_f64())
     }
 
     /// Writes all keys as of one moment to standard output.
@@ -226,10 +239,10 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Stores the keys and makes them durable. `input` comes from `file`, and `reopen` gives another reader of it.
+/// Stores the keys and makes them durable. `input` comes from `files`, and `reopen` gives another reader of it.
 fn store_keys(
     store: &impl Store,
-    file: &Path,
+    files: &Imported,
     mut input: impl Read,
     reopen: impl Fn() -> Result<Box<dyn BufRead>>,
     loaded: &mut Loaded,
@@ -251,7 +264,7 @@ fn store_keys(
 
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
 
-    let marked = if result.is_ok() { note_imported(keys.txn().backend(), file) } else { Ok(()) };
+    let marked = if result.is_ok() { files.record(keys.txn().backend()) } else { Ok(()) };
 
     // If the close fails, the next server recounts the keys.
     let _ = keys.close(now);

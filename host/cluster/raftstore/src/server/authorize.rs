@@ -11,7 +11,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Lock, Refusal};
-use nokv_proto::{Bytes, attached};
+use nokv_proto::{Bytes, attached, spaces};
 use tokio::sync::mpsc;
 
 use crate::refusal::refused;
@@ -33,6 +33,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Hold(report) if report.follower != 0 => caller.require_all(Read),
         // Any authenticated client may pin a snapshot.
         Command::Hold(_) => Ok(()),
+        // That row says which Redis database a plain key is in.
+        Command::Get(get) if get.keys == [spaces::NUMBERING_KEY] => Ok(()),
         Command::Get(get) => require_keys(caller, Read, &get.keys),
         Command::Scan(scan) if scan.with_attached() => caller.require_all(Read),
         Command::Changes(changes) if changes.with_attached() => caller.require_all(Read),

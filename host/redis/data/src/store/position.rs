@@ -79,8 +79,7 @@ pub(super) fn forget_if_in_doubt(backend: &Arc<dyn Backend>) -> Answer<()> {
     if backend.get(Table::System, SYSTEM_MASTER)?.is_none() {
         return Ok(());
     }
-    let accounts_for_all_writes = counters.load()?.is_some();
-    if accounts_for_all_writes && !may_have_lost_expired_keys(&**backend)? {
+    if counters.accounts_for_all_writes()? && !may_have_lost_expired_keys(&**backend)? {
         return Ok(());
     }
     match forget(backend) {

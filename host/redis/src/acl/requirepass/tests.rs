@@ -160,6 +160,8 @@ fn acl_load_neither_opens_the_server_nor_takes_a_file_that_stops_the_next_start(
     assert_eq!(logins(&bench), ["old"]);
 
     assert_eq!(bench.run("CONFIG SET requirepass new"), "+OK");
+    assert!(bench.run("ACL LOAD").contains("requirepass would have no effect"), "the file has the old one");
+    assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
     assert_eq!(bench.run("ACL LOAD"), "+OK");
     site.edit("users", ">new", "nopass");
     assert_eq!((bench.run("ACL LOAD").as_str(), logins(&bench)), ("+OK", vec!["new"]));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use nokv_core::formats::redis::SYSTEM_STARTED;
 
 use super::*;
-use crate::rdb::known::{Origin, note_imported};
+use crate::rdb::known::{Imported, Origin};
 use crate::testing::Bench;
 
 /// A dump of Redis that was taken at second 200.
@@ -78,7 +78,9 @@ fn a_database_with_data_starts_only_beside_files_that_it_knows() {
         let mut place = Place::with(&[(name, 1)]);
         assert_eq!(place.bench.run("SET own 1"), "+OK");
         assert!(place.start("appendonly yes").contains("has not read"), "{name}");
-        note_imported(&place.backend(), &place.dir.path().join(input)).expect("a record");
+        Imported::of(&place.dir.path().join(input))
+            .and_then(|files| files.record(&place.backend()))
+            .expect("a record");
         assert_eq!(place.bench.run("FLUSHALL"), "+OK");
         assert_eq!(place.start("appendonly yes"), "", "{name}");
         fs::write(place.dir.path().join(name), "other data").expect("a file");
@@ -106,5 +108,7 @@ fn append_only_files_that_an_earlier_release_has_loaded_are_accepted() {
     assert!(place.start("").contains("appendonly.aof has data"), "it has loaded the older dump");
 
     Known::update(&backend, |known| known.add(Origin::Read, &[])).expect("a record");
+    assert_eq!(place.start("appendonly yes"), "", "an import before the first start changes nothing");
+    Known::update(&backend, |known| known.is_incomplete = false).expect("a record");
     assert!(place.start("appendonly yes").contains("has not read"));
 }

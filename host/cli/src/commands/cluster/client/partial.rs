@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::future::{Either, select};
 use nokv_client::space::RESTORE_MARK;
 use nokv_client::space::front::SYSTEM;
-use nokv_client::{Client, ClusterError, Net};
+use nokv_client::{Bytes, Client, ClusterError, Net, Value};
 use nokv_redis_cluster::internal::{ROLE_ROW, is_partial_role};
 
 use crate::output::meter::note;
@@ -17,14 +17,8 @@ const LOOK_MS: u64 = 2000;
 /// Fails during a restore or a full sync, and for a write to a cluster that follows a master. Otherwise
 /// returns whether `SWAPDB` has replaced Redis database 0.
 pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -> Result<bool> {
-    let cluster = client.cluster();
-    let rows = client.wait(async {
-        let keys = [RESTORE_MARK, SYSTEM.key(ROLE_ROW)?, of_cluster::numbering_key()];
-        match select(pin!(cluster.get_many(&keys)), pin!(cluster.net().sleep(LOOK_MS))).await {
-            Either::Left((rows, _)) => rows.map(Some),
-            Either::Right(_) => Ok::<_, ClusterError>(None),
-        }
-    });
+    let role = SYSTEM.span(ROLE_ROW, &[], None).start;
+    let rows = look(client, &[RESTORE_MARK, role, of_cluster::numbering_key()]);
     let refuse = |what, next| Err(Failure::new(what, addresses, next));
 
     match rows.as_ref().map(Option::as_deref) {
@@ -48,4 +42,21 @@ pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -
         // The command's own request meets the same error, unless a token only lacks the right to these rows.
         Ok(Some(_)) | Err(_) => Ok(false),
     }
+}
+
+/// The last check of [`refuse_partial`] alone, which any token may make.
+pub(super) fn is_swapped(client: &Client) -> bool {
+    let rows = look(client, &[of_cluster::numbering_key()]);
+    matches!(rows.as_ref().map(Option::as_deref), Ok(Some([numbering])) if of_cluster::is_swapped(numbering.as_ref()))
+}
+
+/// Reads `keys`; `None` after [`LOOK_MS`].
+fn look(client: &Client, keys: &[Bytes]) -> std::result::Result<Option<Vec<Option<Value>>>, ClusterError> {
+    let cluster = client.cluster();
+    client.wait(async {
+        match select(pin!(cluster.get_many(keys)), pin!(cluster.net().sleep(LOOK_MS))).await {
+            Either::Left((rows, _)) => rows.map(Some),
+            Either::Right(_) => Ok(None),
+        }
+    })
 }

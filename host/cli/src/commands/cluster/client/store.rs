@@ -19,7 +19,7 @@ use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
-use super::partial::refuse_partial;
+use super::partial::{is_swapped, refuse_partial};
 use super::past::Past;
 use super::waiting::Waiting;
 use crate::args::moment::Moment;
@@ -205,7 +205,10 @@ impl Backend for Clusters {
         let files = nokv_net::Credentials::of_process().files().clone();
         let has_token = files.token.is_some() && files.ca.is_some();
         let looks = !self.is_server && (self.purpose.is_some() || !has_token);
-        let is_swapped = looks && refuse_partial(&client, &addresses, access)?;
+        let is_swapped = match looks {
+            true => refuse_partial(&client, &addresses, access)?,
+            false => !self.is_server && is_swapped(&client),
+        };
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
 

@@ -36,6 +36,9 @@ pub trait CounterStore {
     /// The stored counters, if they account for every write to the database.
     fn load(&self) -> nokv_core::Result<Option<[Totals; SPACES]>>;
 
+    /// Whether no other program has written. The counters may need a recount even so.
+    fn accounts_for_all_writes(&self) -> nokv_core::Result<bool>;
+
     /// Calls `open` between two commits, to take the state that will be counted. Returns a ticket for the
     /// result, unless the backend is read-only.
     fn begin_recount(&self, open: &mut dyn FnMut()) -> Option<u64>;

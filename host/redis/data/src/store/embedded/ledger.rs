@@ -102,7 +102,7 @@ impl Ledger {
             return self.spaces.lock().commit(system, &unchanged, batch, write);
         };
 
-        let row = Row { writes: lane.writes.wrapping_add(batch.len() as u64 + 1), totals: Totals::ZERO };
+        let row = Row { writes: lane.writes.wrapping_add(batch.len() as u64 + 1), ..Row::default() };
         let written =
             append(&mut batch, system, lane.number, &row, &mut lane.buffer).and_then(|()| write(batch));
         if written.is_ok() {
@@ -164,7 +164,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         let mut rows = [Row::default(); SPACES + LANES];
         for (number, row) in (0..).zip(&mut rows) {
             if let Some(entry) = self.db.get_stored(system, &[PREFIX, number])? {
-                // A row of another release counts as absent, which leaves a gap.
+                // A row of a later release counts as absent, which leaves a gap.
                 *row = Row::decode(&entry.value).unwrap_or_default();
             }
         }
@@ -174,7 +174,14 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         self.ledger.spaces.lock().rows.copy_from_slice(&rows[..SPACES]);
         *is_loaded = true;
         let totals: [Totals; SPACES] = std::array::from_fn(|space| rows[space].totals);
-        Ok((self.gap() == 0 && totals.iter().all(Totals::are_plausible)).then_some(totals))
+        let is_current = |row: &Row| row.totals.are_plausible() && !row.has_former_sizes;
+        Ok((self.gap() == 0 && rows.iter().all(is_current)).then_some(totals))
+    }
+
+    fn accounts_for_all_writes(&self) -> Result<bool> {
+        self.load()?;
+        let _no_commit = self.ledger.gate.write();
+        Ok(self.gap() == 0)
     }
 
     fn begin_recount(&self, open: &mut dyn FnMut()) -> Option<u64> {
@@ -206,6 +213,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         let mut batch = WriteBatch::new();
         for (space, row) in rows.iter_mut().enumerate() {
             baseline.correct(space, &mut row.totals, counted[space]);
+            row.has_former_sizes = false;
             if space == 0 || *row != spaces.rows[space] {
                 row.writes = row.writes.wrapping_add(std::mem::take(&mut gap)).wrapping_add(1);
                 append(&mut batch, self.location_of(Table::System).cf, space as u8, row, &mut spaces.buffer)?;
