@@ -13,6 +13,8 @@ const COMPACT_FIELDS_MAX: u64 = 512;
 const INTSET_MEMBERS_MAX: u64 = 512;
 /// The length of the longest integer.
 const INTEGER_BYTES_MAX: u32 = 20;
+/// No stream is assumed to have longer entries on average.
+const STREAM_ENTRY_BYTES_MAX: u64 = 128;
 
 impl Head {
     /// The accounted size of a collection of this type, excluding its key.
@@ -40,8 +42,9 @@ impl Head {
             Kind::Hash => (text, 16),
             Kind::SortedSet if is_compact(COMPACT_MEMBERS_MAX) => (listpack, 2),
             Kind::SortedSet => (text, ENTRY_BYTES),
-            // Only the longest entry is known, with its field names, which Redis does not repeat.
-            Kind::Stream => (text / 2, 2),
+            // Only the longest entry is known, with its field names, which Redis does not repeat. The others
+            // may be far shorter.
+            Kind::Stream => (text.min(self.count.saturating_mul(STREAM_ENTRY_BYTES_MAX)) / 2, 2),
             Kind::Bloom | Kind::String | Kind::Json => (self.element_bytes(), ENTRY_BYTES),
         };
         bytes.saturating_add(self.count.saturating_mul(per_element))
@@ -65,6 +68,7 @@ mod tests {
             (Kind::SortedSet, 0, 10, 8, 180, 70),
             (Kind::SortedSet, 0, 200, 8, 1600, 8000),
             (Kind::Stream, 0, 10, 30, 300, 170),
+            (Kind::Stream, 0, 2000, 100_000, 200_000_000, 132_000),
             (Kind::Bloom, 0, 2, 100, 150, 214),
             (Kind::Hash, 0, u64::MAX, u32::MAX, u64::MAX, u64::MAX),
         ] {

@@ -12,13 +12,13 @@
 //!
 //! The rename is durable before the dump is forgotten. A crash between them leaves only a needless record.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::install::{is_written, retire};
 use super::known::{Fingerprint, Known, fingerprint};
 use super::start::is_own_dump;
-use crate::config::LOADED;
+use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
 use crate::server::exec::Server;
 
@@ -38,15 +38,25 @@ impl Watched {
     }
 }
 
+/// The dump in a `dir` that `--workdir` overrides, if the settings suggest that a job copies it.
+fn overridden_dump(config: &Config) -> Option<PathBuf> {
+    let may_be_copied =
+        config.is_chosen("save") && !config.save.is_empty() && config.replicated.master.is_none();
+    let dir = config.overridden_dir.as_ref().filter(|dir| may_be_copied && !dir.as_os_str().is_empty())?;
+    Some(dir.join(&config.dump_file)).filter(|path| path.is_file())
+}
+
+fn no_backup(path: &Path) -> String {
+    format!("ERR {} lacks later writes, and is no backup: move it away, or set save \"\"", path.display())
+}
+
 impl Server {
     /// Finds the dump to watch, after a start or a load.
     pub(crate) fn watch_dump(&mut self) -> Answer<()> {
         let config = &self.state.config;
         self.state.saver.watched = None;
-        let may_be_copied = config.is_chosen("save") && config.replicated.master.is_none();
-        let overridden = config.overridden_dir.iter().filter(|_| may_be_copied);
-        let dirs = std::iter::once(&config.dir).chain(overridden).filter(|dir| !dir.as_os_str().is_empty());
-        let Some(path) = dirs.map(|dir| dir.join(&config.dump_file)).find(|path| path.is_file()) else {
+        let own = (!config.dir.as_os_str().is_empty()).then(|| config.dir.join(&config.dump_file));
+        let Some(path) = own.filter(|path| path.is_file()).or_else(|| overridden_dump(config)) else {
             return Ok(());
         };
 
@@ -69,6 +79,20 @@ impl Server {
             self.state.saver.watched = Some(Watched { path, file, written_at, is_own, is_behind });
         }
         Ok(())
+    }
+
+    /// Called after a save. It has not replaced the dump in an overridden `dir`, which a job may copy next.
+    pub(super) fn note_overridden_dump(&mut self) {
+        let backend = self.keys.txn().backend().clone();
+        // Any other file belongs to a server that still runs there.
+        let was_read = |path: &PathBuf| {
+            fingerprint(path).and_then(|file| Ok(Known::of(&*backend)?.has(&file))).unwrap_or(false)
+        };
+        if let Some(path) = overridden_dump(&self.state.config).filter(was_read) {
+            let failure = no_backup(&path);
+            tracing::error!(error = failure, "an outdated dump keeps its name");
+            self.state.saver.failure = Some(failure);
+        }
     }
 
     /// Renames the dump if it is outdated. A failure counts as that of a save.
@@ -112,10 +136,7 @@ impl Server {
             return Ok(());
         }
         if config.overridden_dir.as_ref().is_some_and(|dir| path == dir.join(&config.dump_file)) {
-            return Err(Fail::text(format!(
-                "ERR {} lacks later writes, and is no backup: move it away, or set save \"\"",
-                path.display()
-            )));
+            return Err(Fail::text(no_backup(&path)));
         }
         let renamed = retire(&path, is_own)
             .map_err(|error| Fail::text(format!("ERR {} cannot be renamed: {error}", path.display())))?;
@@ -161,6 +182,23 @@ mod tests {
 
     fn age(bench: &mut Bench, seconds: u64) {
         bench.server.state.saver.watched.as_mut().expect("a dump").written_at -= Duration::from_secs(seconds);
+    }
+
+    #[test]
+    fn a_save_counts_as_failed_while_an_overridden_dir_keeps_its_old_dump() {
+        let (_dir, mut bench) = server("save 60 1");
+        let old = tempfile::tempdir().expect("a directory");
+        bench.server.state.config.overridden_dir = Some(old.path().to_owned());
+        std::fs::write(old.path().join("dump.rdb"), "loaded").expect("a file");
+        let file = fingerprint(&old.path().join("dump.rdb")).expect("a file");
+        let backend = bench.server.keys.txn().backend().clone();
+        Known::update(&backend, |known| known.add(Origin::Read, &[file])).expect("a commit");
+        save(&mut bench);
+        assert!(bench.server.state.saver.failure.as_ref().is_some_and(|text| text.contains("is no backup")));
+
+        std::fs::remove_file(old.path().join("dump.rdb")).expect("a removal");
+        save(&mut bench);
+        assert_eq!(bench.server.state.saver.failure, None);
     }
 
     #[test]

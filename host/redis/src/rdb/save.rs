@@ -280,6 +280,7 @@ impl Server {
             }
             if let Ok((_, watched)) = result {
                 self.state.saver.watched = Some(watched);
+                self.note_overridden_dump();
             }
         }
 

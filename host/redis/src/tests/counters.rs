@@ -187,6 +187,23 @@ fn a_repair_causes_a_recount() {
 }
 
 #[test]
+fn expiring_keys_from_before_the_first_server_are_counted() {
+    let fs = MemFs::new();
+    let db = nokv_db::Db::open_on(fs.clone(), nokv_db::Options::new("db")).expect("a database");
+    db.set(b"lasting", b"value").expect("a write");
+    for n in 0..20_000u32 {
+        db.set_with_ttl(
+            &n.to_be_bytes(),
+            b"value",
+            nokv_db::Expiry::In(std::time::Duration::from_secs(3600)),
+        )
+        .expect("a write");
+    }
+    db.close().expect("a close");
+    assert_eq!(start(&fs).0.run("DBSIZE"), ":20001");
+}
+
+#[test]
 fn the_size_is_corrected_after_a_compaction_has_dropped_an_expired_key() {
     for restarts in [true, false] {
         let mut fs = MemFs::new();

@@ -65,7 +65,9 @@ impl World {
 
     /// What `nokv export` prints.
     pub(super) fn export(&self, flags: &[&str]) -> String {
-        let out = ok(&[&["export", "--format", "tsv", "--pd-addr", &self.address()], flags].concat());
+        let out =
+            ok(&[&["export", "--format", "tsv", "--accept-loss", "--pd-addr", &self.address()], flags]
+                .concat());
         String::from_utf8(out).unwrap()
     }
 }

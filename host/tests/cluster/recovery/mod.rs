@@ -188,8 +188,9 @@ fn a_stopped_node_is_read_with_locks_decided_by_their_primary() {
     assert_eq!(run(&format!("scan --start b --end later --count --workdir {dir}")).1, "3\n");
     assert_eq!(run(&format!("scan --start b --end f --reverse --workdir {dir}")).1, "c\t2\nb\t2\n");
     refuses(&format!("scan --at 2026-01-01 --workdir {dir}"), "only a running cluster");
-    let (_, exported, said) = run(&format!("export --format tsv --workdir {dir}"));
-    assert!(exported == all && said.contains("not other families"), "{exported}: {said}");
+    refuses(&format!("export --format tsv --workdir {dir}"), "the expiry of 1 key; the column families 7");
+    let (_, exported, said) = run(&format!("export --format tsv --accept-loss --workdir {dir}"));
+    assert!(exported == all && said.contains("the copy leaves out"), "{exported}: {said}");
 
     refuses(&format!("cluster recover {dir} --backup {dir}/x/y"), "must stay unchanged");
     let report = nodes.json(&format!("cluster recover {dir} --backup {out}"));

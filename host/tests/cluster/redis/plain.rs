@@ -144,3 +144,15 @@ fn ttl_keys_of_the_old_gateway_become_expiry_times() {
         assert_eq!(redis.all("KEYS !*"), "[!redis:ttl!odd]");
     }
 }
+
+#[test]
+fn the_feed_fails_after_database_0_was_swapped() {
+    both_layouts(|world, server| {
+        let begin = world.cli(&["cluster", "changes"]);
+        server.connect().all("SWAPDB 0 1;SELECT 1;SET key other");
+        let since = begin.split('\t').next().expect("a position");
+        let feed = nokv(&["cluster", "changes", "--since", since, "--pd-addr", &world.addresses[0]]);
+        assert_eq!((feed.status.code(), &feed.stdout[..]), (Some(2), &b""[..]));
+        assert!(String::from_utf8_lossy(&feed.stderr).contains("SWAPDB"));
+    });
+}

@@ -45,7 +45,7 @@ pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -
 }
 
 /// The last check of [`refuse_partial`] alone, which any token may make.
-pub(super) fn is_swapped(client: &Client) -> bool {
+pub(crate) fn is_swapped(client: &Client) -> bool {
     let rows = look(client, &[of_cluster::numbering_key()]);
     matches!(rows.as_ref().map(Option::as_deref), Ok(Some([numbering])) if of_cluster::is_swapped(numbering.as_ref()))
 }

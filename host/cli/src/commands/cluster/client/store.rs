@@ -9,11 +9,9 @@ use std::time::{Duration, Instant};
 
 use nokv_client::internal::Chunks;
 use nokv_client::{Client, ClusterError, ClusterOptions, Mutation, NextStep, Span, space};
-use nokv_core::formats::redis::chunked;
 use nokv_db::{CfId, Expiry, IterOptions};
 use nokv_metrics::internal::Listener;
 use nokv_metrics::{MetricsOptions, MetricsServer};
-use nokv_proto::attached::HOMED_KIND;
 use nokv_proto::v1::Purpose;
 use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
@@ -402,13 +400,18 @@ impl Store for ClusterStore {
         let mut rest = Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span });
         while let Some(span) = rest {
             let page = self.wait(cluster.scan(at, &span, 0))?;
+            // Only its head tells a collection from a chunked string, or from another program's value.
+            let needs_head = |value: &Option<nokv_client::Value>| {
+                range.key_only && value.as_ref().is_some_and(|value| value.meta != 0)
+            };
+            let tagged = page.pairs.iter().filter(|pair| needs_head(&pair.value));
+            let tagged = Vec::from_iter(tagged.map(|pair| pair.key.clone()));
+            let heads = if tagged.is_empty() { Vec::new() } else { self.wait(cluster.stored(at, &tagged))? };
+            let mut heads = heads.into_iter();
+
             for pair in page.pairs {
-                let mut value = pair.value.unwrap_or_default();
-                // Only its head tells a chunked string from a Bloom filter.
-                if range.key_only && value.meta as u8 & !HOMED_KIND == chunked::KIND as u8 {
-                    let heads = self.wait(cluster.stored(at, std::slice::from_ref(&pair.key)))?;
-                    value = heads.into_iter().next().unwrap_or_default();
-                }
+                let value = if needs_head(&pair.value) { heads.next() } else { pair.value };
+                let mut value = value.unwrap_or_default();
                 if Chunks::of(&pair.key, &value).is_some() {
                     value = match range.key_only {
                         true => nokv_client::Value { meta: 0, ..value },

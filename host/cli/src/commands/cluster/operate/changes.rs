@@ -12,6 +12,7 @@ use nokv_client::{Change, ClockOffset, ClusterError, NextStep, Position};
 use serde_json::{Value as Json, json};
 
 use super::Admin;
+use crate::commands::cluster::client::partial::is_swapped;
 use crate::commands::cluster::subcommands::data::ChangesArgs;
 use crate::output;
 use crate::records::{push_hex, tsv};
@@ -115,6 +116,10 @@ impl<B: Backend> Session<'_, B> {
                 }
                 changes => changes.map_err(fail)?,
             };
+            // ORDER: after the changes were read, so that none from behind a swap is printed.
+            if is_swapped(client) {
+                return Err(crate::store::of_cluster::swapped(&admin.addresses.join(",")));
+            }
 
             for change in &changes {
                 print(

@@ -2,10 +2,10 @@
 
 use nokv_core::formats::batch::Op;
 use nokv_core::formats::redis::families::NAMES;
-use nokv_core::formats::{CfId, KeyRef, Kind, Version, redis};
+use nokv_core::formats::{CfId, KeyRef, Kind, NEVER, Version, redis};
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
-use nokv_db::{Db, IterOptions};
+use nokv_db::{Db, IterOptions, WriteOptions};
 
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
@@ -26,6 +26,8 @@ pub(super) struct TableLocation {
     pub(super) cf: CfId,
     pub(super) prefix: Option<u8>,
 }
+
+const INDEX_BATCH_BYTES: usize = 256 << 10;
 
 /// Stands for a family that does not exist. No family has this id.
 const MISSING: CfId = CfId(u32::MAX);
@@ -49,7 +51,36 @@ impl ColumnFamilies {
         for name in NAMES.iter().filter(|name| db.cf(name).is_none()) {
             db.create_cf(name)?;
         }
-        Ok(Self::existing(db))
+        let families = Self::existing(db);
+
+        // Until a server has written, every start does this, so a crash leaves no key out.
+        let system = IterOptions { cf: families.system, key_only: true, ..IterOptions::default() };
+        if db.iter_stored(system)?.next().transpose()?.is_none() {
+            families.index_expiring_keys(db)?;
+        }
+        Ok(families)
+    }
+
+    /// Gives the expiring keys that another program has written their rows in the expiry index. The server
+    /// counts, evicts and announces such keys by those rows.
+    fn index_expiring_keys<V: Vfs, I: MemIndex>(&self, db: &Db<V, I>) -> Result<()> {
+        let batch_bytes = (db.options().mem_table_bytes / 4).min(INDEX_BATCH_BYTES);
+        let mut keys = db.iter_stored(IterOptions { key_only: true, ..IterOptions::default() })?;
+        keys.rewind()?;
+        while keys.key().is_some() {
+            let mut rows = WriteBatch::new();
+            while let Some(key) = keys.key().filter(|_| rows.bytes() < batch_bytes) {
+                if keys.expires_at() != NEVER && key.len() <= redis::NAME_BYTES_MAX {
+                    let row = redis::expiry_key(0, keys.expires_at(), key);
+                    rows.put(self.expiries, &row, &redis::expiry_value(redis::Kind::String, 0))?;
+                }
+                keys.next_entry()?;
+            }
+            if !rows.is_empty() {
+                db.write(rows, &WriteOptions::default())?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) const fn of(&self, table: Table) -> TableLocation {

@@ -9,7 +9,7 @@ use super::*;
 use crate::store::effects::Notice;
 use crate::store::embedded::Embedded;
 use crate::testing::{database, database_with, keyspace, keyspace_with};
-use nokv_db::{Options, WriteOptions};
+use nokv_db::Options;
 
 /// Sets `key` in database 0 at `now`, as a command that writes.
 fn set(keys: &mut Keyspace, now: u64, key: &str, expires_at: u64) {
@@ -158,12 +158,15 @@ fn compaction_before_the_keyspace_opens_keeps_expired_keys() {
 #[test]
 fn a_key_of_another_program_counts_from_the_first_write_of_a_client() {
     let fs = MemFs::new();
+    // A server has used the database, and then a library that did not keep its rows.
     let db = database(&fs);
+    let mut server = keyspace_with(db.clone());
+    set(&mut server, 1_000, "a", 0);
     let mut batch = WriteBatch::new();
     for key in [b"a", b"b", b"c"] {
         batch.put_expiring(CfId::DEFAULT, key, b"v", 2_000).expect("a put");
     }
-    db.write(batch, &WriteOptions::default()).expect("a write");
+    db.engine().write(&batch).expect("a write");
     let mut keys = keyspace(&fs.kill_clone());
     assert_eq!((count(&mut keys), live(&mut keys, 1_000)), (0, 3));
     set(&mut keys, 1_000, "a", 1_500);
