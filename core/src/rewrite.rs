@@ -35,7 +35,15 @@ pub(crate) fn rewrite_in_chunks<F: VfsFile>(
         if read == 0 {
             break;
         }
-        file.write_at(&piece[..read], at).at(IoOp::Write.name(), path)?;
+        let write = || file.write_at(&piece[..read], at).at(IoOp::Write.name(), path);
+        match write() {
+            // A file system that copies on write keeps the old blocks until a sync.
+            Err(error) if error.is_no_space() && at > from => {
+                file.sync().at(IoOp::Sync.name(), path)?;
+                write()
+            }
+            written => written,
+        }?;
         at += read as u64;
     }
     Ok(())

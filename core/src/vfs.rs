@@ -332,11 +332,20 @@ pub trait VfsFile: Send + Sync + 'static {
     }
 
     /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes. The
-    /// engine probes the free space with it.
+    /// engine probes the free space with it, so it may give [`IoErrorKind::NoSpace`] early, to leave other
+    /// programs the end of a quota.
     ///
     /// The default calls `allocate`. A wrapper should forward the call.
     fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.allocate(offset, len)
+    }
+
+    /// The space that the file takes on the disk; `None`, the default, if unknown. The engine checks with it
+    /// that its reserve is no hole.
+    ///
+    /// A wrapper should forward the call.
+    fn allocated_bytes(&self) -> Option<u64> {
+        None
     }
 
     /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes

@@ -110,6 +110,9 @@ impl<F: VfsFile> VfsFile for Metered<F> {
     fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.inner.preallocate(offset, len)
     }
+    fn allocated_bytes(&self) -> Option<u64> {
+        self.inner.allocated_bytes()
+    }
     fn write_back(&self) -> IoResult<()> {
         self.inner.write_back()
     }

@@ -29,6 +29,8 @@
 pub const WALFS_HEADER: u32 = 1;
 /// The intent record of a `walfs` truncation. The walfs project does not have it.
 pub const WALFS_TRUNCATION: u32 = 1;
+/// The mark of a clean close. The walfs project does not have it either.
+pub(crate) const WALFS_CLOSE_MARK: u32 = 1;
 /// Log envelope of the engine's own records.
 pub const ENVELOPE: u16 = 1;
 /// Batch of operations inside a log record.

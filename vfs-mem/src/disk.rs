@@ -13,6 +13,7 @@ use nokv_core::vfs::{Capabilities, IoError, IoErrorKind, IoResult};
 
 use crate::content::{PAGE, Page};
 use crate::file::FileNode;
+use crate::space::Space;
 
 /// A name in a directory.
 pub(crate) type Name = Arc<str>;
@@ -88,7 +89,7 @@ pub struct SyncFault {
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) caps: Capabilities,
-    pub(crate) capacity: u64,
+    pub(crate) space: Space,
     pub(crate) used: u64,
     /// Calls that found no space.
     pub(crate) refusals: u64,
@@ -111,7 +112,7 @@ impl Disk {
     pub(crate) fn new(caps: Capabilities) -> Self {
         Self {
             caps,
-            capacity: u64::MAX,
+            space: Space::unlimited(),
             used: 0,
             refusals: 0,
             dirs: BTreeMap::from([(ROOT, Dir::default())]),
@@ -127,12 +128,7 @@ impl Disk {
 
     /// The same settings and id counter, no files: where an image starts.
     pub(crate) fn empty_like(&self) -> Self {
-        Self {
-            capacity: self.capacity,
-            stale: self.stale.clone(),
-            next_id: self.next_id,
-            ..Self::new(self.caps)
-        }
+        Self { space: self.space, stale: self.stale.clone(), next_id: self.next_id, ..Self::new(self.caps) }
     }
 
     /// What the death of the process leaves: everything, but no handle and no lock.
@@ -413,23 +409,39 @@ impl Disk {
 
     // Space.
 
-    /// Changes a file after making sure that `start..end` of it has room.
-    pub(crate) fn grow(
-        &mut self,
-        id: u64,
-        start: u64,
-        end: u64,
-        f: impl FnOnce(&mut FileNode),
-    ) -> IoResult<()> {
+    /// Writes to a file, if there is room.
+    pub(crate) fn write(&mut self, id: u64, bytes: &[u8], start: u64, end: u64) -> IoResult<()> {
+        let file = self.file(id);
+        let copies =
+            if self.space.rules.overwrites_need_space { file.pages_to_copy(start, end) } else { Vec::new() };
+        self.check_room(end, file.pages_needed(start, end) + copies.len() as u64)?;
+        self.change_file(id, |file| {
+            file.note_copies(copies);
+            file.write(bytes, start);
+        });
+        Ok(())
+    }
+
+    /// Allocates `start..end` of a file, if there is room.
+    pub(crate) fn allocate(&mut self, id: u64, start: u64, end: u64) -> IoResult<()> {
+        if self.space.rules.allocation_reserves_nothing {
+            self.check_room(end, 0)?;
+            self.change_file(id, |file| file.set_len(end.max(file.current.len())));
+        } else {
+            self.check_room(end, self.file(id).pages_needed(start, end))?;
+            self.change_file(id, |file| file.allocate(start, end));
+        }
+        Ok(())
+    }
+
+    fn check_room(&mut self, end: u64, pages: u64) -> IoResult<()> {
         if end > MAX_LEN {
             return fail(IoErrorKind::InvalidInput);
         }
-        let needed = self.file(id).pages_needed(start, end) * PAGE;
-        if needed > 0 && self.used.saturating_add(needed) > self.capacity {
+        if pages * PAGE > self.space.free_bytes(self.used) {
             self.refusals += 1;
             return fail(IoErrorKind::NoSpace);
         }
-        self.change_file(id, f);
         Ok(())
     }
 

@@ -433,6 +433,10 @@ impl<F: VfsFile> VfsFile for FaultFile<F> {
         self.inner.is_last_reference()
     }
 
+    fn allocated_bytes(&self) -> Option<u64> {
+        self.inner.allocated_bytes()
+    }
+
     fn is_exclusive(&self) -> bool {
         self.inner.is_exclusive()
     }

@@ -5,7 +5,7 @@
 //! 2. A sector without an entry in `pending` is the same in `durable` and `current`.
 //! 3. A lost sector was marked clean by a failed sync: later syncs pass it by, until it is written again.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use nokv_core::sync::Arc;
 
@@ -53,6 +53,8 @@ pub(crate) struct FileNode {
     /// Pages that `allocate` reserved, and those of them that are durable.
     pub(crate) reserved: Ranges,
     pub(crate) durable_reserved: Ranges,
+    /// Overwritten pages whose old block is kept until the next sync.
+    copies: BTreeSet<u64>,
     /// Pages that count against the capacity.
     pub(crate) charged: u64,
     /// Names that the process sees.
@@ -88,6 +90,7 @@ impl FileNode {
     /// Pages with blocks: written or reserved.
     fn count_pages(&self) -> u64 {
         self.reserved.covered(0, u64::MAX)
+            + self.copies.len() as u64
             + self.current.pages(0, u64::MAX).filter(|(n, _)| !self.reserved.contains(*n)).count() as u64
     }
 
@@ -101,6 +104,18 @@ impl FileNode {
         let written =
             self.current.pages(first, last).filter(|(n, _)| !self.reserved.contains(*n)).count() as u64;
         last - first - self.reserved.covered(first, last) - written
+    }
+
+    /// The synced pages in `start..end` that have not been overwritten since.
+    pub(crate) fn pages_to_copy(&self, start: u64, end: u64) -> Vec<u64> {
+        let last = if start < end { end.div_ceil(PAGE) } else { 0 };
+        let synced = self.durable.pages(start / PAGE, last).map(|(n, _)| n);
+        synced.filter(|n| self.current.has_page(*n) && !self.copies.contains(n)).collect()
+    }
+
+    pub(crate) fn note_copies(&mut self, pages: Vec<u64>) {
+        self.charged += pages.len() as u64;
+        self.copies.extend(pages);
     }
 
     /// Has every byte below `len` a block?
@@ -168,6 +183,7 @@ impl FileNode {
         self.note_len(len);
         if len < old {
             self.reserved.clip(len.div_ceil(PAGE));
+            self.copies.split_off(&len.div_ceil(PAGE));
             self.charged = self.count_pages();
         }
     }
@@ -208,6 +224,8 @@ impl FileNode {
             self.persist_len();
         }
         self.durable_reserved = self.reserved.clone();
+        // A file that has given its space back is charged nothing.
+        self.charged = self.charged.saturating_sub(core::mem::take(&mut self.copies).len() as u64);
     }
 
     fn persist_len(&mut self) {

@@ -15,7 +15,9 @@ use nokv_core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, Ope
 
 use crate::crash::{CrashImage, CrashMode, crash};
 use crate::disk::{Disk, Node, SyncFailure, SyncFault};
+use crate::file::FileNode;
 use crate::handle::{Handle, MemFile, MemLock};
+use crate::space::SpaceRules;
 
 /// Called before each changing call with its number (from 0), its name and its path.
 ///
@@ -81,7 +83,7 @@ impl MemFs {
     }
 
     /// A file system as a power cut at this moment could leave it. The same seed gives the same image. The
-    /// image shares nothing with this one but its capabilities and capacity: no handle, lock, hook, or fault.
+    /// image shares nothing with this one but its capabilities and space settings: no handle, lock, hook, or fault.
     pub fn crash_clone(&self, seed: u64, mode: CrashMode, image: CrashImage) -> Self {
         Self::from_disk(crash(&self.shared.disk.read(), seed, mode, image))
     }
@@ -95,7 +97,18 @@ impl MemFs {
     /// Limits the space to `bytes`, counted in pages of 4 KiB that are written or allocated. May be below
     /// what is used: then nothing can grow until something is removed. `u64::MAX` is no limit.
     pub fn set_capacity(&self, bytes: u64) {
-        self.shared.disk.write().capacity = bytes;
+        self.shared.disk.write().space.capacity = bytes;
+    }
+
+    /// Lets other programs hold `bytes` of the capacity. Unlike a lower capacity, that leaves the reported size
+    /// of the disk as it is.
+    pub fn set_foreign_bytes(&self, bytes: u64) {
+        self.shared.disk.write().space.foreign_bytes = bytes;
+    }
+
+    /// Makes the disk count and report its space as file systems do that copy on write.
+    pub fn set_space_rules(&self, rules: SpaceRules) {
+        self.shared.disk.write().space.rules = rules;
     }
 
     /// Space in use, in bytes.
@@ -140,9 +153,11 @@ impl MemFs {
     /// Makes all bytes and names durable, as `sync(2)` does.
     pub fn sync_all(&self) {
         let mut disk = self.shared.disk.write();
-        for file in disk.files.values_mut() {
-            file.sync();
+        let files: Vec<u64> = disk.files.keys().copied().collect();
+        for file in files {
+            disk.change_file(file, FileNode::sync);
         }
+        disk.space.renew_report();
         let dirs: Vec<u64> = disk.dirs.keys().copied().collect();
         for dir in dirs {
             disk.sync_dir(dir);
@@ -266,15 +281,16 @@ impl Vfs for MemFs {
     }
 
     fn free_space(&self, dir: &str) -> IoResult<u64> {
-        let disk = self.shared.disk.read();
+        let mut disk = self.shared.disk.write();
         disk.dir(dir)?;
-        Ok(if disk.capacity == u64::MAX { u64::MAX } else { disk.capacity.saturating_sub(disk.used) })
+        let used = disk.used;
+        Ok(disk.space.report(used))
     }
 
     fn total_space(&self, dir: &str) -> IoResult<u64> {
         let disk = self.shared.disk.read();
         disk.dir(dir)?;
-        Ok(disk.capacity)
+        Ok(disk.space.capacity)
     }
 }
 

@@ -8,6 +8,7 @@ use core::sync::atomic::Ordering;
 use nokv_core::sync::Arc;
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsFile, VfsMap};
 
+use crate::content::PAGE;
 use crate::disk::{Disk, MAX_LEN, SyncFailure, fail};
 use crate::fs::{EIO, MemFs};
 
@@ -85,7 +86,7 @@ impl VfsFile for MemFile {
         self.handle.fs.shared.bytes_written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         let end = end_of(offset, bytes.len() as u64)?;
         let mut disk = self.handle.fs.shared.disk.write();
-        disk.grow(self.handle.id, offset, end, |file| file.write(bytes, offset))
+        disk.write(self.handle.id, bytes, offset, end)
     }
 
     fn set_len(&self, len: u64) -> IoResult<()> {
@@ -104,7 +105,11 @@ impl VfsFile for MemFile {
             return Ok(());
         }
         let mut disk = self.handle.fs.shared.disk.write();
-        disk.grow(self.handle.id, offset, end, |file| file.allocate(offset, end))
+        disk.allocate(self.handle.id, offset, end)
+    }
+
+    fn allocated_bytes(&self) -> Option<u64> {
+        Some(self.handle.fs.shared.disk.read().file(self.handle.id).charged * PAGE)
     }
 
     fn is_last_reference(&self) -> bool {
@@ -130,7 +135,8 @@ impl VfsFile for MemFile {
 
     fn map(&self, len: u64) -> IoResult<Box<dyn VfsMap>> {
         let disk = self.handle.fs.shared.disk.read();
-        if !disk.caps.maps {
+        let rules = disk.space.rules;
+        if !disk.caps.maps || rules.overwrites_need_space || rules.allocation_reserves_nothing {
             return fail(IoErrorKind::Unsupported);
         }
         if !self.writable {

@@ -38,6 +38,7 @@ mod fs;
 mod handle;
 mod ranges;
 mod rng;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -46,3 +47,4 @@ pub use disk::{SyncFailure, SyncFault};
 pub use fault::{FaultFile, FaultFs, FaultMap, Op, Rule};
 pub use fs::{CallHook, MemFs};
 pub use handle::{MemFile, MemLock, MemMap};
+pub use space::SpaceRules;

@@ -200,11 +200,21 @@ impl VfsFile for StdFile {
         if offset.checked_add(len).is_none_or(|end| end > MAX_LEN.min(sys::file_bytes_max())) {
             return fail(IoErrorKind::InvalidInput);
         }
+        #[cfg(target_os = "linux")]
+        if crate::btrfs::would_exhaust_quota(&self.file, len)? {
+            return fail(IoErrorKind::NoSpace);
+        }
         if len == 0 || sys::reserve(&self.file, offset, len)? {
             Ok(())
         } else {
             fail(IoErrorKind::Unsupported)
         }
+    }
+
+    #[cfg(unix)]
+    fn allocated_bytes(&self) -> Option<u64> {
+        use std::os::unix::fs::MetadataExt;
+        self.file.metadata().ok().map(|meta| meta.blocks().saturating_mul(512))
     }
 
     #[cfg(target_os = "linux")]

@@ -7,6 +7,8 @@
 #![deny(unsafe_code)]
 #![cfg(any(unix, windows))]
 
+#[cfg(target_os = "linux")]
+mod btrfs;
 #[doc(hidden)]
 pub mod bulk;
 #[cfg(target_os = "linux")]

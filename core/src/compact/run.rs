@@ -46,6 +46,12 @@ pub trait Relocate {
     /// Returns the value's new pointer, or `None` to keep the old one.
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>>;
 
+    /// Whether a table that is no input hides this value from every reader, so that it can be dropped.
+    #[doc(hidden)]
+    fn is_hidden(&mut self, _: KeyRef<'_>, _: &EntryRef<'_>) -> Result<bool> {
+        Ok(false)
+    }
+
     /// The shortest value that is offered to [`Relocate::separate`].
     #[doc(hidden)]
     fn separates_from(&self) -> usize {
@@ -236,11 +242,14 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             return Err(Error::Busy("the database is closing"));
         }
 
-        let fate = if job.dropped.contains_key(&key.cf) {
+        let mut fate = if job.dropped.contains_key(&key.cf) {
             Fate::Drop
         } else {
             filter.decide(key, &entry, covering, older)
         };
+        if fate == Fate::Keep && entry.kind.has_value() && relocate.is_hidden(key, &entry)? {
+            fate = Fate::Drop;
+        }
 
         // A held purge is written after all if a value of its version is kept, which would otherwise
         // reappear.

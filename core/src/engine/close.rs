@@ -38,7 +38,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.health.is_closed() {
             return Ok(());
         }
-        let result = self.close_inner();
+        // An open that still waits for space has accepted no write, and must not go on beside the close.
+        let deferred = self.deferred.lock();
+        let result = if deferred.is_some() { Ok(()) } else { self.close_inner() };
         self.free_deleted_files();
         self.health.mark_closed();
         self.directory.unlock();
@@ -107,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         drop(install);
 
         // Nothing is retried any more, so the next open can have all the reserve that fits.
-        self.note_step_fitted();
+        self.note_retries_ended();
         self.refill_reserve(When::Closed);
         flushed
     }

@@ -160,6 +160,8 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,
     open_report: OpenReport,
+    /// The steps of the open that have not fitted the disk. It is taken before all other locks.
+    deferred: crate::sync::Mutex<Option<open::deferred::Deferred>>,
     /// The database's directory. It is the last field, so that the file lock and the anchor outlive all open
     /// files.
     directory: Directory<V>,
@@ -242,8 +244,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         &self.open_report
     }
 
-    /// The log; `None` when read-only.
-    pub const fn batch_log(&self) -> Option<&BatchLog<V>> {
+    /// The log; `None` when read-only, or while an open waits for space.
+    pub fn batch_log(&self) -> Option<&BatchLog<V>> {
         self.wal.log()
     }
 

@@ -222,6 +222,15 @@ impl Error {
         self.kind() == ErrorKind::NoSpace
     }
 
+    /// Whether the failed call can be rolled back and tried again: it found no space, or it is a write that
+    /// was refused. A write that fails with an I/O error is neither. As `write(2)` says, that error may belong
+    /// to earlier writes, so it counts as a failed sync.
+    pub(crate) fn can_be_undone(&self) -> bool {
+        let is_refusal =
+            matches!(self, Self::Io { source, .. } if source.kind != crate::vfs::IoErrorKind::Other);
+        self.is_no_space() || (is_refusal && IoOp::of(self) == Some(IoOp::Write))
+    }
+
     /// Whether this is a corruption error.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Other { kind: ErrorKind::Corrupt, .. })

@@ -171,7 +171,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         let written = file.write_at(&current.to_bytes_in(format), 0).at(IoOp::Write.name(), &tmp);
         if let Err(error) = written {
             drop(file);
-            if error.is_no_space() {
+            if error.can_be_undone() {
                 fs.unlink(&tmp).at(IoOp::Unlink.name(), &tmp)?;
             }
             return Err(error);

@@ -308,7 +308,7 @@ impl<V: Vfs> Manifest<V> {
         if self.len > self.rewrite_bytes.max(self.base_len.saturating_mul(2)) {
             match self.write_whole() {
                 // Out of space: the old file is as it was, go on with it.
-                Err(error) if !error.is_no_space() || self.dead.is_some() => return Err(error),
+                Err(error) if !error.can_be_undone() || self.dead.is_some() => return Err(error),
                 _ => {}
             }
         }
@@ -329,7 +329,7 @@ impl<V: Vfs> Manifest<V> {
         let Some(file) = &self.file else { return Err(Error::Closed) };
         let end = self.len + frame.len() as u64;
         if let Err(error) = file.write_at(&frame, self.len).at(IoOp::Write.name(), &path) {
-            if !error.is_no_space() {
+            if !error.can_be_undone() {
                 return self.poison(error);
             }
             // ORDER: the part that was written is durably gone before the next group takes its place.
@@ -469,7 +469,7 @@ impl<V: Vfs> Manifest<V> {
         match current_file::write(&self.fs, &self.dir, &mut self.current, self.format) {
             Ok(()) => Ok(()),
             // Only with atomic rename is it sure that nothing changed.
-            Err(error) if error.is_no_space() && self.fs.capabilities().atomic_rename => {
+            Err(error) if error.can_be_undone() && self.fs.capabilities().atomic_rename => {
                 self.current = old;
                 Err(error)
             }
@@ -490,7 +490,7 @@ impl<V: Vfs> Manifest<V> {
 
         if let Err(error) = file.write_at(&frame, 0).at(IoOp::Write.name(), &path) {
             drop(file);
-            if !error.is_no_space() {
+            if !error.can_be_undone() {
                 return self.poison(error);
             }
             unlink_if_exists(&self.fs, &path)?;

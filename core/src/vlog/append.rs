@@ -157,7 +157,7 @@ impl<V: Vfs> ValueLog<V> {
             self.write_back_due.store(true, Ordering::Release);
         }
         written.inspect_err(|error| {
-            if !error.is_no_space() {
+            if !error.can_be_undone() {
                 self.dead.store(true, Ordering::Release);
             }
             self.seal_head(bucket, segment.number);

@@ -317,6 +317,15 @@ impl<V: Vfs> ValueLog<V> {
         self.buckets.iter().map(of_bucket).sum::<u64>() + self.retired.lock().values().sum::<u64>()
     }
 
+    pub(crate) fn largest_segment_bytes(&self) -> u64 {
+        let of_bucket = |state: &Mutex<Bucket<V>>| {
+            let state = state.lock();
+            let head = state.head.as_ref().map_or(0, |head| head.end.load(Ordering::Relaxed));
+            state.sealed.values().copied().fold(head, u64::max)
+        };
+        self.buckets.iter().map(of_bucket).max().unwrap_or(0)
+    }
+
     pub(crate) fn predates_open(&self, (bucket, segment): (u16, u32)) -> bool {
         self.first_new.get(usize::from(bucket)).is_none_or(|first| segment < *first)
     }

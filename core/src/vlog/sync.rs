@@ -32,6 +32,7 @@ impl<V: Vfs> ValueLog<V> {
         self.check_alive()?;
         let _turn = self.sync_lock.lock();
         self.check_alive()?;
+        self.rewrite_unsettled()?;
         let poison_guard = PoisonOnDrop(&self.dead);
         let logged = self.logged.load(Ordering::Acquire);
         self.sync_all()?;
@@ -98,20 +99,31 @@ impl<V: Vfs> ValueLog<V> {
         Ok(())
     }
 
+    /// Writes again what the previous process may have left unsynced: being readable does not prove it durable.
+    /// That changes no byte, so it can be repeated after a full disk.
+    fn rewrite_unsettled(&self) -> Result<()> {
+        for ((bucket, segment), from) in self.not_settled.lock().iter_mut().filter(|(_, at)| **at != u64::MAX)
+        {
+            let path = segment_path(&self.dir, *bucket, *segment);
+            let file = self.fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?;
+            // Values without a WAL record may lie between the header and the first logged value.
+            rewrite_range(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
+            rewrite_range(&file, &path, *from, u64::MAX)?;
+            // That frees the old blocks for the next file.
+            let poison_guard = PoisonOnDrop(&self.dead);
+            file.sync().at(IoOp::Sync.name(), &path)?;
+            core::mem::forget(poison_guard);
+            *from = u64::MAX;
+        }
+        Ok(())
+    }
+
     fn sync_all(&self) -> Result<()> {
-        // The previous process may have left these unsynced. Being readable does not prove them durable.
         let mut new_names = Vec::new();
-        for ((bucket, segment), from) in core::mem::take(&mut *self.not_settled.lock()) {
+        for (bucket, segment) in core::mem::take(&mut *self.not_settled.lock()).into_keys() {
             let path = segment_path(&self.dir, bucket, segment);
             match self.fs.open(&path, OpenMode::ReadWrite) {
-                Ok(file) => {
-                    if from != u64::MAX {
-                        // Values without a WAL record may lie between the header and the first logged value.
-                        rewrite_range(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
-                        rewrite_range(&file, &path, from, u64::MAX)?;
-                    }
-                    file.sync().at(IoOp::Sync.name(), &path)?;
-                }
+                Ok(file) => file.sync().at(IoOp::Sync.name(), &path)?,
                 // Collected since.
                 Err(error) if error.kind == IoErrorKind::NotFound => {}
                 Err(error) => return Err(Error::io(IoOp::Open.name(), path, error)),

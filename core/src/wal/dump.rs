@@ -11,6 +11,7 @@ use nokv_formats::envelope::{
 };
 use nokv_formats::walfs::{Found, Position, Scanner};
 
+use super::standalone::close_mark;
 use super::standalone::open::rebuild_headers;
 use super::standalone::truncate::{apply_in_memory, pending};
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
@@ -149,6 +150,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
     if let Some(truncation) = pending(&fs, dir)? {
         apply_in_memory(&mut segments, &truncation);
     }
+    close_mark::apply(&fs, dir, &mut segments)?;
     rebuild_headers(&mut segments, 0);
 
     let end = match classify(&segments) {

@@ -27,14 +27,14 @@
 //! | found | result |
 //! |---|---|
 //! | corrupt segment header; corrupt or missing index file | rebuilt from the records |
-//! | unsealed segment: an invalid record with no valid record after it | truncated, even if that record had been synced |
+//! | unsealed segment: an invalid record with no valid record after it | truncated, unless the log was closed after it |
 //! | unsealed segment: an invalid record after the last position that a header proves durable | truncated, together with any valid records after it |
 //! | other corruption, or a segment missing in the middle | [`Error::Corrupt`](crate::Error::Corrupt); nothing is changed |
 //! | an unfinished truncation | completed |
 //!
 //! The second row exists because the original walfs counts a record in the header before the record is
-//! durable, so a corrupt last record cannot be told from an incomplete one. [`Log::report`] describes what
-//! was truncated, and [`OnDamage::Cut`] also truncates at other corruption. Opening does not read the records
+//! durable. So only [`Log::close`] makes a corrupt last record differ from an incomplete one.
+//! [`Log::report`] describes what was truncated, and [`OnDamage::Cut`] also truncates at other corruption. Opening does not read the records
 //! of sealed segments; [`verify()`] checks them. A read-only open writes nothing and shows the log as
 //! recovery would leave it.
 //!
@@ -43,6 +43,7 @@
 //! |---|---|
 //! | `000000001.wal` | a segment; the highest number is the active one |
 //! | `000000001.wal.idx` | the record offsets of a sealed segment |
+//! | `walfs.closed` | the header of the active segment at the last close. The original walfs ignores it |
 //! | `walfs.lock` | locked by the writing process |
 //! | `000000001.wal.lock` | locked by a process that writes the segment through [`SegmentFile`] |
 //! | `walfs.truncate` | an unfinished truncation. The original walfs ignores it, so open such a log here first |

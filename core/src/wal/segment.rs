@@ -52,6 +52,8 @@ pub(crate) struct Segment<V: Vfs> {
     /// Whether the file still holds bytes of an earlier segment.
     pub is_recycled: bool,
     file: V::File,
+    /// Whether its blocks are taken only as it is written.
+    pub is_sparse: bool,
     map: Option<Box<dyn VfsMap>>,
     header: Mutex<SegmentHeader>,
     /// A lock-free copy of the header field, read on every append.
@@ -168,6 +170,7 @@ impl<V: Vfs> Segment<V> {
             capacity,
             path,
             is_recycled: false,
+            is_sparse: file.allocated_bytes().is_some_and(|held| held < capacity / 2),
             file,
             map,
             header: Mutex::new(header),
@@ -179,11 +182,15 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Whether a log that is used like this segment gains from recycling. Only mapped files are known to be
-    /// overwritten in place, without new blocks.
+    /// Whether an overwrite is known to need no new blocks. Only such files can be mapped.
+    pub const fn overwrites_in_place(&self) -> bool {
+        self.map.is_some()
+    }
+
+    /// Whether a log that is used like this segment gains from recycling.
     pub fn favors_recycling(&self) -> bool {
         let syncs_min = SYNCS_MIN.max(self.capacity / BYTES_PER_SYNC_MAX);
-        self.map.is_some() && self.syncs.load(Ordering::Relaxed) >= syncs_min
+        self.overwrites_in_place() && self.syncs.load(Ordering::Relaxed) >= syncs_min
     }
 
     /// Stores `frame` after the last one, which ends at `offset`. The caller holds the append lock.

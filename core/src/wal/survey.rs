@@ -149,6 +149,8 @@ pub(crate) struct Surveyed {
     pub raw_first_index: u64,
     pub end: u64,
     pub entries: u64,
+    /// The records before this offset were complete at a clean close; 0 if that is unknown.
+    pub closed_end: u64,
     pub damage: Option<Damage>,
 }
 
@@ -200,6 +202,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         raw_first_index: 0,
         end: HEADER_BYTES as u64,
         entries: 0,
+        closed_end: 0,
         damage: None,
     };
 
@@ -323,7 +326,7 @@ pub(crate) enum Verdict {
 
 /// Classifies the end of a general log, whose records carry no durable position. Invalid data is a torn tail
 /// if no valid record follows it, or if it lies past every header's write offset. A record beyond the last
-/// possible log index is always corruption, and so is a foreign file. (The original walfs advances the write
+/// possible log index is always corruption, and so are a foreign file and a record that was closed cleanly. (The original walfs advances the write
 /// offset on every append, this one only after a sync; both are treated as proof of durability.)
 pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
     let mut previous: Option<u32> = None;
@@ -346,6 +349,7 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
         let is_torn = s.origin != Origin::Foreign
             && !s.is_sealed()
             && !s.indexes_exhausted()
+            && damage.offset >= s.closed_end
             && (behind == 0 || !(s.header_rebuilt || before_claim));
         return if is_torn {
             Verdict::Torn { segment, damage, behind }

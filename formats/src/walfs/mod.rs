@@ -16,11 +16,13 @@
 //! 3. The log index of the i-th record is `first_log_index + i`; a first index of 0 means "no log indexes".
 //!    No record has the index `u64::MAX`, because none could follow it.
 
+mod close_mark;
 mod frame;
 #[cfg(test)]
 mod tests;
 mod truncation;
 
+pub use close_mark::{CLOSE_MARK_BYTES, CLOSE_MARK_FILE_NAME, close_mark};
 pub use frame::{
     Ahead, FRAME_HEAD_BYTES, FRAME_OVERHEAD_BYTES, Found, Frame, FrameHead, SHORT_HEAD, Scanner, TRAILER,
     begin_frame, count_whole_records, encode_frame, find_whole_record, finish_frame, frame_at, frame_len,

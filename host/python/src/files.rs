@@ -177,6 +177,7 @@ impl VfsFile for File {
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
         fn preallocate(offset: u64, len: u64) -> IoResult<()>;
+        fn allocated_bytes() -> Option<u64>;
         fn write_back() -> IoResult<()>;
         fn sync() -> IoResult<()>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

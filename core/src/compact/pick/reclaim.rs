@@ -73,12 +73,22 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             }
 
             let reason = if found.expired > found.total() / 2 { Reason::Expired } else { Reason::Dead };
-            // If taking the table down does not pay, a rewrite in place may still pay for its own garbage.
-            self.push_down_or_rewrite(&source, reason).filter(is_worthwhile).filter(may_run).or_else(|| {
+            // Small tables above a large one may pay only together. If taking the table down does not pay at
+            // all, a rewrite in place may still pay for its own garbage.
+            let with_neighbours = || {
                 let set = LevelSet { level: source.level, ingest: false };
-                let is_worth_rewriting = is_sorted && pays(found.own(), self.cost(&[meta], set));
-                is_worth_rewriting.then(|| self.rewrite(set, meta, reason))?.filter(may_run)
-            })
+                let taken =
+                    (is_sorted && source.level < LAST).then(|| self.with_enclosed(source.level, meta))?;
+                (taken.len() > 1).then(|| self.merge_into(set, taken, source.level + 1, reason))?
+            };
+            let accept = |choice: Option<Choice>| choice.filter(is_worthwhile).filter(may_run);
+            accept(self.push_down_or_rewrite(&source, reason)).or_else(|| accept(with_neighbours())).or_else(
+                || {
+                    let set = LevelSet { level: source.level, ingest: false };
+                    let is_worth_rewriting = is_sorted && pays(found.own(), self.cost(&[meta], set));
+                    is_worth_rewriting.then(|| self.rewrite(set, meta, reason))?.filter(may_run)
+                },
+            )
         })
     }
 

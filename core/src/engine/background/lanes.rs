@@ -62,16 +62,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     #[inline(never)]
     pub fn next_work_in(&self, lane: Lane) -> Option<Work<I>> {
-        self.health.check_writable().ok()?;
-        match lane {
+        match self.working_part(lane)? {
             Lane::Log => self.next_log_work(),
             Lane::Flush => self.next_short_work(),
+            // A flush that lacks space is offered again and again, and would keep a single thread from
+            // freeing any.
+            Lane::Compaction if self.health.is_out_of_space() => {
+                self.claim_removal().or_else(|| self.next_compaction()).or_else(|| self.next_short_work())
+            }
             Lane::Compaction => self.next_short_work().or_else(|| self.next_compaction()),
             Lane::Collection => self.next_collection().or_else(|| self.claim_victim_pick()),
             Lane::WriteBack => self.claim_write_back(),
             Lane::Periodic => self.claim_periodic_check(),
-            // A flush that lacks space is offered again and again, and would keep a single thread from
-            // freeing any.
             Lane::Backlog if self.health.is_out_of_space() => {
                 self.next_work_among(&[Lane::Collection, Lane::Compaction])
             }
@@ -87,14 +89,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::time_until_work`], for one lane. `None` if only a signal brings new work.
     #[doc(hidden)]
     pub fn time_until_work_in(&self, lane: Lane) -> Option<Duration> {
-        self.health.check_writable().ok()?;
         let poll = || self.has_collections().then_some(COLLECTION_POLL);
-        match lane {
+        match self.working_part(lane)? {
             Lane::Log | Lane::Flush | Lane::Compaction | Lane::WriteBack => None,
             Lane::Collection | Lane::Backlog => poll(),
             Lane::Periodic => Some(self.time_until_periodic_check()),
             Lane::All => poll().into_iter().chain([self.time_until_periodic_check()]).min(),
         }
+    }
+
+    /// The part of `lane` that may run. While an open waits for space, the periodic checks try it again.
+    fn working_part(&self, lane: Lane) -> Option<Lane> {
+        if self.health.check_writable().is_ok() {
+            return Some(lane);
+        }
+        (matches!(lane, Lane::Periodic | Lane::All) && self.health.is_deferred()).then_some(Lane::Periodic)
     }
 
     fn next_work_among(&self, lanes: &[Lane]) -> Option<Work<I>> {

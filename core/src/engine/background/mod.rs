@@ -103,13 +103,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline(never)]
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let _watch = self.health.panics.watch();
-        match work {
+        let result = match work {
             Work::Flush(memtable) => self.run_flush(memtable),
             Work::Compact(claim) => self.finish_work(self.run_compaction(claim, &|| false)),
             Work::Collect(upkeep) => self.run_upkeep(upkeep),
             Work::RemoveRetired => self.run_removal(),
             Work::PrepareLog => self.run_preallocation(),
-        }
+        };
+        self.reclaim_borrowed_reserve();
+        result
     }
 
     fn run_removal(&self) -> Result<()> {
@@ -199,6 +201,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The first error of a step.
     pub fn run_all_work(&self) -> Result<()> {
         let _full_speed = self.full_speed();
+        self.resume_open();
         while let Some(work) = self.next_work(false) {
             self.run_work(work)?;
         }

@@ -94,6 +94,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn run_periodic_check(&self, check: Check) -> Result<()> {
         match check {
+            Check::Idle => self.run_idle_check(),
+            _ if self.health.is_deferred() => {}
             Check::Deletion => return self.shrink_deleted_file(),
             Check::Watchdog => return self.run_watchdog_pass(),
             Check::Gc => {
@@ -104,7 +106,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
             }
             Check::Heat => self.heat.step(&|key| self.warm(key)),
-            Check::Idle => self.run_idle_check(),
         }
         Ok(())
     }
@@ -136,7 +137,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// writers report.
     #[inline(never)]
     fn run_idle_check(&self) {
-        if self.health.check_writable().is_err() {
+        if self.become_writable().is_err() {
             return;
         }
         if self.check_directory().is_err() {
@@ -147,6 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.poll_free_space();
         if self.is_short_of_space() {
             self.gc.request_pick();
+            self.request_review();
         }
         if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
             self.health.poison_if_fatal(&error);

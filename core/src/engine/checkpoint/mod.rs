@@ -54,7 +54,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             })
         });
         // The first error is the one to report.
-        made.map(|()| pinned.seq).inspect_err(|_| created.iter().rev().for_each(|path| _ = fs.unlink(path)))
+        made.map(|()| pinned.seq).map_err(|error| {
+            created.iter().rev().for_each(|path| _ = fs.unlink(path));
+            pinned.explain(error)
+        })
     }
 
     fn copy_files(

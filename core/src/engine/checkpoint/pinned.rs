@@ -1,7 +1,7 @@
 //! Pins the files of all flushed data, so that a checkpoint or a backup can copy them without a lock.
 //!
 //! A pin keeps obsolete files on the disk. It is revoked when the disk needs their space, and the copy then
-//! fails at a missing file.
+//! fails at a missing file: see [`PinnedFiles::explain`].
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -21,7 +21,7 @@ use crate::manifest::Manifest;
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::table::{Table, TableShared};
-use crate::vfs::{Vfs, join};
+use crate::vfs::{IoError, IoErrorKind, Vfs, join};
 use crate::vlog::{SampleLimit, segment_path};
 
 /// A table or a value-log segment.
@@ -60,7 +60,24 @@ pub struct PinnedFiles<V: Vfs> {
     pub files: Vec<PinnedFile>,
     /// For [`write_manifest`]: the format number of `CURRENT` as u16, little-endian, and one group of edits.
     pub manifest: Vec<u8>,
-    _pin: TablePin<V>,
+    pin: TablePin<V>,
+    dir: String,
+}
+
+impl<V: Vfs> PinnedFiles<V> {
+    /// Replaces the error for a missing file by its cause, if the pin was revoked.
+    pub fn explain(&self, error: Error) -> Error {
+        match error {
+            Error::Io { source, .. } if source.kind == IoErrorKind::NotFound && self.pin.is_revoked() => {
+                no_space_for_pin(&self.dir)
+            }
+            error => error,
+        }
+    }
+}
+
+fn no_space_for_pin(dir: &str) -> Error {
+    Error::io("keep the files for a copy of", dir, IoError::new(IoErrorKind::NoSpace))
 }
 
 /// Turns durable copies of [`PinnedFiles`] in `dir` into a database.
@@ -118,7 +135,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // The pin and the manifest's state are taken under one lock, so that they name the same tables.
         let install = self.install.lock();
         let mut edits = Vec::new();
-        let _pin = self.retired.pin(self.view().tables.clone());
+        if !self.watermarks.are_tables_whole() {
+            return Err(no_space_for_pin(self.dir()));
+        }
+        let pin = self.retired.pin(self.view().tables.clone());
         let mut state = install.manifest.state().clone();
         let format = install.manifest.format();
         self.value_segments().push_edits(&install, &synced, &mut edits);
@@ -156,6 +176,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut manifest = format.to_le_bytes().to_vec();
         edits.retain(|edit| !is_source_only(edit));
         Group { db_id: state.db_id, number: 0, durable: 0, edits }.encode(&mut manifest);
-        Ok(PinnedFiles { seq: state.last_seq.max(state.flushed_seq), files, manifest, _pin })
+        Ok(PinnedFiles {
+            seq: state.last_seq.max(state.flushed_seq),
+            files,
+            manifest,
+            pin,
+            dir: self.dir().into(),
+        })
     }
 }

@@ -105,7 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pressure = self.pressure(view);
         let stamp = self.review_stamp();
 
-        if self.may_have_dead_tables(&view.tables, busy, &pressure) {
+        if self.may_have_dead_tables(view, busy, &pressure) {
             return Some((Choice::Idle, Task::RemoveDeadTables));
         }
         if self.waits_for_room(busy) {
@@ -240,6 +240,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn run_claim(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        // ORDER: before the stamp, or a merge that can never fit would seem worth another try.
+        if matches!(claim.task, Task::Compact | Task::CompactForScans)
+            && matches!(claim.choice, Choice::Merge { .. })
+        {
+            self.yield_reserve_to_step();
+        }
         let stamp = self.reserve_stamp();
         let mut result = match claim.task {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
@@ -249,7 +255,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             Task::Survey(table) => self.survey_table(table),
             Task::RemoveDeadTables => self.remove_dead_tables(),
-            Task::ReviewSpace(stamp) => return self.review_space(stamp),
+            Task::ReviewSpace(state) => {
+                return match self.review_space(state) {
+                    Err(error) if error.is_no_space() && self.learn_from_no_space(stamp) => Ok(()),
+                    reviewed => reviewed,
+                };
+            }
         };
 
         // ORDER: before the claim is released, so that the next choice is made for the real free space.
@@ -379,7 +390,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.replace(|old| old.with_tables(next));
         self.retired.add_tables(taken);
         self.gc.growth.add_dropped(dropped_value_bytes);
-        self.note_step_fitted();
+        self.note_retries_ended();
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
         Ok(())
     }

@@ -82,9 +82,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.schedule.flushing.set();
         // While flushes follow each other and compactions hold the other threads, no other step gets to this.
         self.retired.free_memtables();
-        let mut result =
-            self.check_flush_may_fit(&memtable).and_then(|()| self.flush_with_reserve(&memtable));
-        self.note_flush_ended(&result);
+        let mut result = self.flush_if_it_may_fit(&memtable, || self.flush_with_reserve(&memtable));
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
             result = planted::wrong::failed_flush_forgotten(self, &memtable);
         }
@@ -182,7 +180,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.release_log(&install)?;
         drop(install);
         self.limit_backup_values();
-        self.note_step_fitted();
+        self.note_retries_ended();
         self.measure_space();
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);
@@ -248,7 +246,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = self.retry_with_reserve(|| install.manifest.append_with(edits, sync));
         self.space.manifest_bytes.store(install.manifest.len_bytes(), Ordering::Relaxed);
         if let Err(error) = &result
-            && (!error.is_no_space() || install.manifest.dead().is_some())
+            && (!error.can_be_undone() || install.manifest.dead().is_some())
         {
             self.health.poison(error);
         }

@@ -11,6 +11,9 @@
 //! | e. manifest rewritten, or CURRENT without its clean mark | an unclean shutdown with nothing lost |
 //! | f. orphan tables, collected value-log segments and unfinished WAL segments deleted | fewer of them |
 //!
+//! If one of these steps runs out of space, the open reads everything again without writing, and
+//! [`deferred`] runs the steps when they fit.
+//!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
 //! It renames the orphan tables whose seqs will be used again, because a repair would take them for commits.
 
@@ -26,6 +29,7 @@ use crate::compact::BusySet;
 use crate::engine::background::timers::{Cadence, Timers};
 use crate::engine::compaction::table_name;
 use crate::engine::gc::Collector;
+use crate::engine::open::deferred::Deferred;
 use crate::engine::open::replay::Replay;
 use crate::engine::space::Space;
 use crate::engine::state::{
@@ -44,14 +48,15 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::faults::ReadFaults;
 use crate::read::view::{Tables, View};
-use crate::sync::Arc;
+use crate::sync::{Arc, Ordering};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
-use crate::wal::batch_log::{FIRST_SEGMENT_BYTES, SEGMENT_EXT};
+use crate::wal::batch_log::SEGMENT_EXT;
 use crate::wal::{BatchLog, Cut, remove_temporaries};
 use crate::write::publish::Publisher;
 
+pub(super) mod deferred;
 pub(super) mod links;
 pub(super) mod replay;
 
@@ -61,10 +66,6 @@ const TABLE_NUMBER_MAX: u64 = 1 << 62;
 
 /// Appended to the name of an orphan table that a repair must ignore.
 const VOID_SUFFIX: &str = ".void";
-
-/// The size of the first WAL segment on a full disk. It leaves the rest of the reserve file's space to the
-/// flush of its deletes.
-const SEGMENT_BYTES_ON_FULL_DISK: u64 = 16 << 10;
 
 /// The maximum number of retries of a read-only open that races with a writer.
 const READ_ONLY_RETRIES_MAX: u32 = 64;
@@ -96,6 +97,13 @@ pub struct OpenReport {
     pub manifest_torn_at: Option<u64>,
     /// Orphan files deleted.
     pub swept_files: u64,
+}
+
+impl OpenReport {
+    /// Whether the WAL or the manifest has lost its end. A repair may then need the unlisted files.
+    const fn has_truncated(&self) -> bool {
+        self.cut.is_some() || self.manifest_torn_at.is_some()
+    }
 }
 
 /// Services provided by the host.
@@ -146,7 +154,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         cadence: &Cadence,
     ) -> Result<Arc<Self>> {
         options.validate()?;
-        let mut attempt = Attempt { first_segment_bytes: FIRST_SEGMENT_BYTES, manifest_end: None };
+        let mut attempt = Attempt { is_disk_full: false, manifest_end: None };
         let mut last_failure = None;
         let mut retries = 0;
 
@@ -163,8 +171,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let Err(error) = opened else { return opened };
             let manifest_end = attempt.manifest_end.take();
 
-            if error.is_no_space() && !options.read_only && !attempt.is_disk_full() {
-                attempt.first_segment_bytes = SEGMENT_BYTES_ON_FULL_DISK;
+            if error.is_no_space() && !options.read_only && !attempt.is_disk_full {
+                attempt.is_disk_full = true;
                 continue;
             }
 
@@ -199,32 +207,73 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Arc<Self>> {
         let started_ns = environment.clock.monotonic_ns();
         let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, attempt)?;
-        recovery.replay_log(attempt.first_segment_bytes)?;
-        let backed_up = if options.read_only { None } else { recovery.begin_writes()? };
-
+        let from = recovery.replay_log(!options.read_only && !attempt.is_disk_full)?;
         if options.read_only && planted::is(Bug::ReadOnlySweeps) {
-            recovery.report.swept_files = recovery.sweep_tables()?;
+            let first_table = recovery.directory.first_table;
+            recovery.report.swept_files =
+                sweep_tables(recovery.directory.fs(), dir, &recovery.state, first_table)?;
         }
 
-        let lacks_receipt = recovery.lacks_receipt();
-        let engine = recovery.into_engine(environment, cadence, started_ns);
+        let (last_logged, lacks_receipt) = (recovery.replay.last, recovery.lacks_receipt());
+        let mut engine = recovery.into_engine(environment, cadence, started_ns);
+        if options.read_only {
+            return Ok(Arc::new(engine));
+        }
 
-        if !options.read_only {
-            backed_up.inspect(|stored| engine.await_backup(*stored));
-            engine.check_tree();
-            engine.open_reserve();
-            engine.measure_space();
-            if attempt.is_disk_full() {
-                engine.learn_from_no_space(engine.reserve_stamp());
-            }
-            if engine.gc.is_automatic {
-                engine.watch_value_log();
-            }
-            if lacks_receipt {
-                engine.append_receipt(&engine.appending.lock())?;
-            }
+        engine.open_reserve();
+        if attempt.is_disk_full {
+            engine.remove_unfinished_files()?;
+            engine.release_reserve();
+        }
+        let backed_up = super::backup_notes::recover(engine.fs(), dir, engine.opened_at)?;
+        backed_up.inspect(|stored| engine.await_backup(*stored));
+
+        let found = Found { last_logged, lacks_receipt, has_backup: backed_up.is_some() };
+        if attempt.is_disk_full {
+            engine.defer_writes(Deferred::new(from, found))?;
+        } else {
+            engine.open_report.swept_files = engine.prepare_files(found)?;
+            engine.renew_reserve();
+            engine.start_writing(found)?;
         }
         Ok(Arc::new(engine))
+    }
+
+    /// Prepares the files for writes, after those of the WAL: steps e and f. Returns the number of orphans
+    /// that it has deleted.
+    fn prepare_files(&self, found: Found) -> Result<u64> {
+        let (fs, dir) = (self.fs(), self.dir());
+        let mut install = self.install.lock();
+        install.manifest.begin_writes()?;
+        self.space.manifest_bytes.store(install.manifest.len_bytes(), Ordering::Relaxed);
+        make_table_dir(fs, dir)?;
+
+        let mut swept = 0;
+        if self.open_report.has_truncated() {
+            rename_void_tables(fs, dir, install.manifest.state(), found.last_logged)?;
+        } else {
+            swept += install.manifest.sweep()? as u64;
+            let state = install.manifest.state();
+            swept += sweep_tables(fs, dir, state, self.directory.first_table)?;
+            swept += sweep_value_log(
+                state,
+                &self.vlog,
+                found.has_backup.then_some((&self.retired, found.last_logged)),
+            )?;
+            swept += sweep_unfinished_log(fs, dir)?;
+            self.wal.log().map_or(Ok(0), |log| log.release_below(state.wal_floor))?;
+        }
+        Ok(swept)
+    }
+
+    /// The last step of an open for writing. No write may come before it, or the receipt would name that one.
+    fn start_writing(&self, found: Found) -> Result<()> {
+        self.check_tree();
+        self.measure_space();
+        if self.gc.is_automatic {
+            self.watch_value_log();
+        }
+        if found.lacks_receipt { self.append_receipt(&self.appending.lock()) } else { Ok(()) }
     }
 
     /// The database id.
@@ -235,16 +284,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
 /// What differs from one attempt to open a database to the next.
 struct Attempt {
-    first_segment_bytes: u64,
+    /// Whether an earlier attempt has run out of space.
+    is_disk_full: bool,
     /// The path and length of the manifest that the attempt has read.
     manifest_end: Option<(String, u64)>,
 }
 
-impl Attempt {
-    /// Whether an earlier attempt has run out of space, so that this one uses the space of the reserve file.
-    const fn is_disk_full(&self) -> bool {
-        self.first_segment_bytes == SEGMENT_BYTES_ON_FULL_DISK
-    }
+/// What the replay has found out for the steps that write.
+#[derive(Clone, Copy)]
+struct Found {
+    /// The highest seq in the WAL or in a table.
+    last_logged: Seq,
+    /// See [`Recovery::lacks_receipt`].
+    lacks_receipt: bool,
+    has_backup: bool,
 }
 
 /// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the
@@ -255,8 +308,7 @@ pub(super) struct Recovery<'o, V: Vfs, I: MemIndex> {
     /// The manifest's state before this open appended to it.
     pub(super) state: ManifestState,
     pub(super) clean: Option<CleanClose>,
-    retired: Retired<V, I>,
-    /// `None` before the replay, and when read-only.
+    /// `None` before the replay, when read-only, and on a full disk.
     pub(super) batch_log: Option<BatchLog<V>>,
     pub(super) replay: Replay<'o, I>,
     pub(super) tables: Tables<V>,
@@ -278,9 +330,6 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let may_create = options.create_if_missing && !options.read_only;
         let (fs, anchor) = open_dir(fs, dir, may_create)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
-        if attempt.is_disk_full() {
-            Engine::<V, I>::empty_reserve_of(&fs, dir)?;
-        }
 
         let created = !probe(&fs, dir)?;
         if created {
@@ -318,19 +367,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let directory = Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared, read_faults);
         let tables = listed_tables(&directory, &state);
         let replay = Replay::new(options, &state, manifest.path());
-        Ok(Self {
-            options,
-            report,
-            state,
-            clean,
-            retired: Retired::new(),
-            batch_log: None,
-            replay,
-            tables,
-            vlog,
-            manifest,
-            directory,
-        })
+        Ok(Self { options, report, state, clean, batch_log: None, replay, tables, vlog, manifest, directory })
     }
 
     /// The highest seq in use, according to the replay and the clean mark.
@@ -344,46 +381,10 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         last == self.state.flushed_seq && self.replay.last_intent.is_some_and(|seq| seq <= last)
     }
 
-    /// Prepares the files for writes: steps e and f. Returns the last seq that a backup has stored, if any.
-    fn begin_writes(&mut self) -> Result<Option<Seq>> {
-        debug_assert!(self.batch_log.is_some(), "a writable replay must come first");
-        let fs = self.directory.fs();
-        let dir = self.directory.root();
-        let backed_up = super::backup_notes::recover(fs, dir, self.last_seq())?;
-        self.manifest.begin_writes()?;
-        make_table_dir(fs, dir)?;
-        if self.report.cut.is_some() || self.report.manifest_torn_at.is_some() {
-            rename_void_tables(fs, dir, &self.state, self.replay.last)?;
-        } else {
-            self.report.swept_files = self.sweep(backed_up.is_some())?;
-        }
-        Ok(backed_up)
-    }
-
-    /// Deletes obsolete files. Returns the number of orphans among them.
-    fn sweep(&mut self, has_backup: bool) -> Result<u64> {
-        debug_assert!(
-            self.report.cut.is_none() && self.report.manifest_torn_at.is_none(),
-            "after a truncation, a repair may need the unlisted files"
-        );
-        let kept = has_backup.then_some((&self.retired, self.replay.last));
-        let mut swept = self.sweep_tables()?;
-        swept += self.manifest.sweep()? as u64;
-        swept += sweep_value_log(&self.state, &self.vlog, kept)?;
-        swept += sweep_unfinished_log(self.directory.fs(), self.directory.root())?;
-        if let Some(batch_log) = &self.batch_log {
-            batch_log.release_below(self.state.wal_floor)?;
-        }
-        Ok(swept)
-    }
-
-    fn sweep_tables(&self) -> Result<u64> {
-        sweep_tables(self.directory.fs(), self.directory.root(), &self.state, self.directory.first_table)
-    }
-
     /// Takes the memtable that the replay was filling, or makes an empty one.
     fn take_active_memtable(&mut self) -> Memtable<I> {
-        let wal_segment = self.batch_log.as_ref().map_or(0, |log| log.end().segment);
+        let wal_segment =
+            self.batch_log.as_ref().map_or(self.replay.end.segment.max(1), |log| log.end().segment);
         let options = self.options;
         let next_seq = Seq(self.last_seq().0 + 1);
         self.replay
@@ -397,25 +398,9 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let last = self.last_seq();
         let active = Arc::new(self.take_active_memtable());
         debug_assert!(last >= self.state.last_seq.max(self.state.flushed_seq), "stored seqs would be reused");
-        debug_assert_eq!(
-            self.batch_log.is_none(),
-            self.options.read_only,
-            "the WAL must be open unless read-only"
-        );
 
-        let Self {
-            options,
-            mut report,
-            state,
-            retired,
-            batch_log,
-            replay,
-            tables,
-            vlog,
-            manifest,
-            directory,
-            ..
-        } = self;
+        let Self { options, mut report, state, batch_log, replay, tables, vlog, manifest, directory, .. } =
+            self;
         let sealed = replay.done;
 
         let opened_ns = environment.clock.monotonic_ns();
@@ -462,7 +447,8 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             snapshots: Snapshots::new(environment.clock),
             watermarks: Watermarks::new(last, state.flushed_seq),
             watchdog: watchdog::Counters::default(),
-            retired,
+            retired: Retired::new(),
+            deferred: Default::default(),
             in_flight: InFlight::default(),
             schedule: Schedule::new(last),
             timers,

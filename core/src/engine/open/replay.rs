@@ -147,8 +147,9 @@ impl<'o, I: MemIndex> Replay<'o, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
-    /// Replays the WAL into memtables, or creates it: steps b to d.
-    pub(in crate::engine) fn replay_log(&mut self, first_segment_bytes: u64) -> Result<()> {
+    /// Replays the WAL into memtables. If it `writes`, it also opens or creates the WAL: steps b to d. Returns
+    /// the part that it has replayed; `None` if there was no WAL.
+    pub(in crate::engine) fn replay_log(&mut self, writes: bool) -> Result<Option<RecoverFrom>> {
         debug_assert!(
             self.replay.filling.is_none() && self.replay.done.is_empty(),
             "the WAL is replayed twice"
@@ -159,7 +160,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let replay = &mut self.replay;
         let report = &mut self.report;
         let wal_dir = join(dir, WAL_DIR);
-        let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
+        let config = log_config(options, state.db_id);
 
         // The manifest lists no WAL. Creating one deletes old segments, so none of them may hold a batch.
         if state.wal_floor == 0 {
@@ -167,11 +168,11 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
                 let what = "a log exists, but its start is not recorded: the end of the manifest is lost";
                 return Err(Error::corrupt(&replay.manifest, 0, what));
             }
-            if !options.read_only {
+            if writes {
                 vlog.sync()?;
                 self.batch_log = Some(make_log(fs, dir, &wal_dir, config, &mut self.manifest)?);
             }
-            return Ok(());
+            return Ok(None);
         }
 
         let mut from = RecoverFrom {
@@ -181,15 +182,13 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         };
 
         let recover = |from: RecoverFrom, visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>| {
-            if options.read_only {
+            if !writes {
                 return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
             }
             // ORDER: sync values that the last process left in the page cache before the records that point
             // to them.
             let (batch_log, report) =
-                BatchLog::recover_with(fs, &wal_dir, config, first_segment_bytes, from, visit, &mut || {
-                    vlog.sync()
-                })?;
+                BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
             Ok((Some(batch_log), report))
         };
 
@@ -238,8 +237,12 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             }
         }
         self.batch_log = batch_log;
-        Ok(())
+        Ok(Some(from))
     }
+}
+
+pub(super) const fn log_config<C>(options: &EngineOptions<C>, db_id: u64) -> BatchLogConfig {
+    BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id }
 }
 
 /// Returns the first segment of a WAL that holds batches of this database. If the manifest lists no WAL, its
@@ -282,7 +285,7 @@ fn is_quarantined<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -
 }
 
 /// Creates the WAL of a database that has none, so no acknowledged write depends on it.
-fn make_log<V: Vfs>(
+pub(super) fn make_log<V: Vfs>(
     fs: &V,
     dir: &str,
     wal_dir: &str,

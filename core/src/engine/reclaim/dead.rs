@@ -3,6 +3,7 @@
 //! | a table is dead if | what its tombstones hid |
 //! |---|---|
 //! | a newer range delete covers it, and no snapshot is older than that | is hidden by that range delete, which is in a table |
+//! | the same for a range delete in a memtable, while no flush fits the disk | is hidden by that range delete, which is durable in the WAL |
 //! | all of its column families are dropped | is dropped too |
 //! | it has only tombstones and expired values, and no snapshot is older | must not exist: no older table overlaps it |
 //!
@@ -22,7 +23,7 @@ use crate::index::MemIndex;
 use crate::level::{Source, range_of};
 use crate::planted::{self, Bug};
 use crate::read::budget::ReadTier;
-use crate::read::view::Tables;
+use crate::read::view::{Tables, View};
 use crate::sync::{Arc, Ordering};
 use crate::table::Table;
 use crate::vfs::Vfs;
@@ -32,6 +33,8 @@ pub(super) struct DeadTables<V: Vfs> {
     tables: BTreeMap<TableId, Arc<Table<V>>>,
     /// The highest seq of a write that leaves no trace.
     dropped: Seq,
+    /// No range delete in a memtable after this seq has removed a table.
+    unflushed: Seq,
     /// Whether the range deletes of a table were not in memory.
     is_incomplete: bool,
 }
@@ -47,7 +50,8 @@ impl<V: Vfs> DeadTables<V> {
         cut_ms: u64,
     ) -> Self {
         let oldest = if planted::is(Bug::DeadTableIgnoresSnapshots) { Seq::MAX } else { oldest };
-        let mut dead = Self { tables: BTreeMap::new(), dropped: Seq::ZERO, is_incomplete: false };
+        let mut dead =
+            Self { tables: BTreeMap::new(), dropped: Seq::ZERO, unflushed: Seq::ZERO, is_incomplete: false };
         let mut without_values = Vec::new();
 
         for source in tables.sources() {
@@ -77,6 +81,26 @@ impl<V: Vfs> DeadTables<V> {
             }
         }
         dead
+    }
+
+    /// Adds the tables that range deletes of the memtables cover. Only those after `after` and up to `up_to` count.
+    pub(super) fn add_unflushed<I: MemIndex>(
+        &mut self,
+        view: &View<V, I>,
+        busy: &BusySet,
+        after: Seq,
+        up_to: Seq,
+    ) {
+        for ranges in view.memtables().filter_map(|memtable| memtable.ranges()) {
+            for table in view.tables.tables().filter(|table| !busy.holds(table.meta().id)) {
+                let props = &table.meta().props;
+                let hides = |seq: Seq| props.seq_max.max(after) < seq && seq <= up_to;
+                if ranges.covered_until(props.smallest.as_ref(), hides) > props.largest.as_ref() {
+                    self.add(table, busy);
+                    self.unflushed = up_to;
+                }
+            }
+        }
     }
 
     pub(super) fn needs_work(&self) -> bool {
@@ -120,17 +144,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             table.range_set()?;
         }
 
+        let synced = self.sync_if_flush_is_stuck()?;
+
         let mut install = self.install.lock();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let oldest = horizon.seqs.first().copied().unwrap_or_default();
-        let dead = DeadTables::find(&view.tables, &install.busy, &self.families(), oldest, horizon.cut_ms);
+        let mut dead =
+            DeadTables::find(&view.tables, &install.busy, &self.families(), oldest, horizon.cut_ms);
+        dead.add_unflushed(&view, &install.busy, self.watermarks.unlogged(), oldest.min(synced));
         if dead.tables.is_empty() {
             return Ok(());
         }
 
         // ORDER: before the view changes, as in a merge, so that conflict checks know of the lost tombstones.
         self.watermarks.note_dropped(dead.dropped);
+        self.watermarks.note_applied_early(dead.unflushed);
         let removed = dead.tables.keys().copied().collect::<Vec<_>>();
         let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);

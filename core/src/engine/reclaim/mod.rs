@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{Kind, TableId, Version};
+use nokv_formats::{Kind, Seq, TableId, Version};
 
 use crate::compact::garbage::{EntryBytes, Garbage, shrinkage, stored_bytes, sum};
 use crate::compact::{BusySet, Choice, Picker, Pressure};
@@ -21,6 +21,7 @@ use crate::vfs::Vfs;
 
 mod dead;
 mod sample;
+mod shrink;
 
 use dead::DeadTables;
 use sample::Sampler;
@@ -132,12 +133,26 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether [`Engine::remove_dead_tables`] has work to do.
     pub(super) fn may_have_dead_tables(
         &self,
-        tables: &Tables<V>,
+        view: &View<V, I>,
         busy: &BusySet,
         pressure: &Pressure,
     ) -> bool {
         let oldest = pressure.oldest_snapshot.min(self.published());
-        DeadTables::find(tables, busy, &self.families(), oldest, pressure.now_ms).needs_work()
+        let mut dead = DeadTables::find(&view.tables, busy, &self.families(), oldest, pressure.now_ms);
+        if self.is_flush_stuck() {
+            dead.add_unflushed(view, busy, self.watermarks.unlogged(), oldest);
+        }
+        dead.needs_work()
+    }
+
+    /// Returns the seq up to which deletes in memtables may free the space of tables.
+    fn sync_if_flush_is_stuck(&self) -> Result<Seq> {
+        // ORDER: a delete is durable before anything that it hides is removed.
+        if self.is_flush_stuck() { self.sync() } else { Ok(Seq::ZERO) }
+    }
+
+    fn is_flush_stuck(&self) -> bool {
+        self.has_flush_work() && self.health.is_out_of_space()
     }
 
     /// Picks a compaction that frees enough garbage for its cost. If the estimate rests on upper bounds, the

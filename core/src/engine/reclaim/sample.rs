@@ -24,7 +24,7 @@ use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
 
 /// The blocks that are read of a table, and of its part below a range delete.
-const TABLE_BLOCKS: usize = 24;
+pub(super) const TABLE_BLOCKS: usize = 24;
 const RANGE_BLOCKS: usize = 4;
 /// The number of deletes, and of puts, that a survey looks up. Sizes vary far more if there is a value log.
 const LOOKUPS: usize = 24;
@@ -32,15 +32,15 @@ const LOOKUPS_WITH_VALUE_LOG: usize = 256;
 /// The range deletes for which the partly covered tables are read.
 const RANGES: usize = 16;
 /// The versions of one key that are read in one table.
-const VERSIONS_MAX: usize = 1024;
+pub(super) const VERSIONS_MAX: usize = 1024;
 
-const UNCACHED: CursorOptions = CursorOptions { fill_cache: false, read_ahead: 0 };
+pub(super) const UNCACHED: CursorOptions = CursorOptions { fill_cache: false, read_ahead: 0 };
 
 pub(super) type TableSource<'a, V> = Source<'a, Arc<Table<V>>>;
 
 /// Divides `all` into at most `count` strata, and returns one number of each with the stratum's size. The
 /// numbers are irregular, so that periodic data does not bias them.
-fn strata(all: Range<usize>, count: usize) -> impl Iterator<Item = (usize, u64)> {
+pub(super) fn strata(all: Range<usize>, count: usize) -> impl Iterator<Item = (usize, u64)> {
     all.clone().step_by(all.len().div_ceil(count).max(1)).map(move |start| {
         let len = all.len().div_ceil(count).min(all.end - start) as u64;
         (start + (mix(start as u64) % len) as usize, len)
@@ -48,7 +48,7 @@ fn strata(all: Range<usize>, count: usize) -> impl Iterator<Item = (usize, u64)>
 }
 
 /// The bytes that an entry takes on disk.
-fn entry_bytes<V: Vfs>(table: &Table<V>, key: KeyRef<'_>, entry: &EntryRef<'_>) -> u64 {
+pub(super) fn entry_bytes<V: Vfs>(table: &Table<V>, key: KeyRef<'_>, entry: &EntryRef<'_>) -> u64 {
     let inline = if entry.kind == Kind::Put { entry.value.len() } else { 0 };
     let raw = (key.user_key.len() + inline) as u64 + ENTRY_BYTES;
     share(table.meta().file_bytes, raw, raw_bytes(&table.meta().props)).max(1) + separated_bytes(entry)

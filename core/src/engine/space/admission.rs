@@ -26,7 +26,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// because GC waits for prepared writers.
     #[inline]
     pub fn poll_space(&self, batch: &WriteBatch) -> Result<()> {
-        if !self.space.lacks_room_for_writers() || frees_space(batch) { Ok(()) } else { self.poll_reclaim() }
+        let waits = self.space.lacks_room_for_writers() && (self.space.is_overdrawn() || !frees_space(batch));
+        if waits { self.poll_reclaim() } else { Ok(()) }
     }
 
     /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed

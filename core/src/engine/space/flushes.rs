@@ -1,4 +1,4 @@
-//! Keeps a flush that has run out of space from writing its table again and again, which would wear the
+//! Keeps a step that has run out of space from writing its files again and again, which would wear the
 //! storage.
 
 use crate::engine::Engine;
@@ -12,41 +12,55 @@ use crate::vfs::Vfs;
 /// stopped it.
 const ATTEMPTS_PER_WRITE: u64 = 256;
 
+/// The attempts at one step since it first ran out of space.
 #[derive(Default)]
-pub(super) struct FailedFlush {
-    /// The attempts since a flush last ended in another way.
+pub(in crate::engine) struct Retries {
     attempts: AtomicU64,
-    /// The free space with which the last one has failed.
+    /// The free space with which it has last failed.
     free_bytes: AtomicU64,
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Fails if the flush of `memtable` has run out of space, and would do so again.
-    pub(in crate::engine) fn check_flush_may_fit(&self, memtable: &Memtable<I>) -> Result<()> {
-        let failed = &self.space.failed_flush;
-        let attempts = failed.attempts.load(Ordering::Relaxed);
-        if attempts == 0 || attempts.is_power_of_two() || attempts.is_multiple_of(ATTEMPTS_PER_WRITE) {
-            return Ok(());
-        }
-
-        let free_bytes = self.measure_space().free_bytes;
-        let is_hopeless = free_bytes <= failed.free_bytes.load(Ordering::Relaxed)
-            && free_bytes < memtable.memory_bytes() as u64;
-        match self.health.transient_error() {
-            Some(error) if is_hopeless && error.is_no_space() => Err(error),
-            _ => Ok(()),
-        }
+impl Retries {
+    /// Counts an attempt, and returns whether to leave it out because no space has come back.
+    pub(in crate::engine) fn skips(&self, free_bytes: impl FnOnce() -> u64) -> bool {
+        let attempts = self.attempts.load(Ordering::Relaxed);
+        let is_turn = attempts.is_power_of_two() || attempts.is_multiple_of(ATTEMPTS_PER_WRITE);
+        let skips = !is_turn && free_bytes() <= self.free_bytes.load(Ordering::Relaxed);
+        self.attempts.fetch_add(u64::from(skips), Ordering::Relaxed);
+        skips
     }
 
-    /// Records whether a flush has run out of space. Call it before the failure is recorded, which releases
-    /// space for the next attempt.
-    pub(in crate::engine) fn note_flush_ended(&self, result: &Result<()>) {
-        let failed = &self.space.failed_flush;
-        if result.as_ref().is_err_and(|error| error.is_no_space()) {
-            failed.free_bytes.store(self.measure_space().free_bytes, Ordering::Relaxed);
-            failed.attempts.fetch_add(1, Ordering::Relaxed);
-        } else {
-            failed.attempts.store(0, Ordering::Relaxed);
+    pub(in crate::engine) fn note_failure(&self, free_bytes: u64) {
+        self.free_bytes.store(free_bytes, Ordering::Relaxed);
+        self.attempts.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Runs the `flush` of `memtable`, unless that has run out of space and would do so again.
+    pub(in crate::engine) fn flush_if_it_may_fit(
+        &self,
+        memtable: &Memtable<I>,
+        flush: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let retries = &self.space.failed_flush;
+        let free_bytes = || match self.measure_space().free_bytes {
+            bytes if bytes < memtable.memory_bytes() as u64 => bytes,
+            _ => u64::MAX,
+        };
+        if let Some(error) = self.health.transient_error()
+            && error.is_no_space()
+            && retries.skips(free_bytes)
+        {
+            return Err(error);
         }
+
+        let result = flush();
+        if result.as_ref().is_err_and(|error| error.is_no_space()) {
+            retries.note_failure(self.measure_space().free_bytes.min(u64::MAX - 1));
+        } else {
+            retries.attempts.store(0, Ordering::Relaxed);
+        }
+        result
     }
 }

@@ -110,13 +110,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Some(Error::Busy("a compaction is about to free space"));
         }
         self.space.is_crowded.store(false, Ordering::Relaxed);
-        if !self.space.log_is_short.load(Ordering::Relaxed) {
+        let needed_bytes = if self.space.is_overdrawn() {
+            0
+        } else if self.space.log_is_short.load(Ordering::Relaxed) {
+            self.wal.log().filter(|log| log.is_running_out())?.next_bytes()
+        } else {
             return None;
-        }
-        let log = self.wal.log().filter(|log| log.is_running_out())?;
+        };
         // ORDER: before the measurement, which a step that ends meanwhile would outdate.
         let may_wait = self.may_reclaim();
-        let full = self.refresh_free_space(log.next_bytes()).err()?;
+        let full = self.refresh_free_space(needed_bytes).err()?;
         Some(if may_wait || self.may_reclaim() { RECLAIMING } else { full })
     }
 

@@ -98,6 +98,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Records that a merge has run out of space. From now on only merges that surely fit are tried, until
     /// the free space has doubled.
     pub(in crate::engine) fn note_merge_ran_out(&self) {
+        self.note_retries_ended();
         let retry_from = self.measure_space().free_bytes.saturating_mul(2).max(1);
         self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);
     }

@@ -28,6 +28,7 @@ mod review;
 mod tests;
 
 pub(super) use admission::{FULLER_THAN_IT_SEEMED, frees_space};
+pub(super) use flushes::Retries;
 pub(super) use policy::{Plan, Room};
 use policy::{Sizes, Usage};
 pub(crate) use reserve::RESERVE_FILE;
@@ -39,10 +40,11 @@ use review::Review;
 pub(crate) struct Space {
     sizes: Sizes,
     plan: Mutex<Plan>,
-    /// Copies of the three fields of `plan` that each write reads.
+    /// Copies of the fields of `plan` that each write reads.
     free_bytes: AtomicU64,
     spare_bytes: AtomicU64,
     slowdown: AtomicU64,
+    is_overdrawn: AtomicBool,
 
     /// The bytes of the value log that GC could not free when it last looked. Later values are assumed to be
     /// overwrites.
@@ -63,7 +65,7 @@ pub(crate) struct Space {
     is_crowded: AtomicBool,
     /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
     retry_from_bytes: AtomicU64,
-    failed_flush: flushes::FailedFlush,
+    failed_flush: Retries,
     review: Review,
 
     reserve: Reserve,
@@ -88,6 +90,7 @@ impl Space {
             free_bytes: AtomicU64::new(plan.free_bytes),
             spare_bytes: AtomicU64::new(plan.spare_bytes),
             slowdown: AtomicU64::new(plan.slowdown),
+            is_overdrawn: AtomicBool::new(false),
             live_value_bytes: AtomicU64::new(u64::MAX),
             needed_for_gc_bytes: AtomicU64::new(0),
             host_reserve_bytes: AtomicU64::new(0),
@@ -97,7 +100,7 @@ impl Space {
             log_is_short: AtomicBool::new(false),
             is_crowded: AtomicBool::new(false),
             retry_from_bytes: AtomicU64::new(0),
-            failed_flush: flushes::FailedFlush::default(),
+            failed_flush: Retries::default(),
             review: Review::default(),
             reserve: Reserve::new(dir),
             unfinished_table_bytes: AtomicU64::new(0),
@@ -115,6 +118,12 @@ impl Space {
         self.free_bytes.store(plan.free_bytes, Ordering::Relaxed);
         self.spare_bytes.store(plan.spare_bytes, Ordering::Relaxed);
         self.slowdown.store(plan.slowdown, Ordering::Relaxed);
+        self.is_overdrawn.store(plan.is_overdrawn, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn is_overdrawn(&self) -> bool {
+        self.is_overdrawn.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -171,7 +180,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Whether the last free space check or background step ran out of space.
     pub fn is_short_of_space(&self) -> bool {
-        self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
+        self.space.is_short.load(Ordering::Relaxed)
+            || self.space.is_overdrawn()
+            || self.health.is_out_of_space()
     }
 
     /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it
@@ -212,7 +223,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.limit_log(free_bytes);
         let plan = Plan::new(&self.usage(&reading), &self.space.sizes);
 
-        if free_bytes > self.space.last_free_bytes().saturating_add(plan.file_bytes_max) {
+        if plan.held_bytes > self.space.plan().held_bytes.saturating_add(plan.file_bytes_max) {
             self.space.review.reopen();
         }
         self.space.set_plan(plan);
@@ -234,8 +245,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             + self.retired.table_bytes()
             + self.space.unfinished_table_bytes.load(Ordering::Relaxed)
             + self.vlog.file_bytes()
-            + self.wal.log().map_or(0, |log| log.file_bytes())
+            + self.wal.log().map_or(0, |log| log.occupied_bytes())
             + self.space.manifest_bytes.load(Ordering::Relaxed)
+    }
+
+    fn largest_file_bytes(&self) -> u64 {
+        let view = self.view.load();
+        view.tables
+            .tables()
+            .map(|table| table.meta().file_bytes)
+            .fold(self.vlog.largest_segment_bytes(), u64::max)
     }
 
     fn usage(&self, reading: &Reading) -> Usage {
@@ -247,6 +266,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let kept = space.live_value_bytes.load(Ordering::Relaxed).saturating_add(held);
         let unmoved = self.gc.unmoved_bytes();
         let is_gc_behind = unmoved > 0 || self.gc.growth.exceeds_threshold();
+        let unsynced = log.and_then(|log| log.bytes_to_rewrite());
 
         Usage {
             free: reading.free_bytes,
@@ -255,6 +275,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             value_log,
             garbage: value_log.saturating_sub(kept),
             memtables: self.memtables_bytes(),
+            unsynced: unsynced.unwrap_or(0),
+            unflushed_values: unsynced
+                .map_or(0, |_| self.view.load().memtables().map(|m| m.value_bytes()).sum()),
+            reserve_file: reading.capacity.reserve_bytes,
+            largest_file: if space.sizes.is_roomy(reading.free_bytes) {
+                0
+            } else {
+                self.largest_file_bytes()
+            },
+            manifest: space.manifest_bytes.load(Ordering::Relaxed),
             wal_segment: log.map_or(0, |log| log.size_limit().min(space.sizes.wal_segment)),
             next_wal_segment: log.map_or(0, |log| log.unallocated_next_bytes()),
             held,

@@ -14,7 +14,10 @@
 //! 3. Writers slow down if they outrun GC into the margin, or into the space that a running sweep needs.
 //! 4. Close to the reserve they wait while anything can be reclaimed. They are refused only at the reserve.
 //! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps,
-//!    and holds a *reserve file*, which is outside these sizes until it is given up.
+//!    and holds a *reserve file*. The file has at least the *floor*: what makes the accepted writes permanent,
+//!    and then rewrites one file. Only steps and deletes may use that.
+//! 6. If the free space and the file together are below the floor, no new data is taken, even if the WAL has
+//!    room, and deletes wait while anything can be reclaimed.
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
@@ -52,13 +55,11 @@ const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
 /// The smallest reserve file. It is enough to open with the smallest WAL segment, and to flush some deletes.
 const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
-/// The reserve file also covers one flush, unless the disk is known to have room for this many memtables.
-const WARNING_MEMTABLES: u64 = 64;
-/// The reserve file takes at most this fraction of the working space.
+/// Above its floor, the reserve file takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
-/// To cover the collection of one segment beside two flushes, the reserve file may take this fraction of the
-/// working space above its minimum.
-const WAY_OUT_WORKING_SHARE: u64 = 3;
+/// The floor covers no file if the disk seems to have room for this many memtables. The reserve file of a small database
+/// would otherwise have half its size.
+const ROOMY_MEMTABLES: u64 = 64;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
 
@@ -69,6 +70,12 @@ pub(super) struct Sizes {
     pub value_segment: u64,
     pub wal_segment: u64,
     pub memtable: u64,
+}
+
+impl Sizes {
+    pub(super) const fn is_roomy(&self, free_bytes: u64) -> bool {
+        free_bytes / ROOMY_MEMTABLES >= self.memtable
+    }
 }
 
 /// What was measured, in bytes.
@@ -83,6 +90,14 @@ pub(super) struct Usage {
     /// The part of `value_log` that GC could free.
     pub garbage: u64,
     pub memtables: u64,
+    /// The WAL records that are not durable, and the separated values of the memtables; 0 if overwriting them
+    /// needs no space.
+    pub unsynced: u64,
+    pub unflushed_values: u64,
+    pub reserve_file: u64,
+    /// The largest table or value-log segment; 0 if the disk [is roomy](Sizes::is_roomy).
+    pub largest_file: u64,
+    pub manifest: u64,
     /// The size of a WAL segment, at most.
     pub wal_segment: u64,
     /// The size of the next one, unless it is preallocated already.
@@ -163,6 +178,12 @@ pub(in crate::engine) struct Plan {
     /// The free space with which a database that has planned for a larger disk can still adapt to the real
     /// one.
     pub look_ahead_bytes: u64,
+    /// The free space after the reserve file has been given up.
+    pub held_bytes: u64,
+    /// What the reserve file must hold (rule 5); 0 for a database that is too small for a probe.
+    pub floor_bytes: u64,
+    /// Whether less than the floor is left (rule 6).
+    pub is_overdrawn: bool,
     /// The size of the reserve file on a disk that has room for it.
     pub reserve_file_bytes: u64,
     /// The most that the reserve file may take of the working space.
@@ -173,10 +194,11 @@ impl Plan {
     pub(super) fn new(usage: &Usage, sizes: &Sizes) -> Self {
         let free = usage.free;
         let stored = usage.tables + usage.value_log;
+        let held = free.saturating_add(usage.reserve_file);
         let volume = free.saturating_add(stored);
 
         // Rule 1.
-        let file_max = (volume / FILE_SHARE).max(FILE_BYTES_MIN);
+        let file_max = (held.saturating_add(stored) / FILE_SHARE).max(FILE_BYTES_MIN);
         let segment_max = sizes.value_segment.min(file_max);
         let segment = segment_max.min((stored / SEGMENT_SHARE).max(SEGMENT_BYTES_MIN));
         let table_step = sizes.table.saturating_mul(STEP_TABLES);
@@ -184,6 +206,8 @@ impl Plan {
         let step = table_step.max(value_step).min(stored / STEP_SHARE);
         let reserved_step = if usage.is_replica { 0 } else { step };
         let reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
+        let floor = floor_bytes(usage, segment, sizes.table.min(file_max));
+        let reserve = reserve - usage.reserve_file.min(floor).min(usage.memtables + reserved_step / 2);
         debug_assert!(segment <= file_max, "a segment exceeds the limit of a file (rule 1)");
 
         // Rule 4.
@@ -217,15 +241,13 @@ impl Plan {
             .min(step)
             .max((stored / SMALL_RESERVE_FILE_SHARE).min(OPEN_BYTES))
             .max(RESERVE_FILE_BYTES_MIN);
-        // While others fill a large disk, its report shrinks the memtables in time.
-        let gives_warning = free != u64::MAX && free / WARNING_MEMTABLES >= sizes.memtable;
-        let is_worth_covering = !gives_warning && usage.memtables >= PROBED_BYTES_MIN;
-        let flush = if is_worth_covering { usage.memtables.min(sizes.memtable) } else { 0 };
-        let collection = segment.min(usage.value_log) + table;
-        let way_out = collection + sizes.memtable.saturating_mul(2).min(collection);
-        let affordable = (working - working_min) / WAY_OUT_WORKING_SHARE;
-        let reserve_file_max =
-            (working / RESERVE_FILE_WORKING_SHARE).max(way_out.min(affordable)).max(RESERVE_FILE_BYTES_MIN);
+        // Writers go on while the file grows, so it stays ahead of the memtables.
+        let ahead = if floor > 0 { floor + usage.memtables / 2 } else { 0 };
+        let reserve_file = reserve_file.max(ahead);
+        let reserve_file_max = (working / RESERVE_FILE_WORKING_SHARE).max(ahead);
+
+        // Rule 6.
+        let is_own_admission = !usage.is_replica && usage.host_reserve == 0;
 
         let plan = Self {
             room: Room::of(usable, stored),
@@ -246,12 +268,16 @@ impl Plan {
             is_much_held: usage.held > garbage_min.min(free / 4),
             revokes_holds: free < usage.held.min(usage.held / 8 + reserve * 4),
             step_bytes: step,
-            base_bytes_max: (free.max(step) / STEP_BASES).max(2 * FILE_BYTES_MIN),
+            // A split must find the same limit as its pick, before which the reserve file may be given up.
+            base_bytes_max: (held.max(step) / STEP_BASES).max(2 * FILE_BYTES_MIN),
             file_bytes_max: file_max,
             segment_bytes: segment,
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
-            reserve_file_bytes: reserve_file + flush,
-            reserve_file_bytes_max: reserve_file_max,
+            held_bytes: held,
+            floor_bytes: floor,
+            is_overdrawn: is_own_admission && free < reserve && held < floor,
+            reserve_file_bytes: reserve_file,
+            reserve_file_bytes_max: reserve_file_max.max(RESERVE_FILE_BYTES_MIN),
         };
         debug_assert!(
             victim_max == 0 || plan.free_bytes_for_victim(victim_max) <= free,
@@ -301,6 +327,18 @@ impl Room {
 /// Returns `bytes`, reduced if it is below `from`: there the result falls three times as fast as `bytes`.
 const fn fade(bytes: u64, from: u64) -> u64 {
     bytes.saturating_sub(2 * from.saturating_sub(bytes))
+}
+
+/// Computes the floor of rule 5, for the present size limits of a value-log segment and a table.
+fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
+    if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
+        return 0;
+    }
+    // After a crash, the recovery first writes again what was not synced.
+    let owed = usage.memtables.max(usage.unsynced) + usage.unflushed_values.min(segment) + usage.manifest;
+    // A file is rewritten after half of it was deleted. Those deletes take tables of their own.
+    let rewrite = usage.largest_file / 8 * 5 + usage.largest_file.min(table) / 2;
+    owed + rewrite + RESERVE_FILE_BYTES_MIN
 }
 
 fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {

@@ -1,9 +1,11 @@
 //! Decides whether waiting for space can help.
 //!
 //! It can while a step runs that deletes files. If none does, a *review* starts the next thing that frees
-//! space: a flush, taking back the files that backups hold, a sweep, and at last the log that followers
-//! retain. If it finds nothing, nobody waits until the tree has changed or space has come back.
+//! space: a flush, taking back the files that backups hold, a sweep, the rewrite of one table without what
+//! newer ones hide, and at last the log that followers retain.
+//! If it finds nothing, nobody waits until the tree has changed or space has come back.
 
+use super::When;
 use crate::engine::{Engine, GcTick};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -15,6 +17,8 @@ use crate::vfs::Vfs;
 const FLUSHED_SHARE: u64 = 4;
 /// The number of times that writers are told to wait for a reader or another writer, which may never finish.
 const POLLS_MAX: u64 = 20;
+/// The bit of a review's stamp for a disk without headroom. Such a review tries all that another does.
+const IS_SHORT: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct Review {
@@ -67,15 +71,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ever.
         let deletes = view.active.deletes() + view.active.range_fragments() as u64;
         let ignored_bits = deletes.checked_ilog2().unwrap_or(0).saturating_sub(3);
-        let parts =
-            [view.id, oldest.0, deletes >> ignored_bits << ignored_bits, u64::from(self.is_short_of_space())];
-        parts.into_iter().fold(0, splitmix::nth) | 1
+        let parts = [view.id, oldest.0, deletes >> ignored_bits << ignored_bits];
+        let state = parts.into_iter().fold(0, splitmix::nth) & !IS_SHORT | 1;
+        if self.is_short_of_space() { state | IS_SHORT } else { state }
     }
 
     /// Whether a writer that lacks space is to wait. Asks for a review if that is unknown.
     pub(in crate::engine) fn may_reclaim(&self) -> bool {
         let review = &self.space.review;
-        if self.health.is_out_of_space() || self.health.check_writable().is_err() {
+        if self.health.check_writable().is_err() {
+            return false;
+        }
+        if self.health.is_out_of_space() {
+            // The step that has failed may go on failing, so nobody waits.
+            self.request_review();
             return false;
         }
         if self.is_freeing_space() {
@@ -94,20 +103,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return self.in_flight.passed(barrier) || may_poll();
         }
 
-        // Request a review unless the last one found nothing to reclaim in this same state.
-        if review.exhausted_at.load(Ordering::Acquire) != self.review_stamp() || self.is_flush_worthwhile() {
-            if !review.is_due.swap(true, Ordering::AcqRel) {
-                self.signals.work_ready();
-            }
-            return true;
-        }
+        self.request_review() || (self.space.plan().is_much_held && may_poll())
+    }
 
-        self.space.plan().is_much_held && may_poll()
+    /// Asks for a review, unless the last one found nothing to reclaim in this same state. Returns whether it
+    /// did.
+    pub(in crate::engine) fn request_review(&self) -> bool {
+        let review = &self.space.review;
+        let stamp = self.review_stamp();
+        let is_exhausted = [stamp, stamp | IS_SHORT].contains(&review.exhausted_at.load(Ordering::Acquire));
+        let is_worthwhile = !is_exhausted || self.is_flush_worthwhile();
+        if is_worthwhile && !review.is_due.swap(true, Ordering::AcqRel) {
+            self.signals.work_ready();
+        }
+        is_worthwhile
     }
 
     /// Whether a background step is about to delete files. It cannot take long: its output must fit the
     /// little space left.
-    fn is_freeing_space(&self) -> bool {
+    pub(super) fn is_freeing_space(&self) -> bool {
         let schedule = &self.schedule;
         self.has_flush_work()
             || schedule.flushing.is_set()
@@ -119,7 +133,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the active memtable is large enough to flush for space. A flush releases the WAL, and shows
     /// what the memtable has overwritten.
     fn is_flush_worthwhile(&self) -> bool {
-        self.unflushed_bytes(&self.view.load().active) >= self.space_share() / FLUSHED_SHARE
+        let view = self.view.load();
+        view.sealed.is_empty() && self.unflushed_bytes(&view.active) >= self.space_share() / FLUSHED_SHARE
     }
 
     /// Starts whatever else frees space, since no compaction was left at `stamp`.
@@ -140,14 +155,27 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             };
         }
 
+        // Segments that were sized for a larger disk are free space that only takes a flush.
+        if self.is_short_of_space() && !self.has_flush_work() {
+            self.trim_log_above(2 * self.space_share())?;
+            if self.has_flush_work() {
+                return Ok(());
+            }
+        }
+
         if self.lacks_spare_space() && self.measure_space().is_much_held {
             self.retired.revoke_holds();
             self.remove_retired()?;
         }
 
         self.measure_space();
-        if !self.gc.is_automatic || self.gc_tick()? == GcTick::Nothing {
+        let is_sweeping = self.gc.is_automatic && self.gc_tick()? != GcTick::Nothing;
+        if !is_sweeping && !(self.is_short_of_space() && self.shrink_a_table()?) {
             self.release_retained_log()?;
+            if self.is_short_of_space() {
+                // Writers are about to be refused, and others could take what the last step has left.
+                self.refill_reserve(When::AtRest);
+            }
             self.space.review.exhausted_at.store(stamp, Ordering::Release);
             self.space.wanted_bytes.store(0, Ordering::Relaxed);
         }

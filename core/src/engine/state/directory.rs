@@ -97,7 +97,7 @@ impl<V: Vfs> Directory<V> {
 
     /// Deletes new tables whose manifest edit failed because the disk is full.
     pub(crate) fn discard_if_full(&self, tables: &[Arc<TableMeta>], error: &Error) {
-        if error.is_no_space() {
+        if error.can_be_undone() {
             for meta in tables {
                 let _ = self.fs.unlink(&self.table_path(meta.id));
             }

@@ -2,7 +2,8 @@
 //!
 //! 1. The first fatal error or panic makes the database read-only until it is reopened.
 //! 2. A transient error rejects nothing. It is reported until a background step succeeds.
-//! 3. Checks take no lock while the database is healthy.
+//! 3. An open that has run out of space rejects writes with that error, until its remaining steps have fitted.
+//! 4. Checks take no lock while the database is healthy.
 
 use alloc::string::ToString;
 
@@ -35,6 +36,8 @@ pub(crate) struct StallStart {
 /// The error and shutdown state of an open database.
 pub(crate) struct Health {
     read_only: bool,
+    /// Set while `transient_error` is that of the open.
+    is_deferred: AtomicBool,
     pub(crate) panics: PanicFlag,
     /// Set after `failure`.
     failed: AtomicBool,
@@ -51,6 +54,7 @@ impl Health {
     pub(crate) fn new(read_only: bool) -> Self {
         Self {
             read_only,
+            is_deferred: AtomicBool::new(false),
             panics: PanicFlag::default(),
             failed: AtomicBool::new(false),
             failure: Mutex::new(None),
@@ -74,8 +78,22 @@ impl Health {
             return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
         match self.failure() {
-            None => Ok(()),
             Some(cause) => Err(Error::ReadOnly(cause.to_string())),
+            None if self.is_deferred.load(Ordering::Acquire) => self.transient_error().map_or(Ok(()), Err),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether only the remaining steps of the open keep the database from taking writes.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Acquire) && !self.is_closed() && self.failure().is_none()
+    }
+
+    /// Rejects writes with the `error` of the open; `None` ends that.
+    pub(crate) fn defer_writes(&self, error: Option<Error>) {
+        let mut transient = self.transient_error.lock();
+        if self.is_deferred.swap(error.is_some(), Ordering::AcqRel) || error.is_some() {
+            *transient = error;
         }
     }
 
@@ -114,7 +132,10 @@ impl Health {
 
     pub(crate) fn set_transient_error(&self, error: Option<Error>) {
         debug_assert!(error.as_ref().is_none_or(is_transient), "a fatal error must poison: {error:?}");
-        *self.transient_error.lock() = error;
+        let mut transient = self.transient_error.lock();
+        if !self.is_deferred.load(Ordering::Acquire) {
+            *transient = error;
+        }
     }
 
     /// Whether background work is blocked by a full disk.
@@ -144,7 +165,7 @@ impl Health {
 
 /// Whether the failed step can be retried later without data loss.
 pub(crate) fn is_transient(error: &Error) -> bool {
-    (error.is_no_space() && !planted::is(Bug::FullDiskIsFatal))
+    (error.can_be_undone() && !planted::is(Bug::FullDiskIsFatal))
         || matches!(error, Error::Busy(_))
         || matches!(error, Error::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)
 }

@@ -56,6 +56,12 @@ type PinSlot<V> = Arc<Mutex<Option<Arc<Tables<V>>>>>;
 /// Keeps tables and their values on the disk, until [`Retired::revoke_holds`] revokes it.
 pub(crate) struct TablePin<V: Vfs>(PinSlot<V>);
 
+impl<V: Vfs> TablePin<V> {
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.0.lock().is_none()
+    }
+}
+
 impl<V: Vfs> Drop for TablePin<V> {
     fn drop(&mut self) {
         self.0.lock().take();

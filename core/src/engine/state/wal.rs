@@ -12,7 +12,7 @@ use crate::engine::state::retention::Retention;
 use crate::engine::{LogStats, WAL_DIR, WalSegment};
 use crate::error::{Error, Result};
 use crate::manifest::{ManifestState, RaftPointer};
-use crate::sync::{AtomicU32, Ordering};
+use crate::sync::{AtomicU32, Lazy, Ordering};
 use crate::vfs::Vfs;
 use crate::wal::batch_log::SEGMENT_EXT;
 use crate::wal::survey::{SegmentFile, list_segments};
@@ -20,7 +20,7 @@ use crate::wal::{BatchLog, GroupSpan, Position, RecordCounts, Tally};
 
 /// The log and its retention state.
 pub(crate) struct Wal<V: Vfs> {
-    batch_log: Option<BatchLog<V>>,
+    batch_log: Lazy<BatchLog<V>>,
     wal_floor: AtomicU32,
     typed_from: AtomicU32,
     pub(crate) retention: Retention,
@@ -37,8 +37,10 @@ impl<V: Vfs> Wal<V> {
         replayed_tally: Tally,
         replayed_end: Position,
     ) -> Self {
+        let cell = Lazy::new();
+        batch_log.into_iter().for_each(|log| _ = cell.fill(log));
         Self {
-            batch_log,
+            batch_log: cell,
             wal_floor: AtomicU32::new(floor),
             typed_from: AtomicU32::new(0),
             retention: Retention::default(),
@@ -47,10 +49,15 @@ impl<V: Vfs> Wal<V> {
         }
     }
 
-    /// The open log; `None` when read-only.
+    /// The open log; `None` when read-only, or while an open waits for space.
     #[inline]
-    pub(crate) const fn log(&self) -> Option<&BatchLog<V>> {
-        self.batch_log.as_ref()
+    pub(crate) fn log(&self) -> Option<&BatchLog<V>> {
+        self.batch_log.get()
+    }
+
+    /// Opens the log, unless it is open.
+    pub(crate) fn open_with(&self, open: impl FnOnce() -> Result<BatchLog<V>>) -> Result<()> {
+        self.batch_log.get_or_try(open).map(drop)
     }
 
     /// The floor that the manifest records.
@@ -96,13 +103,13 @@ impl<V: Vfs> Wal<V> {
             let first = gone.filter(|(id, _)| *id == group).map_or(span.first, |(_, at)| at.max(span.first));
             (!has_pointer && !is_gone).then_some(first)
         };
-        let typed = self.batch_log.as_ref().and_then(|log| log.first_typed_segment(first_of));
+        let typed = self.log().and_then(|log| log.first_typed_segment(first_of));
         floor.min(typed.unwrap_or(floor)).max(state.wal_floor)
     }
 
     /// Checks that the pointer is at a durable batch boundary in the WAL.
     pub(crate) fn check_position(&self, state: &ManifestState, pointer: &RaftPointer) -> Result<()> {
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
+        let Some(batch_log) = self.log() else { return Err(Error::Closed) };
         let Some(at) = pointer.position() else { return Ok(()) };
         let floor = Position::start_of(state.wal_floor);
         // An unchanged position was validated when it was set.
@@ -119,7 +126,7 @@ impl<V: Vfs> Wal<V> {
 
     /// The segments, oldest first.
     pub(crate) fn segments(&self, directory: &Directory<V>) -> Vec<WalSegment> {
-        let Some(batch_log) = &self.batch_log else { return self.replayed_segments(directory) };
+        let Some(batch_log) = self.log() else { return self.replayed_segments(directory) };
         let tally = batch_log.tally_of_segments();
         let segment = |info: crate::wal::SegmentInfo| WalSegment {
             number: info.number,
@@ -149,14 +156,12 @@ impl<V: Vfs> Wal<V> {
     }
 
     pub(crate) fn record_counts(&self) -> RecordCounts {
-        self.batch_log
-            .as_ref()
-            .map_or_else(|| self.replayed_tally.total(), |log| log.tally_of_segments().total())
+        self.log().map_or_else(|| self.replayed_tally.total(), |log| log.tally_of_segments().total())
     }
 
     /// Record counts by segment and group, and the number of the active segment.
     pub(crate) fn tally(&self) -> (Tally, u32) {
-        match &self.batch_log {
+        match self.log() {
             Some(batch_log) => (batch_log.tally(), batch_log.end().segment),
             None => (self.replayed_tally.clone(), self.replayed_end.segment),
         }
@@ -164,7 +169,7 @@ impl<V: Vfs> Wal<V> {
 
     /// Returns the WAL's statistics. A read-only database reports `end_at_open` as the end.
     pub(crate) fn stats(&self, directory: &Directory<V>, end_at_open: Position) -> LogStats {
-        if let Some(log) = &self.batch_log {
+        if let Some(log) = self.log() {
             let segments = log.segments();
             let bytes = segments.iter().map(|s| s.end).sum();
             return LogStats { end: log.end(), segments: segments.len() as u64, bytes };

@@ -10,6 +10,7 @@ pub(crate) struct Watermarks {
     flushed: AtomicU64,
     unlogged: AtomicU64,
     dropped: AtomicU64,
+    applied_early: AtomicU64,
 }
 
 impl Watermarks {
@@ -21,6 +22,7 @@ impl Watermarks {
             unlogged: AtomicU64::new(0),
             // What earlier processes dropped is not known.
             dropped: AtomicU64::new(last.0),
+            applied_early: AtomicU64::new(0),
         }
     }
 
@@ -43,6 +45,17 @@ impl Watermarks {
 
     pub(crate) fn note_flushed(&self, seq: Seq) {
         self.flushed.fetch_max(seq.0, Ordering::AcqRel);
+    }
+
+    /// Whether the tables alone are a state that the database has had. They are not while a delete that has
+    /// removed entries from them is still in a memtable.
+    pub(crate) fn are_tables_whole(&self) -> bool {
+        self.applied_early.load(Ordering::Acquire) <= self.flushed().0
+    }
+
+    /// Records that writes up to `seq` may have removed entries of tables before their flush. The caller holds `install`.
+    pub(crate) fn note_applied_early(&self, seq: Seq) {
+        self.applied_early.fetch_max(seq.0, Ordering::AcqRel);
     }
 
     /// The last seq of a write that bypassed the WAL.

@@ -52,9 +52,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Steps a to c, unless the WAL is small.
     pub(in crate::engine) fn trim_log(&self) -> Result<()> {
-        if self.wal.log().is_none_or(|log| log.file_bytes() <= KEPT_BYTES_MIN)
-            || !self.restart_log(u64::MAX)?
-        {
+        self.trim_log_above(KEPT_BYTES_MIN)
+    }
+
+    /// Steps a to c, if the WAL has more than `bytes`.
+    pub(in crate::engine) fn trim_log_above(&self, bytes: u64) -> Result<()> {
+        if self.wal.log().is_none_or(|log| log.file_bytes() <= bytes) || !self.restart_log(u64::MAX)? {
             return Ok(());
         }
         self.rotate_memtable()?;

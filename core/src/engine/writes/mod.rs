@@ -120,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
-        self.health.check_writable()?;
+        self.become_writable()?;
         if batch.value_bytes_max() < self.value_threshold_min() {
             self.check_bytes(batch, batch.bytes())?;
             return Ok((Cow::Borrowed(batch), None));

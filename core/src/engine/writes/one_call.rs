@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Prepares, logs and applies `batch`, and waits until it is visible. Returns `None` for an empty batch.
     fn commit_alone(&self, batch: &WriteBatch) -> Result<Option<Ticket<I>>> {
-        self.health.check_writable()?;
+        self.become_writable()?;
         if batch.is_empty() {
             return Ok(None);
         }

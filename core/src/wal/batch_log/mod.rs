@@ -42,6 +42,8 @@ pub const SEGMENT_EXT: &str = ".wal";
 const PART_FREE_BYTES_MIN: u64 = 4096;
 /// Size of the first segment after a start, in bytes, if `segment_bytes` is not smaller.
 pub(crate) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+/// The size of a segment on a full disk. It leaves the rest of the reserve to the flush of its deletes.
+pub(crate) const SEGMENT_BYTES_ON_FULL_DISK: u64 = 16 << 10;
 /// The smallest segment: a frame of an envelope and some bytes.
 const SEGMENT_BYTES_MIN: u64 = 512;
 
@@ -72,6 +74,7 @@ impl BatchLogConfig {
             ext: SEGMENT_EXT.to_string(),
             segment_bytes: self.segment_bytes,
             first_segment_bytes: FIRST_SEGMENT_BYTES.min(self.segment_bytes),
+            segment_bytes_min: SEGMENT_BYTES_ON_FULL_DISK.min(self.segment_bytes),
             marker: 0,
             write_index: false,
             // Records carry their own numbers.
@@ -150,7 +153,7 @@ impl<'a> BatchLogRecord<'a> {
 
 /// Poisons the log and returns the error to report. That is never a full disk, after which callers retry.
 fn poison<V: Vfs>(state: &mut State<V>, error: Error) -> Error {
-    let error = if error.is_no_space() { Error::OutcomeUnknown(error.to_string()) } else { error };
+    let error = if error.can_be_undone() { Error::OutcomeUnknown(error.to_string()) } else { error };
     state.kill(&error);
     error
 }
@@ -303,9 +306,9 @@ impl<V: Vfs> BatchLog<V> {
                 state.store_frame()
             });
 
-            // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote
-            // nothing.
-            let at = stored.map_err(|e| if part == 0 && e.is_no_space() { e } else { poison(state, e) })?;
+            // Nothing may follow a partial batch, so poison the log. A first part that was rolled back
+            // has left nothing.
+            let at = stored.map_err(|e| if part == 0 && e.can_be_undone() { e } else { poison(state, e) })?;
             start.get_or_insert(at);
             state.record_no += 1;
             part += 1;
@@ -435,6 +438,26 @@ impl<V: Vfs> BatchLog<V> {
     /// The size of all files, including preallocated and spare ones.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.tail.file_bytes()
+    }
+
+    /// The space that the log takes on the disk.
+    pub(crate) fn occupied_bytes(&self) -> u64 {
+        let state = self.tail.state();
+        if state.active.segment.is_sparse {
+            return state.infos().map(|info| info.end).sum();
+        }
+        drop(state);
+        self.file_bytes()
+    }
+
+    /// The size of the records that a recovery would write again; `None` if overwrites need no space.
+    pub(crate) fn bytes_to_rewrite(&self) -> Option<u64> {
+        let durable = self.durable();
+        let state = self.tail.state();
+        let open =
+            state.rotated.iter().chain([&state.active]).filter(|s| s.segment.number >= durable.segment);
+        let bytes = open.map(|s| s.end).sum::<u64>().saturating_sub(durable.offset);
+        (!state.active.segment.overwrites_in_place()).then_some(bytes)
     }
 
     /// Deletes unused files and continues in a small segment, so that the large ones can be released.

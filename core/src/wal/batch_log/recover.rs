@@ -485,6 +485,7 @@ fn walk<V: Vfs>(
             raw_first_index: 0,
             end: HEADER_BYTES as u64,
             entries: 0,
+            closed_end: 0,
             damage: None,
         };
         let is_recycled = walk.segment(&mut s, &mut frames, visit)?;

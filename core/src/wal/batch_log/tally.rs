@@ -85,6 +85,11 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// Whether the log has typed records.
+    pub(crate) fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
     /// Counts a section of the batch at `at`.
     #[inline]
     pub(crate) fn add(&mut self, at: Position, kind: u8, group: u64) {

@@ -227,9 +227,17 @@ impl<V: Vfs> Log<V> {
     /// # Errors
     /// As [`Log::sync`].
     pub fn close(&self) -> Result<Position> {
-        let closed = self.tail()?.close(false);
+        let tail = self.tail()?;
+        let closed = tail.close(false);
         self.changed();
-        closed
+        let end = closed?;
+
+        let header = tail.state().active.segment.header();
+        match super::close_mark::write(&self.fs, &self.dir, end.segment, &header) {
+            // The records are durable. Without the mark, the log is as after a crash.
+            Err(error) if error.is_no_space() => Ok(end),
+            marked => marked.map(|()| end),
+        }
     }
 
     /// The position up to which the log is durable.

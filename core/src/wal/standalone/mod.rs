@@ -3,6 +3,7 @@
 
 pub(super) mod append;
 pub(super) mod backup;
+pub(super) mod close_mark;
 pub(super) mod decoder;
 pub(super) mod index;
 pub mod journal;

@@ -12,6 +12,7 @@ use nokv_formats::walfs::{
     FRAME_OVERHEAD_BYTES, HEADER_BYTES, Position, SegmentHeader, parse_segment_file_name, segment_file_name,
 };
 
+use super::close_mark;
 use super::log::{LOCK_FILE_NAME, Log, Mode, OpenReport};
 use super::options::{LogOptions, OnDamage, check_marker};
 use super::owner::refuse_database_log;
@@ -35,6 +36,7 @@ impl<V: Vfs> Log<V> {
         if let Some(truncation) = pending(&fs, dir)? {
             apply_in_memory(&mut surveyed, &truncation);
         }
+        close_mark::apply(&fs, dir, &mut surveyed)?;
         let report = rebuild_headers(&mut surveyed, options.marker);
         let damage = match classify(&surveyed) {
             Verdict::Corrupt { segment, damage, behind } => Some((segment, damage, behind)),
@@ -83,6 +85,7 @@ impl<V: Vfs> Log<V> {
             surveyed = survey(&fs, dir, &options.ext)?;
         }
 
+        close_mark::apply(&fs, dir, &mut surveyed)?;
         let mut report = rebuild_headers(&mut surveyed, options.marker);
         let (segment, damage, behind) = match classify(&surveyed) {
             Verdict::Clean => (0, None, 0),
@@ -154,6 +157,7 @@ pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
         ext: options.ext.clone(),
         segment_bytes: options.segment_bytes,
         first_segment_bytes: options.segment_bytes,
+        segment_bytes_min: options.segment_bytes,
         marker: options.marker,
         write_index: true,
         strict_first_index: true,

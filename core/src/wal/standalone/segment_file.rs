@@ -452,6 +452,7 @@ fn of_open<V: Vfs>(open: Rotated<V>) -> Opened<V> {
 fn resume<V: Vfs>(fs: &V, config: &Config, s: Surveyed, options: &LogOptions) -> Result<Opened<V>> {
     s.origin.refuse_foreign(&s.path)?;
     let mut all = [s];
+    super::close_mark::apply(fs, &config.dir, &mut all)?;
     super::open::rebuild_headers(&mut all, options.marker);
     let verdict = classify(&all);
     let [s] = all;

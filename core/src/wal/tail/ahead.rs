@@ -33,7 +33,7 @@ impl<V: Vfs> Tail<V> {
                 Err(e)
                     if IoOp::of(&e) == Some(IoOp::Allocate)
                         && e.is_no_space()
-                        && bytes > self.config.first_segment_bytes =>
+                        && bytes > self.config.segment_bytes_min =>
                 {
                     self.set_size_limit(bytes / 16);
                     bytes = self.bytes_after(bytes).min(bytes / 16 * 8);
@@ -206,6 +206,7 @@ fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
     if let Error::Io { source, .. } = e
         && matches!(IoOp::of(e), Some(IoOp::Sync | IoOp::SyncLogDir | IoOp::Write | IoOp::Rename))
         && source.kind != IoErrorKind::NoSpace
+        && !e.can_be_undone()
     {
         state.dead.get_or_insert_with(|| e.clone());
     }

@@ -39,6 +39,8 @@ pub(crate) struct Config {
     pub segment_bytes: u64,
     /// Size of the first segment that is made after a start.
     pub first_segment_bytes: u64,
+    /// A segment that does not fit the disk is halved down to this size.
+    pub segment_bytes_min: u64,
     pub marker: u32,
     /// Whether to write an `.idx` file beside each sealed segment.
     pub write_index: bool,
@@ -215,9 +217,12 @@ impl<V: Vfs> State<V> {
         let at = self.end();
         if let Err(e) = self.active.segment.append(at.offset, &self.frame) {
             // Remove the remains of a short write, or recovery would truncate later segments along with them.
-            if !e.is_no_space() || self.active.segment.cut_to(at.offset).is_err() {
-                self.dead = Some(e.clone());
+            if e.can_be_undone() && self.active.segment.cut_to(at.offset).is_ok() {
+                return Err(e);
             }
+            // Callers would take a full disk for a reason to try again.
+            let e = if e.can_be_undone() { Error::OutcomeUnknown(alloc::format!("{e}")) } else { e };
+            self.dead = Some(e.clone());
             return Err(e);
         }
         self.active.end += self.frame.len() as u64;
@@ -365,10 +370,10 @@ impl<V: Vfs> Tail<V> {
     }
 }
 
-/// Whether a write failed on a full disk. A header is then unchanged, since only writes past the end of a
+/// Whether a write was refused, as on a full disk. A header is then unchanged, since only writes past the end of a
 /// file can be partial.
 fn is_refused(e: &Error) -> bool {
-    IoOp::of(e) == Some(IoOp::Write) && e.is_no_space()
+    IoOp::of(e) == Some(IoOp::Write) && e.can_be_undone()
 }
 
 /// Removes a segment and its index, durably.

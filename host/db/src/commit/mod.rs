@@ -254,6 +254,8 @@ impl<I: MemIndex> CommitQueue<I> {
         }
 
         if !params.no_wait {
+            // No stall ends while an open waits for space.
+            target.engine.become_writable()?;
             let debt = (params.is_paced && !target.is_inline).then_some(&self.debt);
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline, debt)?;
         } else if target.engine.stall() == Stall::Stop

@@ -98,7 +98,9 @@ fn marked_batches_leave_half_of_the_reserve_to_deletes() {
     // Too little for another segment.
     fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap() + (256 << 10));
     let is_accepted = |batch: &WriteBatch| {
-        assert!(engine.next_log_work().is_none());
+        // Only the reserve file has work.
+        std::iter::from_fn(|| engine.next_log_work()).for_each(|work| engine.run_work(work).unwrap());
+        assert_eq!(fs.list("db/wal").unwrap().len(), 1);
         let mut member = Member { batch, disable_wal: false, outcome: None };
         engine.log(core::slice::from_mut(&mut member));
         match member.outcome.unwrap() {

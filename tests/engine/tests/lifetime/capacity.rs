@@ -299,8 +299,7 @@ fn a_few_deletes_of_large_values_make_room_although_the_clock_stands_still() {
 #[test]
 fn deleting_all_rows_frees_a_quota_that_was_lowered_while_memtables_were_full() {
     const KEYS: u64 = 9000;
-    // Under a report of a large disk, the reserve file covers no flush.
-    for (name, port) in PORTS.into_iter().filter(|(name, _)| *name != "too large") {
+    for (name, port) in PORTS {
         for is_killed in [false, true] {
             let mut fs = disk(100 * MIB);
             let mut handle = open_with_defaults(port(&fs));
@@ -333,7 +332,7 @@ fn a_flush_that_does_not_fit_is_written_again_only_rarely_or_when_space_returns(
     let handle = open_with_defaults(AnyFs::new(fs.clone()));
     (0..2400).for_each(|n| put_bytes(&handle, n, 1000).unwrap());
     handle.maintain().unwrap();
-    fs.inner().set_capacity(fs.inner().used() + MIB / 4);
+    fs.inner().set_capacity(fs.inner().used() - fs.size(RESERVE).unwrap() + MIB);
     handle.engine().rotate_memtable().unwrap();
 
     let written = fs.bytes_written();

@@ -27,10 +27,6 @@ pub enum Handle {
 impl Host {
     pub fn open(self, fs: AnyFs, dir: &str, clock: &Arc<ManualClock>, separates: bool) -> Handle {
         let options = Options {
-            background_threads: self == Self::Threads,
-            num_compactors: 2,
-            seed: Some(1),
-            clock: Some(clock.clone()),
             mem_table_bytes: 64 << 10,
             wal_segment_bytes: 256 << 10,
             value_log_segment_bytes: 256 << 10,
@@ -42,17 +38,29 @@ impl Host {
             manifest_rewrite_threshold_bytes: 128 << 10,
             ..Options::new(dir)
         };
-        let handle = match self {
-            Self::Bare => {
-                let options = open_db(MemFs::new(), options).unwrap().engine().options().clone();
-                Handle::Bare(open_engine(fs, dir, options, Environment::new(clock.clone())).unwrap())
-            }
-            Self::Inline | Self::Threads => Handle::Db(open_db(fs, options).unwrap()),
-        };
+        let handle = self.open_with(fs, clock, options);
         if separates {
             handle.engine().separate_at_flush(CfId::DEFAULT, 512);
         }
         handle
+    }
+
+    pub fn open_with(self, fs: AnyFs, clock: &Arc<ManualClock>, options: Options) -> Handle {
+        let options = Options {
+            background_threads: self == Self::Threads,
+            num_compactors: 2,
+            seed: Some(1),
+            clock: Some(clock.clone()),
+            ..options
+        };
+        match self {
+            Self::Bare => {
+                let db = open_db(MemFs::new(), options).unwrap();
+                let (dir, options) = (db.engine().dir(), db.engine().options().clone());
+                Handle::Bare(open_engine(fs, dir, options, Environment::new(clock.clone())).unwrap())
+            }
+            Self::Inline | Self::Threads => Handle::Db(open_db(fs, options).unwrap()),
+        }
     }
 }
 

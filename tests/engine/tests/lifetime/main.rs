@@ -6,6 +6,7 @@
 
 mod archive_job;
 mod capacity;
+mod full_disk;
 mod hosts;
 mod life;
 mod obsolete_files;

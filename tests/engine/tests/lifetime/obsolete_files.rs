@@ -1,6 +1,7 @@
 //! Merges on a small disk, while the files that they make obsolete cannot be deleted yet.
 
 use nokv_core::engine::Work;
+use nokv_core::vfs::Vfs;
 use nokv_db::{CfId, Error, Options, Result, WriteBatch};
 use nokv_testkit::{Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::MemFs;
@@ -57,7 +58,7 @@ impl Overwrites {
             let written = self.write_many(burst);
             self.db.engine().run_all_work().unwrap();
             if let Err(error) = written {
-                let free_bytes = DISK_BYTES - self.fs.used();
+                let free_bytes = DISK_BYTES - self.fs.used() + self.fs.size("db/RESERVE").unwrap();
                 assert!(free_bytes >= OPEN_BYTES, "{free_bytes} bytes are free after {} writes", self.writes);
                 return error;
             }
@@ -104,7 +105,7 @@ fn no_step_runs_out_of_space_while_iterators_keep_two_generations_of_tables() {
         let mut overwrites = Overwrites::after(start, options);
         let db = overwrites.db.clone();
         let first = db.iter(Default::default()).unwrap();
-        overwrites.write_many(KEYS / 2).unwrap();
+        overwrites.write_many(KEYS).unwrap();
         let second = db.iter(Default::default()).unwrap();
 
         let error = overwrites.write_until_error(burst);

@@ -12,6 +12,7 @@ mod record_log;
 mod wal_log;
 mod wal_point_reader;
 mod wal_tail;
+mod walfs_close;
 mod walfs_index;
 mod walfs_options;
 mod walfs_owner;

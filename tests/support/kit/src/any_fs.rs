@@ -90,6 +90,7 @@ impl VfsFile for AnyFile {
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
         fn preallocate(offset: u64, len: u64) -> IoResult<()>;
+        fn allocated_bytes() -> Option<u64>;
         fn write_back() -> IoResult<()>;
         fn is_exclusive() -> bool;
         fn is_last_reference() -> bool;

@@ -69,6 +69,7 @@ impl VfsFile for MappedFile {
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
         fn preallocate(offset: u64, len: u64) -> IoResult<()>;
+        fn allocated_bytes() -> Option<u64>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;
     }
 }

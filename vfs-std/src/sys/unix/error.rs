@@ -19,7 +19,9 @@ fn kind_of(errno: Errno) -> IoErrorKind {
         Errno::NOSPC | Errno::DQUOT => IoErrorKind::NoSpace,
         Errno::PERM | Errno::ACCESS | Errno::ROFS => IoErrorKind::PermissionDenied,
         Errno::MFILE | Errno::NFILE => IoErrorKind::TooManyFiles,
-        Errno::AGAIN => IoErrorKind::WouldBlock,
+        // No file is opened non-blocking, and a held lock is reported apart. That leaves btrfs, which says this
+        // when it finds no space for a write into preallocated blocks.
+        Errno::AGAIN => IoErrorKind::NoSpace,
         Errno::XDEV | Errno::MLINK => IoErrorKind::Unsupported,
         _ if is_unsupported(errno) => IoErrorKind::Unsupported,
         // A directory stands where a file was meant, or the other way round, or the path makes no sense.
@@ -59,5 +61,10 @@ mod tests {
             assert_eq!(from_io(errno.into()).kind, IoErrorKind::Unsupported);
         }
         assert_eq!(from_errno(Errno::IO).kind, IoErrorKind::Other);
+    }
+
+    #[test]
+    fn a_write_that_would_block_has_found_no_space() {
+        assert_eq!(from_errno(Errno::AGAIN).kind, IoErrorKind::NoSpace);
     }
 }

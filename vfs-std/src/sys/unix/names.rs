@@ -246,10 +246,10 @@ pub(crate) fn disk_space(name: &Name) -> IoResult<DiskSpace> {
     let stat = stat.map_err(from_errno)?;
     // As in `df`, the blocks that only root may use count for neither.
     let total_blocks = stat.f_blocks.saturating_sub(stat.f_bfree.saturating_sub(stat.f_bavail));
-    Ok(DiskSpace {
-        free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-        total_bytes: total_blocks.saturating_mul(stat.f_frsize),
-    })
+    let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
+    #[cfg(target_os = "linux")]
+    let free_bytes = free_bytes.saturating_sub(crate::btrfs::unreported_bytes(&stat));
+    Ok(DiskSpace { free_bytes, total_bytes: total_blocks.saturating_mul(stat.f_frsize) })
 }
 
 /// Returns whether `name` leads to `file`.

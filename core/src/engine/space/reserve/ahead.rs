@@ -43,6 +43,9 @@ impl Reading {
         let proven_bytes = record.proven_bytes.saturating_sub(self.occupied_bytes);
         // The reserve file must keep up with the memtables.
         let budget_bytes_max = (plan.reserve_file_bytes / 4).max(PROBED_BYTES_MIN);
+        if plan.spare_bytes == 0 {
+            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: 0 };
+        }
         if record.limit_bytes.is_some() {
             return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max };
         }

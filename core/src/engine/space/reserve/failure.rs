@@ -44,8 +44,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called after a flush or merge has succeeded.
-    pub(in crate::engine) fn note_step_fitted(&self) {
+    /// Called once no step that has run out of space is being tried again.
+    pub(in crate::engine) fn note_retries_ended(&self) {
         self.space.reserve.has_run_out.store(false, Ordering::Relaxed);
     }
 

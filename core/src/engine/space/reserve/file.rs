@@ -7,7 +7,9 @@
 //!
 //! 1. It holds no data. It may be missing, torn, of any length, or from another disk: the record is only a
 //!    hint, and is measured again if it is invalid or wrong. So no crash needs an order of these writes.
-//! 2. Checkpoints and backups leave it out, and older releases ignore it.
+//! 2. Its length proves no space. A copy of the directory may have made it a hole, and some file systems
+//!    preallocate without reserving anything. So it is checked against [`VfsFile::allocated_bytes`].
+//! 3. Checkpoints and backups leave it out, and older releases ignore it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,7 +18,7 @@ use nokv_formats::crc::crc32c;
 
 use crate::error::{IoContext, IoOp, Result};
 use crate::splitmix;
-use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join};
+use crate::vfs::{IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join};
 
 pub(crate) const RESERVE_FILE: &str = "RESERVE";
 /// The length of an empty reserve.
@@ -89,12 +91,14 @@ pub(super) struct ReserveFile {
     len: u64,
     /// The record in the file.
     stored: Option<Record>,
+    /// Whether a preallocation has succeeded without taking space.
+    allocates_holes: bool,
 }
 
 impl ReserveFile {
     /// A file that does not exist yet.
     pub fn new(dir: &str) -> Self {
-        Self { path: join(dir, RESERVE_FILE), len: 0, stored: None }
+        Self { path: join(dir, RESERVE_FILE), len: 0, stored: None, allocates_holes: false }
     }
 
     /// Finds the file, if there is one. Its space can be given back even if its record cannot be read.
@@ -111,13 +115,17 @@ impl ReserveFile {
         Ok(this)
     }
 
-    /// Reads the record. Returns the default if the file is missing, or its record is invalid.
+    /// Reads the record, and empties a file that has holes. Returns the default if the file is missing, or its record is invalid.
     pub fn read_record<V: Vfs>(&mut self, fs: &V) -> Result<Record> {
         if self.len >= RECORD_BYTES {
             let mut bytes = [0; RECORD_BYTES as usize];
             let file = fs.open(&self.path, OpenMode::Read).at(IoOp::Open.name(), &self.path)?;
             file.read_exact_at(&mut bytes, 0).at("read", &self.path)?;
             self.stored = Record::decode(&bytes);
+            if file.allocated_bytes().is_some_and(|held| held < self.len / 8 * 7) {
+                drop(file);
+                self.shrink(fs, 0)?;
+            }
         }
         Ok(self.stored.unwrap_or_default())
     }
@@ -129,7 +137,8 @@ impl ReserveFile {
     /// Whether the file can grow without being written. False also if that cannot be found out.
     pub fn can_preallocate<V: Vfs>(&mut self, fs: &V) -> bool {
         let is_supported = |result: IoResult<()>| result.err().is_none_or(|e| e.kind == IoErrorKind::NoSpace);
-        is_supported(self.handle(fs).and_then(|file| file.preallocate(0, RECORD_BYTES)))
+        !self.allocates_holes
+            && is_supported(self.handle(fs).and_then(|file| file.preallocate(0, RECORD_BYTES)))
     }
 
     /// Grows the file to `len`, or as far as the disk allows. A full disk is a result, and no error. After an
@@ -193,7 +202,7 @@ impl ReserveFile {
         fallback: Fallback,
         growth: &mut Growth,
     ) -> IoResult<()> {
-        match file.preallocate(self.len, bytes) {
+        match self.preallocate(file, bytes) {
             Ok(()) => growth.added_bytes += bytes,
             Err(error) if error.kind != IoErrorKind::Unsupported => return Err(error),
             Err(_) if fallback == Fallback::Length => file.set_len(self.len + bytes)?,
@@ -201,6 +210,17 @@ impl ReserveFile {
         }
         self.len += bytes;
         Ok(())
+    }
+
+    fn preallocate(&mut self, file: &impl VfsFile, bytes: u64) -> IoResult<()> {
+        if !self.allocates_holes {
+            let before = file.allocated_bytes();
+            file.preallocate(self.len, bytes)?;
+            // The last block of the file may have had room for a small request.
+            let is_hole = |(before, after)| bytes >= PIECE_BYTES && after < before + bytes / 2;
+            self.allocates_holes = before.zip(file.allocated_bytes()).is_some_and(is_hole);
+        }
+        if self.allocates_holes { Err(IoError::new(IoErrorKind::Unsupported)) } else { Ok(()) }
     }
 
     fn append_filler(&mut self, file: &impl VfsFile, bytes: u64, growth: &mut Growth) -> IoResult<()> {

@@ -11,7 +11,7 @@
 //! | `recheck` | probes beyond a limit or a constant report, so that a larger disk is noticed |
 //! | `sizing` | what the file holds between probes |
 //!
-//! 1. The plan counts the file as used space.
+//! 1. The plan counts the file as used space, and its floor towards the reserve.
 //! 2. A probe can take the last free bytes for a moment. Whatever fails beside it is tried again.
 //! 3. The file holds no data, so its errors fail nothing else. They are reported, and it then only shrinks.
 //! 4. `probing` is taken after the engine's three locks, and is held across file system calls.
@@ -68,7 +68,7 @@ pub(super) struct Reserve {
     /// [`Engine::tend_reserve`] has work.
     is_due: AtomicBool,
     /// Whether writers must wait for that work, because they would otherwise use up the space that is known
-    /// to exist.
+    /// to exist, or get ahead of the space that the file holds for their writes.
     is_overdue: AtomicBool,
 }
 
@@ -154,12 +154,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.read_disk_size();
     }
 
-    /// Empties the reserve file in `dir`, for an open that has run out of space. The caller has locked the
-    /// directory.
-    pub(in crate::engine) fn empty_reserve_of(fs: &V, dir: &str) -> Result<()> {
-        ReserveFile::find(fs, dir)?.shrink(fs, 0)
-    }
-
     fn read_disk_size(&self) {
         let bytes = self.directory.disk_bytes();
         self.space.reserve.capacity.lock().disk_bytes = bytes;
@@ -188,14 +182,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let reserve = &self.space.reserve;
         let ahead = reading.look_ahead(plan);
         // A database that is too small for a probe gets its reserve file in a pause, or at close.
-        let is_large = plan.look_ahead_bytes > 0;
+        let is_large = plan.floor_bytes > 0;
         let is_due = reserve.may_grow()
             && (ahead.is_due()
                 || self.has_turned_over(reading)
                 || (is_large && self.next_reserve_bytes(plan, When::Busy).is_some()));
 
         reserve.log_budget_bytes.store(ahead.budget_bytes, Ordering::Relaxed);
-        reserve.is_overdue.store(is_due && ahead.is_overdue(), Ordering::Relaxed);
+        let is_behind = ahead.is_overdue() || reading.capacity.reserve_bytes < plan.floor_bytes / 4 * 3;
+        reserve.is_overdue.store(is_due && is_behind, Ordering::Relaxed);
         let was_due = reserve.is_due.swap(is_due, Ordering::AcqRel);
         if is_due && !was_due {
             self.signals.work_ready();

@@ -9,6 +9,9 @@ use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
+/// The file is allocated anew only if this many times its size is free.
+const RENEWAL_ROOM: u64 = 4;
+
 /// The activity of the database, which decides how much of the free space the reserve file may take.
 #[derive(Clone, Copy)]
 pub(in crate::engine) enum When {
@@ -20,6 +23,9 @@ pub(in crate::engine) enum When {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(in crate::engine) fn refill_reserve(&self, when: When) {
         if let Some(mut probing) = self.space.reserve.probing.try_lock() {
+            if !self.has_flush_work() {
+                self.note_retries_ended();
+            }
             self.fit_reserve(&mut probing, &self.measure_space(), when);
         }
     }
@@ -35,6 +41,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    /// Called after each step. Asks for the floor of the reserve file back, before others can take it.
+    pub(in crate::engine) fn reclaim_borrowed_reserve(&self) {
+        let is_short = self.space.reserve.capacity().reserve_bytes < self.space.plan().floor_bytes / 2;
+        if is_short && !self.is_reserve_due() && !self.health.is_closed() {
+            self.measure_space();
+        }
+    }
+
     /// Empties the reserve file if that gives GC the space that it lacks, and returns whether it does. Called
     /// when GC has found no victim that fits.
     pub(in crate::engine) fn yield_reserve_to_gc(&self) -> bool {
@@ -46,6 +60,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.shrink_reserve(0);
         }
         is_enough
+    }
+
+    /// Empties the reserve file, for a step that gets out of a full disk.
+    pub(in crate::engine) fn release_reserve(&self) {
+        self.shrink_reserve(0);
+    }
+
+    /// Allocates the reserve file anew after an open, where that is cheap and safe. A copy of the directory
+    /// may share its blocks, which would then free nothing.
+    pub(in crate::engine) fn renew_reserve(&self) {
+        let mut probing = self.space.reserve.probing.lock();
+        let bytes = probing.file.len();
+        let has_room =
+            || (bytes.saturating_mul(RENEWAL_ROOM)..u64::MAX).contains(&self.read_disk().free_bytes);
+        if bytes > RECORD_BYTES && has_room() && probing.file.can_preallocate(self.fs()) {
+            self.resize_reserve(&mut probing, |file| file.shrink(self.fs(), 0));
+            self.grow_reserve(&mut probing, bytes, Fallback::Filler, |growth| growth.to_bytes);
+        }
+    }
+
+    fn is_step_under_way(&self) -> bool {
+        self.is_freeing_space() || self.has_collections() || self.gc.unmoved_bytes() > 0
     }
 
     fn shrink_reserve(&self, bytes: u64) {
@@ -64,21 +100,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !reserve.may_grow() {
             return None;
         }
-        // What a flush has just made needless is wanted again soon.
-        let kept = if matches!(when, When::Busy) { self.space.sizes.memtable } else { 0 };
-        if current / 2 > wanted.saturating_add(kept) {
+        // Under writes it would have to grow again after each flush.
+        if !matches!(when, When::Busy) && current / 2 > wanted {
             return Some(wanted);
         }
 
+        // The floor may take all but an eighth of the free space.
+        let floor = plan.floor_bytes.min(current.saturating_add(plan.free_bytes / 8 * 7));
         let room = match when {
+            When::Busy if self.is_step_under_way() && plan.left_after(self.gc.unmoved_bytes()).is_none() => 0,
             // No writer can use the rest of the disk, but other programs could.
-            When::AtRest if plan.spare_bytes == 0 => plan.free_bytes.saturating_add(current) / 2,
-            When::Closed => plan.free_bytes.saturating_add(current) / 2,
-            When::AtRest | When::Busy => plan.reserve_file_bytes_max.min(current + plan.spare_bytes / 2),
+            When::AtRest if plan.spare_bytes == 0 => floor.max(plan.free_bytes.saturating_add(current) / 2),
+            When::Closed => floor.max(plan.free_bytes.saturating_add(current) / 2),
+            When::AtRest | When::Busy => {
+                floor.max(plan.reserve_file_bytes_max.min(current + plan.spare_bytes / 2))
+            }
         };
         // The room changes with every sweep, and following it closely would cost a port its filler each time.
         let bytes = wanted.min(room);
-        let is_worthwhile = current < bytes / 4 * 3;
+        let is_worthwhile = current < bytes / 4 * 3 || current < bytes.min(floor) / 8 * 7;
         (is_worthwhile && !reserve.has_run_out()).then_some(bytes)
     }
 

@@ -136,6 +136,8 @@ impl Timeline {
             if states.downtime_ms > DOWNTIME_MS_MAX {
                 states.end = Some("the server was stopped for more than a week");
             } else if noted < db.published_seq().0
+                // On a full disk the log is not open yet. Its first upload then finds any gap.
+                && db.engine().batch_log().is_some()
                 && !read_log(db, noted, db.published_seq().0).is_ok_and(|ops| !ops.is_empty())
             {
                 states.end = Some(LOG_LACKS_WRITES);

@@ -56,7 +56,11 @@ impl ColumnFamilies {
         // Until a server has written, every start does this, so a crash leaves no key out.
         let system = IterOptions { cf: families.system, key_only: true, ..IterOptions::default() };
         if db.iter_stored(system)?.next().transpose()?.is_none() {
-            families.index_expiring_keys(db)?;
+            match families.index_expiring_keys(db) {
+                // The keys can be read without their rows.
+                Err(error) if error.is_no_space() => tracing::warn!(%error, "expiring keys are not counted"),
+                indexed => indexed?,
+            }
         }
         Ok(families)
     }
@@ -70,9 +74,12 @@ impl ColumnFamilies {
         while keys.key().is_some() {
             let mut rows = WriteBatch::new();
             while let Some(key) = keys.key().filter(|_| rows.bytes() < batch_bytes) {
-                if keys.expires_at() != NEVER && key.len() <= redis::NAME_BYTES_MAX {
+                let is_string = keys.meta() == Some(redis::Kind::String as u8);
+                if is_string && keys.expires_at() != NEVER && key.len() <= redis::NAME_BYTES_MAX {
                     let row = redis::expiry_key(0, keys.expires_at(), key);
-                    rows.put(self.expiries, &row, &redis::expiry_value(redis::Kind::String, 0))?;
+                    if db.get_stored(self.expiries, &row)?.is_none() {
+                        rows.put(self.expiries, &row, &redis::expiry_value(redis::Kind::String, 0))?;
+                    }
                 }
                 keys.next_entry()?;
             }
