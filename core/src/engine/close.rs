@@ -42,6 +42,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let deferred = self.deferred.lock();
         let result = if deferred.is_some() { Ok(()) } else { self.close_inner() };
         self.free_deleted_files();
+        if self.health.check_writable().is_ok() {
+            // Nothing is retried any more, so the next open can have all the reserve that fits.
+            self.note_retries_ended();
+            self.refill_reserve(When::Closed);
+        }
         self.health.mark_closed();
         self.directory.unlock();
         result
@@ -106,11 +111,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ..CleanClose::default()
         };
         self.retry_with_reserve(|| install.manifest.close_clean(clean.clone()))?;
-        drop(install);
-
-        // Nothing is retried any more, so the next open can have all the reserve that fits.
-        self.note_retries_ended();
-        self.refill_reserve(When::Closed);
         flushed
     }
 

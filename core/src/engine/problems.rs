@@ -116,6 +116,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The error behind [`Problem::WritesRefused`].
     #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<Error> {
+        if self.health.is_deferred() {
+            return self.transient_error();
+        }
         self.health.check_writable().ok()?;
         if let Some(refusal) = self.recheck_refusal() {
             return Some(refusal);

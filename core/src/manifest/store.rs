@@ -332,6 +332,10 @@ impl<V: Vfs> Manifest<V> {
             if !error.can_be_undone() {
                 return self.poison(error);
             }
+            // A truncation can need space too.
+            if file.size() == Ok(self.len) {
+                return Err(error);
+            }
             // ORDER: the part that was written is durably gone before the next group takes its place.
             let rolled_back = file.set_len(self.len).and_then(|()| file.sync());
             if let Err(rollback) = rolled_back.at("roll back a write of", &path) {

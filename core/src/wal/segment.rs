@@ -273,6 +273,13 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
+    /// As [`Segment::cut_to`], unless none of the `len` bytes was written. The file then keeps its allocation.
+    pub fn erase(&self, end: u64, len: usize) -> Result<()> {
+        let mut bytes = vec![0; len];
+        self.file.read_at(&mut bytes, end).at("read", &self.path)?;
+        if bytes.iter().all(|byte| *byte == 0) { Ok(()) } else { self.cut_to(end) }
+    }
+
     /// Syncs everything before `end`, including the header. The header records where the previous sync ended,
     /// so recovery can tell corruption from a torn tail. Records carry that position too, but corruption may
     /// destroy them all.

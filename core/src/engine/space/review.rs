@@ -170,7 +170,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         self.measure_space();
         let is_sweeping = self.gc.is_automatic && self.gc_tick()? != GcTick::Nothing;
-        if !is_sweeping && !(self.is_short_of_space() && self.shrink_a_table()?) {
+        let has_found_work = is_sweeping || (self.is_short_of_space() && self.shrink_a_table()?);
+        if !has_found_work {
             self.release_retained_log()?;
             if self.is_short_of_space() {
                 // Writers are about to be refused, and others could take what the last step has left.

@@ -550,6 +550,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::sync_to`].
     pub fn sync(&self) -> Result<Seq> {
+        // An open that waits for space has accepted no write.
+        if self.health.is_deferred() {
+            return Ok(self.opened_at);
+        }
         self.health.check_writable()?;
         let last = Seq(self.commit.lock().next_seq.0 - 1);
         self.sync_log()?;

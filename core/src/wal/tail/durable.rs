@@ -88,6 +88,7 @@ impl<V: Vfs> Tail<V> {
         {
             let mut state = self.state.lock();
             state.check_usable()?;
+            state.remove_remains()?;
             state.closed = true;
         }
         let (end, active) = self.flush_to_end(true)?;

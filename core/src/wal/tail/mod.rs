@@ -139,6 +139,8 @@ pub(crate) struct State<V: Vfs> {
     /// The error that poisoned the writer, if any.
     dead: Option<Error>,
     closed: bool,
+    /// The length of a refused write after the last record, until it is rolled back.
+    remains_bytes: usize,
     panics: PanicFlag,
 }
 
@@ -211,19 +213,34 @@ impl<V: Vfs> State<V> {
             .chain(core::iter::once(self.active.info()))
     }
 
+    /// Removes what a refused write has left, or recovery would truncate later segments along with it. That
+    /// can need space too. Until it has succeeded, nothing is appended, rotated or sealed.
+    #[inline]
+    fn remove_remains(&mut self) -> Result<()> {
+        if self.remains_bytes > 0 {
+            let removed = self.active.segment.erase(self.active.end, self.remains_bytes);
+            removed.inspect_err(|e| {
+                if !e.is_no_space() {
+                    self.kill(e);
+                }
+            })?;
+            self.remains_bytes = 0;
+        }
+        Ok(())
+    }
+
     /// Stores `frame` at the end.
     #[inline]
     pub fn store_frame(&mut self) -> Result<Position> {
         let at = self.end();
+        self.remove_remains()?;
         if let Err(e) = self.active.segment.append(at.offset, &self.frame) {
-            // Remove the remains of a short write, or recovery would truncate later segments along with them.
-            if e.can_be_undone() && self.active.segment.cut_to(at.offset).is_ok() {
+            if !e.can_be_undone() {
+                self.kill(&e);
                 return Err(e);
             }
-            // Callers would take a full disk for a reason to try again.
-            let e = if e.can_be_undone() { Error::OutcomeUnknown(alloc::format!("{e}")) } else { e };
-            self.dead = Some(e.clone());
-            return Err(e);
+            self.remains_bytes = self.frame.len();
+            return Err(self.remove_remains().err().unwrap_or(e));
         }
         self.active.end += self.frame.len() as u64;
         self.active.entries += 1;
@@ -268,6 +285,7 @@ impl<V: Vfs> Tail<V> {
                 recycles_from: 0,
                 dead: None,
                 closed: false,
+                remains_bytes: 0,
                 panics: panics.clone(),
             }),
             flush: panics.mutex(()),
@@ -300,6 +318,7 @@ impl<V: Vfs> Tail<V> {
     }
 
     fn switch_to_next(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
+        state.remove_remains()?;
         let segment = {
             let mut next = self.next.lock();
             let Some(segment) = next.pop_front() else {

@@ -300,6 +300,9 @@ fn a_database_opens_without_any_space_and_takes_writes_when_some_returns() {
             trial.restart(is_killed, |trial| trial.fs.set_foreign_bytes(u64::MAX));
             trial.assert_whole();
             assert!(trial.put().unwrap_err().is_no_space());
+            let engine = trial.handle().engine();
+            assert_eq!(engine.sync(), Ok(engine.published()));
+            assert!(engine.write_refusal().is_some_and(|error| error.is_no_space()));
 
             trial.restart(false, |_| {});
             trial.assert_whole();
@@ -423,5 +426,27 @@ fn a_refused_write_leaves_the_database_writable_but_an_io_error_does_not() {
                 trial.assert_whole();
             }
         }
+    }
+}
+
+#[test]
+fn a_rollback_that_finds_no_space_either_is_repeated() {
+    for written_bytes in [0, 100] {
+        let disk = MemFs::new();
+        disk.set_space_rules(SpaceRules { overwrites_need_space: true, ..SpaceRules::default() });
+        let fs = FaultFs::new(disk.clone());
+        let mut trial = Trial::new(Setup::plain(Host::Inline));
+        trial.handle = Some(Host::Inline.open(AnyFs::new(fs.clone()), "db", &trial.clock, false));
+        trial.fs = disk;
+        trial.fill(MIB / 64);
+
+        fs.add_rule(Rule::new(Op::Write, IoErrorKind::NoSpace).path(".wal").short(written_bytes).sticky());
+        fs.add_rule(Rule::new(Op::SetLen, IoErrorKind::NoSpace).sticky());
+        (0..3).for_each(|_| assert!(trial.put().unwrap_err().is_no_space()));
+        fs.clear();
+        trial.fill(MIB / 2);
+        assert!(trial.live.len() > 500);
+        trial.restart(true, |_| {});
+        trial.assert_whole();
     }
 }

@@ -90,7 +90,7 @@ impl<B: Backend> Session<'_, B> {
         let (mut keys, replayed) = replayed.map_err(|trouble| {
             // The replay is that of a server, but an import has no settings.
             let mut failure = failed(&trouble, &name, NOTHING_STORED);
-            failure.what = failure.what.replace(SKIP_ADVICE, "--skip-unsupported skips such keys").into();
+            failure.what = failure.what.replace(SKIP_ADVICE, "--skip-unsupported skips such keys");
             failure
         })?;
         if let Some(cut) = &replayed.cut {

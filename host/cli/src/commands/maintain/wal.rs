@@ -154,7 +154,8 @@ impl<B: Backend> Session<'_, B> {
         if !verified.is_damaged() {
             return Ok(());
         }
-        let next = "keep a copy of the directory; the records before and after the damage are intact";
+        let next = "keep a copy of the directory; the records before and after the damage are intact; to give up a \
+                    damaged last record, delete walfs.closed";
         Err(Failure::new("the log is damaged", dir, next).with_exit(Exit::Negative))
     }
 
