@@ -147,7 +147,8 @@ impl<V: Vfs> Segment<V> {
         let map = if fs.capabilities().maps {
             match file.allocate(0, capacity) {
                 Ok(()) => map_of(fs, &file, capacity),
-                Err(e) if e.kind == IoErrorKind::Unsupported => None,
+                // XFS asks for free space even if all blocks are there.
+                Err(e) if matches!(e.kind, IoErrorKind::Unsupported | IoErrorKind::NoSpace) => None,
                 Err(e) => return Err(Error::io(IoOp::Allocate.name(), &path, e)),
             }
         } else {

@@ -334,8 +334,8 @@ fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
     if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
         return 0;
     }
-    // After a crash, the recovery first writes again what was not synced.
-    let owed = usage.memtables.max(usage.unsynced) + usage.unflushed_values.min(segment) + usage.manifest;
+    // After a crash, the recovery first writes again what was not synced. On btrfs, the old blocks stay taken.
+    let owed = usage.memtables + usage.unsynced + usage.unflushed_values.min(segment) + usage.manifest;
     // A file is rewritten after half of it was deleted. Those deletes take tables of their own.
     let rewrite = usage.largest_file / 8 * 5 + usage.largest_file.min(table) / 2;
     owed + rewrite + RESERVE_FILE_BYTES_MIN

@@ -450,3 +450,17 @@ fn a_rollback_that_finds_no_space_either_is_repeated() {
         trial.assert_whole();
     }
 }
+
+#[test]
+fn a_log_that_cannot_be_allocated_again_still_takes_deletes() {
+    let mut trial = Trial::new(Setup::plain(Host::Inline));
+    trial.fill(MIB / 2);
+    let fs = FaultFs::new(trial.fs.kill_clone());
+    fs.add_rule(Rule::new(Op::Allocate, IoErrorKind::NoSpace).path("001.wal").sticky());
+    let options = Options { compression: Compression::None, ..Options::new("db") };
+    trial.handle = Some(Host::Inline.open_with(AnyFs::new(fs.clone()), &trial.clock, options));
+
+    assert!(fs.failures() > 0);
+    trial.delete(&[0], false).unwrap();
+    trial.assert_whole();
+}
