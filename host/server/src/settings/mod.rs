@@ -2,7 +2,7 @@
 //!
 //! 1. [`Sources`] reads each file and argument once, into assignments with a name, a value and an origin. A
 //!    mistake within one source is reported there.
-//! 2. [`resolve`] decides which assignments apply. It reads no file, and `docs/reference/server.md` has
+//! 2. `resolve` decides which assignments apply. It reads no file, and `docs/reference/server.md` has
 //!    its precedence as a table.
 
 use std::collections::BTreeSet;
