@@ -432,6 +432,12 @@ impl<V: Vfs> Claim<V> {
             return Ok(!is_stale);
         }
 
+        // Another server has had the address since, so no later successor takes it from this one.
+        if !holder.awaits_lock && self.membership.tenure != 0 {
+            self.membership.tenure = 0;
+            self.membership.save(&self.db);
+        }
+
         let own = self.db.engine().database_id();
         // Its successor never got the directory.
         let has_made_way =
