@@ -432,12 +432,6 @@ impl<V: Vfs> Claim<V> {
             return Ok(!is_stale);
         }
 
-        // Another server has had the address since, so no later successor takes it from this one.
-        if !holder.awaits_lock && self.membership.tenure != 0 {
-            self.membership.tenure = 0;
-            self.membership.save(&self.db);
-        }
-
         let own = self.db.engine().database_id();
         // Its successor never got the directory.
         let has_made_way =
@@ -445,7 +439,14 @@ impl<V: Vfs> Claim<V> {
         // It follows the writer's stream, or has continued it after a restart as a master.
         let has_stream = holder.databases.first() != Some(&own)
             && holder.replication_ids.first().is_some_and(|id| standing.replication_ids.contains(id));
-        Ok(has_made_way || has_stream || bases.is_empty())
+        let is_heir = has_made_way || has_stream || bases.is_empty();
+
+        // Another server has had the address since, so no later successor takes it from this one.
+        if !is_heir && !holder.awaits_lock && !self.has_new_tenure && self.membership.tenure != 0 {
+            self.membership.tenure = 0;
+            self.membership.save(&self.db);
+        }
+        Ok(is_heir)
     }
 
     fn activity(&mut self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<Activity> {
