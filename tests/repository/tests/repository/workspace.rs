@@ -462,6 +462,7 @@ fn syncs_that_are_weak_on_macos_are_compiled_for_linux_only() {
     const WEAK: [&str; 8] =
         ["fsync", "fdatasync", "msync", "syncfs", "sync_file_range", "flush_range", "DSYNC", "MmapMut"];
     let linux_only = [
+        ("vfs-std/src/btrfs.rs", "vfs-std/src/lib.rs", "#[cfg(target_os = \"linux\")]\nmod btrfs;"),
         ("vfs-std/src/map.rs", "vfs-std/src/lib.rs", "target_os = \"linux\"))]\nmod map;"),
         ("vfs-std/src/write_back.rs", "vfs-std/src/lib.rs", "#[cfg(target_os = \"linux\")]\nmod write_back;"),
         (

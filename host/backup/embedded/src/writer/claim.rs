@@ -24,6 +24,7 @@ const SUCCESSOR_POLL_MS: u64 = 1000;
 const RECORD_POLL_MS: u64 = 60_000;
 /// A replica doubts that the writer is its master once their ids have differed for this long.
 const ID_DELAY_MS: u64 = 30_000;
+const OVERTAKEN: &str = "another server, or another copy of this database, wrote to it last";
 
 /// A server's place in replication, and its operator's wishes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -166,6 +167,11 @@ impl<V: Vfs> Claim<V> {
         };
         if let Verdict::Wait(wait) = verdict {
             return Ok(self.wait(wait, standing));
+        }
+
+        // ORDER: before the new tenure. With it, such notes would show an old snapshot after a crash.
+        if last != LastWriter::Itself && self.is_overtaken(archive, &bases)? {
+            self.timeline.abandon(&self.db, OVERTAKEN);
         }
 
         let database = archive.last_database(&bases)?;
@@ -406,6 +412,14 @@ impl<V: Vfs> Claim<V> {
         }
     }
 
+    /// Whether the notes are of this address, and its backup has gone on without them.
+    fn is_overtaken(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
+        match History::noted(&self.timeline) {
+            Some(own) if own.is_at(archive) => Ok(!own.is_latest(archive, bases)?),
+            _ => Ok(false),
+        }
+    }
+
     /// Whether this server, which cannot prove that it wrote last, may take the address once it is quiet.
     fn is_heir(
         &mut self,
@@ -421,9 +435,7 @@ impl<V: Vfs> Claim<V> {
         if holder.tenure == self.membership.tenure {
             // A power failure or a repair has taken its proof. But if the backup has gone on without it, this
             // is an older snapshot of the writer's disk.
-            let noted = History::noted(&self.timeline).filter(|own| own.is_at(archive));
-            let is_latest = noted.map_or(Ok(true), |own| own.is_latest(archive, bases))?;
-            let is_stale = holder.stop.is_some() || !is_latest;
+            let is_stale = holder.stop.is_some() || self.is_overtaken(archive, bases)?;
             if is_stale {
                 // ORDER: before the wait removes the notes that show it.
                 self.membership.tenure = 0;
@@ -494,7 +506,7 @@ impl<V: Vfs> Claim<V> {
     }
 
     fn wait<D: Vfs>(&mut self, wait: Wait, standing: &Standing) -> Outcome<D, V> {
-        self.timeline.abandon(&self.db, "another server, or another copy of this database, wrote to it last");
+        self.timeline.abandon(&self.db, OVERTAKEN);
         self.has_new_tenure = false;
         // Only a master that has made way may get the directory back.
         if standing.is_replica || self.handover.is(Side::Successor) {
