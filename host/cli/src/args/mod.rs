@@ -153,7 +153,7 @@ Examples:
     /// Exit code 0 means that all records are synced to disk. An interrupted import leaves a prefix of the
     /// input in the database. After a part of a Redis dump, the database is refused until an import finishes.
     ///
-    /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not
+    /// Text must be UTF-8, or UTF-16 with a byte order mark. Lines must end with LF or CR LF, which is not
     /// part of the value.
     ///
     /// Lines that start with # are comments, unless they have the cells of a record. A table row may omit

@@ -1,13 +1,10 @@
-//! The input of `import`: a file or standard input, decompressed and converted to UTF-8 with LF or CR LF line
-//! endings.
+//! The input of `import`: a file or standard input, decompressed and converted to UTF-8.
 
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 use std::rc::Rc;
-
-use nokv_db::text::Unreadable;
 
 use super::decompress::{MAGIC_BYTES, decompress, shows_format};
 use super::limits::{Expansion, RDB_BYTES_FREE, TEXT_BYTES_FREE};
@@ -84,16 +81,9 @@ impl Source {
         let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(start).chain(input));
         let (decompressed, is_compressed) =
             decompress(&magic, Counted { input, bytes_read: Rc::clone(&bytes_read) });
-        let (head, mut reader) = text::open(decompressed).map_err(unreadable)?.map_err(|cause| {
-            let (what, next) = match cause {
-                Unreadable::Utf32 => (
-                    "the text is in UTF-32".to_owned(),
-                    "save it as UTF-8, or convert it: iconv -f UTF-32 -t UTF-8 FILE | nokv import ... -",
-                ),
-                other => (other.to_string(), "save it with another program"),
-            };
-            Failure::new(what, name.clone(), next)
-        })?;
+        let opened = text::open(decompressed).map_err(unreadable)?;
+        let (head, mut reader) =
+            opened.map_err(|cause| Failure::new(cause.what(), name.clone(), cause.next()))?;
 
         if is_compressed {
             let bytes_free =

@@ -1,15 +1,8 @@
-//! Detects and normalizes the encoding and line endings of an input.
-//!
-//! 1. UTF-8, with or without a byte order mark, and raw bytes pass through. UTF-16 is converted to UTF-8.
-//!    UTF-32 is rejected.
-//! 2. Lines end with LF or CR LF. An input without any LF may use CR, as classic Mac OS did.
+//! Decodes an input with [`nokv_db::text`], and keeps its first bytes for the detection of the format.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, Read};
 
-use nokv_db::text::utf16::{Decoder, Order};
-use nokv_db::text::{MARK_BYTES_MAX, Unreadable, after_mark};
-
-use super::source::BUFFER_BYTES;
+use nokv_db::text::{Encoding, MARK_BYTES_MAX, Unreadable, check_line_ends};
 
 /// The magic bytes of a Redis RDB file.
 const RDB_MAGICS: [&[u8]; 2] = [b"REDIS0", b"VALKEY0"];
@@ -23,7 +16,7 @@ pub struct Head {
     pub bytes: Vec<u8>,
     /// `bytes` is the entire input.
     pub is_whole: bool,
-    /// The input had a byte order mark or was UTF-16, so `nokv export` did not write it.
+    /// The input had a byte order mark, so `nokv export` did not write it.
     pub had_mark: bool,
 }
 
@@ -77,7 +70,7 @@ fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
 /// Inspects the head of `input`, and returns a reader that yields UTF-8 with LF or CR LF line endings.
 ///
 /// # Errors
-/// The outer error is an I/O error, the inner one an unsupported encoding.
+/// The outer error is an I/O error, the inner one an unsupported encoding or line ending.
 pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable>> {
     let (mut bytes, mut is_whole) = take_head(&mut input)?;
     if RDB_MAGICS.iter().any(|magic| bytes.starts_with(magic)) || starts_commands(&bytes) {
@@ -86,56 +79,19 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
         return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));
     }
 
-    let (text, order) = match after_mark(&bytes) {
-        Ok((text, order)) => (text, order.or_else(|| find_utf16(&bytes))),
+    let (encoding, mark_bytes) = match Encoding::of(&bytes) {
+        Ok(found) => found,
         Err(cause) => return Ok(Err(cause)),
     };
-    let had_mark = text.len() < bytes.len() || order.is_some();
-    bytes = text.to_vec();
-    if let Some(order) = order {
-        input = Box::new(Decoder::new(io::Cursor::new(bytes).chain(input), order));
+    bytes.drain(..mark_bytes);
+    if encoding != Encoding::Utf8 {
+        input = encoding.reader(io::Cursor::new(bytes).chain(input));
         (bytes, is_whole) = take_head(&mut input)?;
     }
-
-    let ends_with_cr = !bytes.contains(&b'\n') && bytes.iter().rev().skip(1).any(|b| *b == b'\r');
-    let text = io::Cursor::new(bytes.clone()).chain(input);
-    let text: Box<dyn BufRead> = if ends_with_cr {
-        to_lf(&mut bytes);
-        Box::new(BufReader::with_capacity(BUFFER_BYTES, CrToLf(text)))
-    } else {
-        Box::new(text)
-    };
-    Ok(Ok((Head { bytes, is_whole, had_mark }, text)))
-}
-
-/// Detects UTF-16 without a byte order mark: all ASCII characters, including line endings and tabs, have
-/// their zero byte on the same side, and no code unit is zero.
-fn find_utf16(head: &[u8]) -> Option<Order> {
-    let (pairs, _) = head.as_chunks::<2>();
-    let zeros = [0, 1].map(|side| pairs.iter().filter(|pair| pair[side] == 0).count());
-    let separates = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r');
-    let of_text = |side: usize| {
-        zeros[side] * 4 >= pairs.len()
-            && zeros[1 - side] == 0
-            && pairs
-                .iter()
-                .all(|pair| !separates(pair[side]) && (!separates(pair[1 - side]) || pair[side] == 0))
-    };
-    let sides = [(0, Order::HighFirst), (1, Order::LowFirst)];
-    sides.into_iter().find(|(side, _)| pairs.len() >= 2 && of_text(*side)).map(|(_, order)| order)
-}
-
-fn to_lf(text: &mut [u8]) {
-    text.iter_mut().filter(|b| **b == b'\r').for_each(|b| *b = b'\n');
-}
-
-/// A reader that converts CR line endings to LF.
-struct CrToLf<R>(R);
-
-impl<R: Read> Read for CrToLf<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let read = self.0.read(buf)?;
-        to_lf(&mut buf[..read]);
-        Ok(read)
+    if let Err(cause) = check_line_ends(&bytes) {
+        return Ok(Err(cause));
     }
+
+    let text = io::Cursor::new(bytes.clone()).chain(input);
+    Ok(Ok((Head { bytes, is_whole, had_mark: mark_bytes > 0 }, Box::new(text))))
 }

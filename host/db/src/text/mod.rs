@@ -1,84 +1,153 @@
-//! Encoding and line-ending handling for user-supplied text files. All readers of such files use this module.
+//! The one decoder of the text files that users supply.
 //!
-//! 1. Input is UTF-8, raw bytes, or UTF-16 ([`utf16`]). A leading byte order mark is skipped.
+//! 1. A byte order mark selects UTF-16, and is skipped. All other input is UTF-8 or raw bytes, and passes through.
 //! 2. Lines end with LF or CR LF. The last line needs no terminator.
-//! 3. Other recognised encodings are rejected with an error that names them, because reading them as bytes
-//!    would silently give wrong data.
+//! 3. Nothing is guessed or replaced. Text in another form is an error that names the form, because reading it
+//!    as bytes would silently give wrong data.
 
-use std::borrow::Cow;
 use std::fmt;
+use std::io::{BufRead, Read};
 
-pub mod utf16;
-
-use utf16::Order;
+mod utf16;
 
 /// The reason why a text file is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unreadable {
-    /// The text is UTF-16 with an incomplete character.
-    Utf16(utf16::Broken),
+    /// The text is UTF-16, and has an unpaired surrogate or a truncated code unit.
+    Incomplete {
+        /// The offset of the character in bytes, after the byte order mark.
+        at: u64,
+    },
     /// The text is UTF-32, which is not supported.
     Utf32,
+    /// The text is UTF-16 without a byte order mark.
+    Unmarked,
     /// Lines end with CR alone, as on an old Macintosh.
     LoneCr,
 }
 
+impl Unreadable {
+    /// Returns what is wrong with the text.
+    pub fn what(self) -> String {
+        match self {
+            Self::Incomplete { at } => {
+                format!("the text is in UTF-16 and has an incomplete character after {at} bytes")
+            }
+            Self::Utf32 => "the text is in UTF-32".to_owned(),
+            Self::Unmarked => "the text is in UTF-16 without a byte order mark".to_owned(),
+            Self::LoneCr => "lines end with CR alone".to_owned(),
+        }
+    }
+
+    /// Returns what the user should do.
+    pub const fn next(self) -> &'static str {
+        match self {
+            Self::Incomplete { .. } => "save it as UTF-8",
+            Self::Utf32 => "save it as UTF-8, or convert it: iconv -f UTF-32 -t UTF-8",
+            Self::Unmarked => "save it as UTF-8, or convert it: iconv -f UTF-16LE -t UTF-8 (or -f UTF-16BE)",
+            Self::LoneCr => r"save it with LF or CR LF, or convert it: tr '\r' '\n'",
+        }
+    }
+}
+
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Utf16(broken) => broken.fmt(f),
-            Self::Utf32 => f.write_str("the text is in UTF-32: save it as UTF-8"),
-            Self::LoneCr => f.write_str("lines end with CR alone: save it with LF or CR LF"),
-        }
+        write!(f, "{}: {}", self.what(), self.next())
     }
 }
 
 impl std::error::Error for Unreadable {}
 
-/// The maximum length of a byte order mark. A stream reader must peek at this many bytes, or at the whole
-/// input if it is shorter.
+/// The maximum length of a byte order mark.
 pub const MARK_BYTES_MAX: usize = 4;
 
-/// Strips the byte order mark. Returns the remaining bytes and, for a UTF-16 mark, the byte order. `bytes`
-/// may be a prefix of the text if it has at least [`MARK_BYTES_MAX`] bytes.
-///
-/// # Errors
-/// [`Unreadable::Utf32`] for a UTF-32 byte order mark.
-pub fn after_mark(bytes: &[u8]) -> Result<(&[u8], Option<Order>), Unreadable> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok((text, None)),
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(Unreadable::Utf32),
-        [0xff, 0xfe, text @ ..] => Ok((text, Some(Order::LowFirst))),
-        [0xfe, 0xff, text @ ..] => Ok((text, Some(Order::HighFirst))),
-        text => Ok((text, None)),
+/// The encoding of a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encoding {
+    /// UTF-8, or raw bytes.
+    Utf8,
+    /// UTF-16LE.
+    Utf16Le,
+    /// UTF-16BE.
+    Utf16Be,
+}
+
+impl Encoding {
+    /// Returns the encoding of a text, and the length of its byte order mark. `head` is the whole text, or at
+    /// least its first [`MARK_BYTES_MAX`] bytes.
+    ///
+    /// # Errors
+    /// Fails for UTF-32, and for UTF-16 without a mark.
+    pub fn of(head: &[u8]) -> Result<(Self, usize), Unreadable> {
+        match head {
+            [0xef, 0xbb, 0xbf, ..] => Ok((Self::Utf8, 3)),
+            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(Unreadable::Utf32),
+            [0xff, 0xfe, ..] => Ok((Self::Utf16Le, 2)),
+            [0xfe, 0xff, ..] => Ok((Self::Utf16Be, 2)),
+            _ if is_text(head, u16::from_le_bytes) || is_text(head, u16::from_be_bytes) => {
+                Err(Unreadable::Unmarked)
+            }
+            _ if is_text(head, u32::from_le_bytes) || is_text(head, u32::from_be_bytes) => {
+                Err(Unreadable::Utf32)
+            }
+            _ => Ok((Self::Utf8, 0)),
+        }
+    }
+
+    /// Converts `input`, which starts after the byte order mark, to UTF-8. A read fails with
+    /// [`Unreadable::Incomplete`] once it has returned all text before that character.
+    pub fn reader<'a>(self, input: impl BufRead + 'a) -> Box<dyn BufRead + 'a> {
+        match self {
+            Self::Utf8 => Box::new(input),
+            Self::Utf16Le => Box::new(utf16::Decoder::new(input, u16::from_le_bytes)),
+            Self::Utf16Be => Box::new(utf16::Decoder::new(input, u16::from_be_bytes)),
+        }
     }
 }
 
-/// Decodes a whole configuration file and strips its byte order mark. Such files contain no NUL characters,
-/// so UTF-16 and UTF-32 are detected even without a mark.
+/// Returns whether `head` is text in wider code units. Raw data may contain zero bytes too, so the units must
+/// be free of control characters, and either start with ASCII or contain a TAB and a line feed.
+fn is_text<const N: usize, U: Into<u32>>(head: &[u8], unit: fn([u8; N]) -> U) -> bool {
+    let characters = || head.as_chunks().0.iter().filter_map(|bytes| char::from_u32(unit(*bytes).into()));
+    let has = |wanted: char| characters().any(|character| character == wanted);
+
+    let has_controls = characters().any(|character| character.is_control() && !character.is_whitespace());
+    let starts_with_ascii =
+        head.as_chunks().0.get(..2).is_some_and(|start| start.iter().all(|bytes| unit(*bytes).into() < 0x80));
+    !has_controls && (starts_with_ascii || (has('\t') && has('\n')))
+}
+
+/// Converts a whole file to UTF-8, without its byte order mark.
 ///
 /// # Errors
-/// [`Unreadable`] for UTF-32, invalid UTF-16, or CR-only line endings.
-pub fn settings(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
-    let (text, mut order) = after_mark(bytes)?;
-    if order.is_none()
-        && let [a, b, c, d, ..] = text
-    {
-        match [*a, *b, *c, *d].map(|byte| byte == 0) {
-            [false, true, true, true] | [true, true, true, false] => return Err(Unreadable::Utf32),
-            [false, true, false, true] => order = Some(Order::LowFirst),
-            [true, false, true, false] => order = Some(Order::HighFirst),
-            _ => {}
-        }
+/// Fails unless the file is UTF-8, raw bytes, or valid UTF-16 with a mark.
+pub fn decode(bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
+    let (encoding, mark_bytes) = Encoding::of(bytes)?;
+    let mut text = Vec::new();
+    match encoding.reader(&bytes[mark_bytes..]).read_to_end(&mut text) {
+        Ok(_) => Ok(text),
+        Err(error) => Err(error.downcast().expect("reading a slice does not fail")),
     }
-    let text = match order {
-        Some(order) => Cow::Owned(utf16::decoded(text, order).map_err(Unreadable::Utf16)?),
-        None => Cow::Borrowed(text),
-    };
-    let ends_with_cr = text.contains(&b'\r') && !text.contains(&b'\n');
+}
+
+/// Checks the line ends of a decoded text, or of its start.
+///
+/// # Errors
+/// [`Unreadable::LoneCr`] if CR separates lines, and there is no LF.
+pub fn check_line_ends(text: &[u8]) -> Result<(), Unreadable> {
     // Accept a single line that ends with a lone CR, as left by an editor that stripped the LF.
-    let is_one_line = text.iter().position(|b| *b == b'\r') == text.len().checked_sub(1);
-    if ends_with_cr && !is_one_line { Err(Unreadable::LoneCr) } else { Ok(text) }
+    let lines = text.strip_suffix(b"\r").unwrap_or(text);
+    if lines.contains(&b'\r') && !lines.contains(&b'\n') { Err(Unreadable::LoneCr) } else { Ok(()) }
+}
+
+/// Decodes a whole configuration file, and checks its line ends.
+///
+/// # Errors
+/// Those of [`decode`] and [`check_line_ends`].
+pub fn settings(bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
+    let text = decode(bytes)?;
+    check_line_ends(&text)?;
+    Ok(text)
 }
 
 /// Splits a text into lines, without their terminators.
@@ -96,33 +165,33 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_skipped_and_selects_the_encoding() {
         for (bytes, read) in [
-            (&b"a\nb"[..], Ok((&b"a\nb"[..], None))),
-            (b"\xef\xbb\xbfa", Ok((b"a", None))),
-            (b"\xef\xbb", Ok((b"\xef\xbb", None))),
-            (b"", Ok((b"", None))),
-            (b"\xff\xfea\0", Ok((b"a\0", Some(Order::LowFirst)))),
-            (b"\xfe\xff\0a", Ok((b"\0a", Some(Order::HighFirst)))),
+            (&b"a\nb"[..], Ok((Encoding::Utf8, 0))),
+            (b"\xef\xbb\xbfa", Ok((Encoding::Utf8, 3))),
+            (b"\xef\xbb", Ok((Encoding::Utf8, 0))),
+            (b"", Ok((Encoding::Utf8, 0))),
+            (b"\xff\xfea\0", Ok((Encoding::Utf16Le, 2))),
+            (b"\xfe\xff\0a", Ok((Encoding::Utf16Be, 2))),
             (b"\xff\xfe\0\0a\0\0\0", Err(Unreadable::Utf32)),
             (b"\0\0\xfe\xff\0\0\0a", Err(Unreadable::Utf32)),
         ] {
-            assert_eq!(after_mark(bytes), read, "{bytes:?}");
+            assert_eq!(Encoding::of(bytes), read, "{bytes:?}");
         }
     }
 
     #[test]
-    fn settings_decode_utf16_and_reject_utf32_and_lone_carriage_returns() {
+    fn settings_decode_marked_utf16_and_name_what_they_reject() {
         for (bytes, wrong) in [
             (&b"p\0\0\0o\0\0\0"[..], Unreadable::Utf32),
-            (b"\0\0\0p", Unreadable::Utf32),
+            (b"\0\0\0p\0\0\0o", Unreadable::Utf32),
+            (b"p\0o\0r\0t\0", Unreadable::Unmarked),
+            (b"\0p\0o\0r\0t", Unreadable::Unmarked),
             (b"port 1\rtimeout 2\r", Unreadable::LoneCr),
-            (b"\xff\xfea\0b", Unreadable::Utf16(utf16::Broken { at: 2 })),
+            (b"\xff\xfea\0b", Unreadable::Incomplete { at: 2 }),
         ] {
             assert_eq!(settings(bytes), Err(wrong), "{bytes:?}");
         }
         for (bytes, text) in [
-            (&b"p\0o\0r\0t\0"[..], &b"port"[..]),
-            (b"\0p\0o\0r\0t", b"port"),
-            (b"\xff\xfep\0\xe9\0", "p\u{e9}".as_bytes()),
+            (&b"\xff\xfep\0\xe9\0"[..], "p\u{e9}".as_bytes()),
             (b"\xef\xbb\xbfport 1", b"port 1"),
             (b"port 1\r", b"port 1\r"),
             (b"port 1\r\ntimeout 2\r\n", b"port 1\r\ntimeout 2\r\n"),

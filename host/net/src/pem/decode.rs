@@ -1,5 +1,5 @@
-//! Decodes certificate and key files as editors and tools write them: PEM or DER, with a byte order mark, in
-//! UTF-16, indented, concatenated, or with text between the sections.
+//! Decodes certificate and key files as editors and tools write them: PEM or DER, in UTF-8 or in UTF-16 with a
+//! byte order mark, indented, concatenated, or with text between the sections.
 //!
 //! No error quotes the file, because it may hold a private key.
 
@@ -22,17 +22,6 @@ enum Contents {
     Der(Vec<u8>),
 }
 
-fn text_of(bytes: &[u8]) -> String {
-    match bytes.strip_prefix(b"\xff\xfe") {
-        // Windows PowerShell redirects output as UTF-16.
-        Some(wide) => {
-            let units = wide.chunks_exact(2).map(|unit| u16::from_le_bytes([unit[0], unit[1]]));
-            String::from_utf16_lossy(&units.collect::<Vec<_>>())
-        }
-        None => String::from_utf8_lossy(bytes).into_owned(),
-    }
-}
-
 impl PemFile<'_> {
     fn contents(self) -> io::Result<Contents> {
         let mut bytes = Vec::new();
@@ -40,7 +29,9 @@ impl PemFile<'_> {
         if read.map_err(|error| self.invalid_file(error))? as u64 > FILE_BYTES_MAX {
             return Err(self.refuse(format_args!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
         }
-        let text = text_of(&bytes);
+        let text = nokv_db::text::decode(&bytes).map_err(|cause| self.invalid_file(cause))?;
+        // The sections are ASCII, and the text between them may be in any encoding.
+        let text = String::from_utf8_lossy(&text);
         if !text.contains(BEGIN) {
             return Ok(Contents::Der(bytes));
         }

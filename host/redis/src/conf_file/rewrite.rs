@@ -164,7 +164,7 @@ pub(crate) fn with_role(text: &[u8], config: &Config) -> Option<Vec<u8>> {
 
 fn with_changes(text: &[u8], config: &Config, is_wanted: fn(&str) -> bool) -> Vec<Vec<u8>> {
     // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
-    let text = text::settings(text).unwrap_or(text.into());
+    let text = text::settings(text).unwrap_or_else(|_| text.to_vec());
     let lines: Vec<&[u8]> = text::lines(&text).collect();
     let changes = Changes::new(config, &lines);
     changes.store(

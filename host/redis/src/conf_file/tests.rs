@@ -240,10 +240,12 @@ fn settings_without_effect_are_accepted_and_reported() {
     assert_eq!(again.save, []);
     assert_eq!(Config::default().save.len(), 3);
 
-    let utf16 = "timeout 9\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let utf16 = "\u{feff}timeout 9\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     assert_eq!(read(&utf16, &mut config), Ok(()));
     assert!(config.timeout == 9 && rewritten(&utf16, &config, &[]).starts_with(b"timeout 9\n"));
-    let wrong = read("p\0\0\0", &mut config).expect_err("UTF-32");
+    let wrong = read(&utf16[2..], &mut config).expect_err("no byte order mark");
+    assert!(wrong.line == 0 && wrong.what.contains("UTF-16 without a byte order mark"), "{wrong:?}");
+    let wrong = read("p\0\0\0o\0\0\0", &mut config).expect_err("UTF-32");
     assert!(wrong.line == 0 && wrong.what.contains("UTF-32"), "{wrong:?}");
 }
 

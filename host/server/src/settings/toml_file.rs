@@ -258,5 +258,5 @@ pub(super) fn read_text(path: &Path) -> std::result::Result<String, String> {
         return Err("the file is longer than 1 MiB".to_owned());
     }
     let text = nokv_db::text::settings(&bytes).map_err(|cause| cause.to_string())?;
-    String::from_utf8(text.into_owned()).map_err(|_| "the file is not UTF-8".to_owned())
+    String::from_utf8(text).map_err(|_| "the file is not UTF-8".to_owned())
 }

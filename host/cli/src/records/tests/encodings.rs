@@ -19,19 +19,19 @@ fn a_byte_order_mark_is_stripped_from_the_first_key() {
 }
 
 #[test]
-fn utf16_becomes_utf8_with_and_without_a_mark() {
+fn utf16_becomes_utf8_with_a_mark_and_is_rejected_by_name_without() {
     let long = "key\tvalue\r\n".repeat(20_000);
-    for text in ["a\t1\r\nb\t2\r\n", "{\"id\":\"\u{e9}\u{4f60}\"}\n", &long] {
+    let chinese = "\u{4e0a}\u{6d77}\t\u{4f60}\u{597d}\n";
+    for text in ["a\t1\r\nb\t2\r\n", "{\"id\":\"\u{e9}\u{4f60}\"}\n", chinese, &long] {
         for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            for mark in ["", "\u{feff}"] {
-                let mut source = open(&utf16(&format!("{mark}{text}"), to_bytes)).unwrap();
-                let mut read = String::new();
-                source.reader.read_to_string(&mut read).unwrap();
-                assert!(read == text && source.head.had_mark);
-                assert!(
-                    text.as_bytes().starts_with(&source.head.bytes) && source.head.bytes.contains(&b'\n')
-                );
-            }
+            let mut source = open(&utf16(&format!("\u{feff}{text}"), to_bytes)).unwrap();
+            let mut read = String::new();
+            source.reader.read_to_string(&mut read).unwrap();
+            assert!(read == text && source.head.had_mark);
+            assert!(text.as_bytes().starts_with(&source.head.bytes) && source.head.bytes.contains(&b'\n'));
+
+            let error = open(&utf16(text, to_bytes)).err().unwrap();
+            assert_eq!(error, "the text is in UTF-16 without a byte order mark");
         }
     }
 }
@@ -73,8 +73,10 @@ fn binary_input_is_not_transcoded() {
 }
 
 #[test]
-fn a_lone_carriage_return_ends_a_line() {
-    let source = open(b"a\t1\rb\t2\r").unwrap();
-    let all = drain(tsv::Reader::new(source.reader, None, false)).unwrap();
-    assert_eq!(all, [record("a", "1", 1), record("b", "2", 2)]);
+fn lone_carriage_returns_are_rejected_by_name() {
+    for text in ["a\t1\rb\t2\r", "id,name\r7,Ada", "# note\ra\t1\r"] {
+        for bytes in [text.into(), utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)] {
+            assert_eq!(open(&bytes).err().unwrap(), "lines end with CR alone");
+        }
+    }
 }

@@ -139,10 +139,13 @@ impl Topology {
             let next = "name a topology file: JSON in UTF-8, with the keys that host/packaging/cluster/README.md lists";
             Failure::new(what, path.display().to_string(), next)
         };
-        let mut text = String::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
+        let mut bytes = Vec::new();
+        let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
         read.map_err(|error| failed(error.to_string()))?;
-        Self::parse(text.trim_start_matches('\u{feff}')).map_err(failed)
+
+        let text = nokv_db::text::decode(&bytes).map_err(|cause| failed(cause.what()))?;
+        let text = String::from_utf8(text).map_err(|error| failed(error.to_string()))?;
+        Self::parse(&text).map_err(failed)
     }
 
     /// Returns the address of PD, or an empty string if it is not set.
