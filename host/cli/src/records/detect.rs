@@ -40,13 +40,13 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
         if lines.any(is_field) {
             return Some(InputFormat::Deb822);
         }
-        return csv::find_separator(head, Some(field)).map(|_| InputFormat::Csv);
+        return csv::has_header(head, Some(field)).then_some(InputFormat::Csv);
     }
 
     if lines.all(|line| line.iter().filter(|b| **b == b'\t').count() == 1) {
         return Some(InputFormat::Tsv);
     }
-    csv::find_separator(head, None).map(|_| InputFormat::Csv)
+    csv::has_header(head, None).then_some(InputFormat::Csv)
 }
 
 /// For an input without the key, returns the format whose reader can list the columns or fields that it has.

@@ -78,7 +78,7 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field).limited(max)),
         (args::InputFormat::Json, field) => Box::new(json::Reader::new(input, field).limited(max)),
         (args::InputFormat::Csv, field) => {
-            let separator = csv::find_separator(&head, field).unwrap_or_else(|| csv::usual_separator(&head));
+            let separator = csv::separator(&head, field);
             Box::new(csv::Reader::new(input, separator, field).limited(max))
         }
         (args::InputFormat::Tsv, None) => match (header(args, &head), args.escapes) {

@@ -1,6 +1,10 @@
 //! Tells comment lines from rows whose first cell starts with `#`, such as `#fff,white`.
 
-/// What a line that starts with `#` is.
+use csv::ByteRecord;
+
+use super::quotes::Quotes;
+
+/// What a line is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Marked {
     Comment,
@@ -9,18 +13,20 @@ pub(super) enum Marked {
     Unclear,
 }
 
-/// Classifies `line`. `columns` is `None` above the header.
-pub(super) fn classify(line: &[u8], separator: u8, columns: Option<usize>) -> Marked {
-    let line = line.strip_suffix(b"\n").unwrap_or(line);
-    let is_spaced = matches!(line.get(1), None | Some(b' ' | b'\r' | b'#'));
-    let mut later_cells = line.split(|byte| *byte == separator).skip(1);
-    let cells = later_cells.clone().count() + 1;
+/// Classifies a row. `columns` is `None` above the header.
+pub(super) fn classify(row: &ByteRecord, quotes: &Quotes, columns: Option<usize>) -> Marked {
+    if !row[0].starts_with(b"#") || quotes.is_quoted(0) {
+        return Marked::Row;
+    }
+
+    let second_byte = row[0].get(1);
+    let is_spaced = second_byte.map_or(row.len() == 1, |byte| matches!(byte, b' ' | b'#'));
     // In a sentence a space follows each comma. `export` would put such a cell in quotes.
-    let is_sentence = later_cells.all(|cell| matches!(cell.first(), Some(b' ')));
+    let is_sentence = (1..row.len()).all(|at| row[at].starts_with(b" ") && !quotes.is_quoted(at));
     match columns {
         _ if is_spaced && is_sentence => Marked::Comment,
         // A number, such as `#123`, is the key of a short row.
-        Some(2..) if cells == 1 && !line.get(1).is_some_and(u8::is_ascii_digit) => Marked::Comment,
+        Some(2..) if row.len() == 1 && !second_byte.is_some_and(u8::is_ascii_digit) => Marked::Comment,
         Some(_) if is_spaced => Marked::Unclear,
         _ => Marked::Row,
     }

@@ -15,18 +15,18 @@
 //! Otherwise they are data, but a key that starts or ends with one must be in quotes.
 
 mod comments;
+mod input;
 mod quotes;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::io::BufRead;
 
-use csv_core::{ReadRecordResult, ReaderBuilder};
+use csv::{ByteRecord, ErrorKind, ReaderBuilder};
 
 use self::comments::Marked;
-use self::quotes::Quotes;
-use super::limits::{self, BlankRun, RECORD_BYTES_DEFAULT};
+use self::input::{Input, RawRow};
 use super::text::Head;
-use super::{ReadError, Record, RecordReader, check_limits, fill, list_names};
+use super::{ReadError, Record, RecordReader, check_limits, limits, list_names};
 
 /// The candidate delimiters, the most common first.
 pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -35,39 +35,23 @@ pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 const NAMES_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of a cell that are escaped at once.
 const PIECE_BYTES: usize = 4096;
-/// Maximum cells per row, the column limit of common spreadsheets.
-const CELLS_MAX: usize = 16 << 10;
 /// The header must be within this many rows of the start.
 const ROWS_ABOVE_MAX: usize = 100;
-/// Rows sampled to detect the delimiter.
-const ROWS_SAMPLED: usize = 20;
 
 const CONVERT: &str = "save it as UTF-8 (in spreadsheets: \"CSV UTF-8\"), or convert it: \
                        iconv -f WINDOWS-1252 -t UTF-8 FILE | nokv import ... -";
 
 /// Reads rows.
 pub struct Reader<R> {
-    input: R,
-    parser: csv_core::Reader,
-    separator: u8,
-    line: u64,
-    /// A line that starts with `#` and is a row. The parser takes it before more input.
-    marked: VecDeque<u8>,
-    /// Of the last row.
-    quotes: Quotes,
-    /// The last row ended without a line end.
-    is_unterminated: bool,
+    parser: csv::Reader<Input<R>>,
+    /// The cells of the last row, and how it was written.
+    cells: ByteRecord,
+    raw: RawRow,
     has_short_rows: bool,
     /// The header has blanks after a separator.
     is_padded: bool,
-    /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the
-    /// rest of the input.
-    bytes_max: u64,
-    blank: BlankRun,
-    /// The cells of the last row, concatenated. `ends` holds the end offset of each.
-    text: Vec<u8>,
-    ends: Vec<usize>,
-    cells: usize,
+    /// The most cells of a row at or above the header.
+    cells_max: usize,
     /// Name of the column of the key. None: columns `key` and `value`.
     field: Option<String>,
     columns: Option<Columns>,
@@ -80,7 +64,7 @@ struct Columns {
     /// Each column name as a JSON prefix (`"name":`), or empty for an unnamed column.
     names: Vec<String>,
     /// The cells as the file has them.
-    header: Vec<Vec<u8>>,
+    header: ByteRecord,
     key: usize,
     /// The index of the `value` column, if no key column name was given.
     value: Option<usize>,
@@ -89,21 +73,17 @@ struct Columns {
 impl<R: BufRead> Reader<R> {
     /// Reads from `input`. `field` names the column of the key.
     pub fn new(input: R, separator: u8, field: Option<&str>) -> Self {
+        let input = Input::new(input, separator);
+        let mut parser = ReaderBuilder::new().delimiter(separator).flexible(true).from_reader(input);
+        // The header need not be the first row, so the parser must not take that for it.
+        parser.set_byte_headers(ByteRecord::new());
         Self {
-            input,
-            parser: ReaderBuilder::new().delimiter(separator).build(),
-            separator,
-            line: 1,
-            marked: VecDeque::new(),
-            quotes: Quotes::default(),
-            is_unterminated: false,
+            parser,
+            cells: ByteRecord::new(),
+            raw: RawRow::default(),
             has_short_rows: false,
             is_padded: false,
-            bytes_max: RECORD_BYTES_DEFAULT,
-            blank: BlankRun::default(),
-            text: Vec::new(),
-            ends: Vec::new(),
-            cells: 0,
+            cells_max: 0,
             field: field.map(str::to_owned),
             columns: None,
             key: Vec::new(),
@@ -111,150 +91,83 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Rejects records longer than `bytes_max` bytes.
-    pub(crate) const fn limited(mut self, bytes_max: u64) -> Self {
-        self.bytes_max = bytes_max;
+    /// Rejects a row if it or its JSON object is longer than `bytes_max` bytes.
+    pub(crate) fn limited(mut self, bytes_max: u64) -> Self {
+        self.parser.get_mut().bytes_max = bytes_max;
         self
     }
 
-    /// Reads the next non-empty row and returns its first line number, or `None` at the end. `columns` is
-    /// `None` above the header.
+    /// Reads the next row that is neither empty nor a comment, and returns its first line number, or `None` at
+    /// the end. `columns` is `None` above the header.
     fn row(&mut self, columns: Option<usize>) -> Result<Option<u64>, ReadError> {
-        loop {
-            self.skip_to_row(columns)?;
-            let row = self.any_row()?;
+        while let Some(line) = self.any_row()? {
+            let is_comment = match comments::classify(&self.cells, &self.raw.quotes, columns) {
+                // `export` writes such keys without quotes.
+                Marked::Unclear if self.field.is_some() => {
+                    let next = "remove the line, or put its first cell into quotes";
+                    return Err(ReadError::new(line, "the line may be a comment or a row", next));
+                }
+                marked => marked == Marked::Comment,
+            };
             // `export` writes a key of blanks in quotes, and its value may be blank too.
             let is_export = columns.is_some() && self.field.is_none();
-            let has_key = is_export && !self.quotes.trim(0, self.cell(0)).is_empty();
-            if row.is_none() || has_key || self.filled() > 0 {
-                self.blank.end();
-                return Ok(row);
-            }
-            let text = self.cells.checked_sub(1).map_or(0, |last| self.ends[last]);
-            self.blank.add((text + self.cells) as u64, self.line)?;
-        }
-    }
+            let has_key = is_export && !self.raw.quotes.trim(0, self.cell(0)).is_empty();
+            let is_skipped = is_comment || (!has_key && self.filled() == 0);
 
-    /// Skips comments and empty lines. The parser skips empty lines too, but would not report where the row
-    /// starts.
-    fn skip_to_row(&mut self, columns: Option<usize>) -> Result<(), ReadError> {
-        loop {
-            match fill(&mut self.input, self.line)?.first().copied() {
-                Some(end @ (b'\n' | b'\r')) => {
-                    self.blank.add(1, self.line)?;
-                    self.line += u64::from(end == b'\n');
-                    self.input.consume(1);
-                }
-                Some(b'#') => {
-                    let line = self.take_line()?;
-                    match comments::classify(&line, self.separator, columns) {
-                        Marked::Comment => self.blank.add(line.len() as u64, self.line)?,
-                        // `export` writes such keys without quotes.
-                        Marked::Unclear if self.field.is_some() => {
-                            let next = "remove the line, or put its first cell into quotes";
-                            return Err(ReadError::new(
-                                self.line,
-                                "the line may be a comment or a row",
-                                next,
-                            ));
-                        }
-                        Marked::Row | Marked::Unclear => {
-                            self.marked = line.into();
-                            return Ok(());
-                        }
-                    }
-                    self.line += count(&line, b'\n');
-                }
-                _ => return Ok(()),
+            let input = self.parser.get_mut();
+            if !is_skipped {
+                input.blank.end();
+                return Ok(Some(line));
             }
+            input.blank.add(self.raw.bytes, input.line)?;
         }
-    }
-
-    /// Takes the rest of a line from the input, with its line end.
-    fn take_line(&mut self) -> Result<Vec<u8>, ReadError> {
-        let mut line = Vec::new();
-        loop {
-            let there = fill(&mut self.input, self.line)?;
-            let end = there.iter().position(|b| matches!(b, b'\n' | b'\r'));
-            let take = end.map_or(there.len(), |at| at + 1);
-            limits::reserve(&mut line, take, self.bytes_max, self.line)?;
-            line.extend_from_slice(&there[..take]);
-            self.input.consume(take);
-            if take == 0 || end.is_some() {
-                return Ok(line);
-            }
-        }
+        Ok(None)
     }
 
     fn any_row(&mut self) -> Result<Option<u64>, ReadError> {
-        let first = self.line;
-        let mut filled = 0;
-        self.quotes = Quotes::default();
-        self.cells = 0;
-        self.text.shrink_to(1 << 20);
-
-        loop {
-            let is_marked = !self.marked.is_empty();
-            let there = if is_marked { self.marked.as_slices().0 } else { fill(&mut self.input, self.line)? };
-            self.is_unterminated = there.is_empty();
-            let (result, taken, written, cells) =
-                self.parser.read_record(there, &mut self.text[filled..], &mut self.ends[self.cells..]);
-
-            self.line += count(&there[..taken], b'\n');
-            self.quotes.take(&there[..taken], self.separator);
-            if is_marked {
-                self.marked.consume(taken);
-            } else {
-                self.input.consume(taken);
-            }
-            filled += written;
-            self.cells += cells;
-
-            match result {
-                ReadRecordResult::InputEmpty => {}
-                ReadRecordResult::OutputFull => {
-                    limits::reserve(&mut self.text, 1, self.bytes_max, first)?;
-                    self.text.resize(self.text.capacity(), 0);
-                }
-                ReadRecordResult::OutputEndsFull if self.ends.len() >= CELLS_MAX => {
-                    let what = format!("the row has more than {CELLS_MAX} cells");
-                    return Err(ReadError::new(first, what, "check --format"));
-                }
-                ReadRecordResult::OutputEndsFull => self.ends.resize((self.ends.len() * 2).max(64), 0),
-                ReadRecordResult::Record
-                    if self.quotes.is_open() || (self.quotes.has_stray && self.quotes.spans_lines) =>
-                {
-                    let next = "close it, or write a quote inside a cell twice";
-                    return Err(ReadError::new(first, "a quote of the row is not closed", next));
-                }
-                ReadRecordResult::Record => return Ok(Some(first)),
-                ReadRecordResult::End => return Ok(None),
-            }
+        // One huge row must not hold its memory for the rest of the stream.
+        if self.raw.bytes > 1 << 20 {
+            self.cells = ByteRecord::new();
         }
+        let is_row =
+            self.parser.read_byte_record(&mut self.cells).map_err(|error| match error.into_kind() {
+                ErrorKind::Io(error) => error.downcast::<ReadError>().expect("the error of `Input`"),
+                other => unreachable!("a flexible reader of bytes fails only to read: {other:?}"),
+            })?;
+        self.raw = std::mem::take(&mut self.parser.get_mut().row);
+        let Some(line) = self.raw.line.filter(|_| is_row) else { return Ok(None) };
+
+        let quotes = &self.raw.quotes;
+        if quotes.is_open() || (quotes.has_stray && quotes.spans_lines) {
+            let next = "close it, or write a quote inside a cell twice";
+            return Err(ReadError::new(line, "a quote of the row is not closed", next));
+        }
+        Ok(Some(line))
     }
 
+    /// Returns a cell. One that the row omits is empty.
     fn cell(&self, at: usize) -> &[u8] {
-        cell_of(&self.text, &self.ends[..self.cells], at)
+        self.cells.get(at).unwrap_or_default()
     }
 
     /// Returns a cell without its padding.
     fn content(&self, at: usize) -> &[u8] {
-        if self.is_padded { self.quotes.trim(at, self.cell(at)) } else { self.cell(at) }
+        if self.is_padded { self.raw.quotes.trim(at, self.cell(at)) } else { self.cell(at) }
     }
 
     /// Returns whether a non-empty cell other than the first starts with a blank outside quotes.
     fn has_padding(&self) -> bool {
-        (1..self.cells).any(|at| !self.cell(at).starts_with(self.quotes.trim(at, self.cell(at))))
+        (1..self.cells.len()).any(|at| !self.cell(at).starts_with(self.raw.quotes.trim(at, self.cell(at))))
     }
 
     /// Counts the non-empty cells.
     fn filled(&self) -> usize {
-        (0..self.cells).filter(|at| !self.cell(*at).trim_ascii().is_empty()).count()
+        self.cells.iter().filter(|cell| !cell.trim_ascii().is_empty()).count()
     }
 
     /// Finds the column with this exact name or, failing that, the only case-insensitive match.
     fn find(&self, name: &str) -> Option<usize> {
-        let cells = || (0..self.cells).map(|at| (at, self.cell(at).trim_ascii()));
+        let cells = || self.cells.iter().map(<[u8]>::trim_ascii).enumerate();
         let mut alike = cells().filter(|(_, cell)| cell.eq_ignore_ascii_case(name.as_bytes()));
         let same = cells().find(|(_, cell)| *cell == name.as_bytes());
         let only_alike = || {
@@ -264,7 +177,7 @@ impl<R: BufRead> Reader<R> {
         let found = same.or_else(only_alike).map(|(at, _)| at);
         // Some programs write the header as a comment.
         let marked = self.cell(0).strip_prefix(b"#").map(<[u8]>::trim_ascii);
-        found.or_else(|| (self.cells > 1 && marked == Some(name.as_bytes())).then_some(0))
+        found.or_else(|| (self.cells.len() > 1 && marked == Some(name.as_bytes())).then_some(0))
     }
 
     /// Reads up to and including the header row.
@@ -281,6 +194,7 @@ impl<R: BufRead> Reader<R> {
                 None => self.find("key").zip(self.find("value")).map(|(key, value)| (key, Some(value))),
             };
             let filled = self.filled();
+            self.cells_max = self.cells_max.max(self.cells.len());
             if let Some((key, value)) = found
                 && filled > widest
             {
@@ -289,7 +203,7 @@ impl<R: BufRead> Reader<R> {
             }
 
             if filled > most.0 {
-                most = (filled, line, list_names((0..self.cells).map(|at| self.cell(at).trim_ascii())));
+                most = (filled, line, list_names(self.cells.iter().map(<[u8]>::trim_ascii)));
             }
             if !self.cell(0).starts_with(b"#") {
                 widest = widest.max(filled);
@@ -306,13 +220,13 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn name_columns(&self, line: u64, key: usize, value: Option<usize>) -> Result<Columns, ReadError> {
-        if (0..self.cells).map(|at| self.cell(at).trim_ascii().len()).sum::<usize>() > NAMES_BYTES_MAX {
+        if self.cells.iter().map(|cell| cell.trim_ascii().len()).sum::<usize>() > NAMES_BYTES_MAX {
             let what = format!("the column names are longer than {} MiB", NAMES_BYTES_MAX >> 20);
             return Err(ReadError::new(line, what, "shorten them, or check --format"));
         }
-        let mut names = Vec::with_capacity(self.cells);
+        let mut names = Vec::with_capacity(self.cells.len());
         let mut seen = HashSet::new();
-        for at in 0..self.cells {
+        for at in 0..self.cells.len() {
             let Ok(name) = std::str::from_utf8(self.cell(at).trim_ascii()) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
             };
@@ -323,12 +237,12 @@ impl<R: BufRead> Reader<R> {
             }
             names.push(text);
         }
-        let header = (0..self.cells).map(|at| self.cell(at).to_vec()).collect();
-        Ok(Columns { names, header, key, value })
+        Ok(Columns { names, header: self.cells.clone(), key, value })
     }
 
     /// Puts the row into `value` as a JSON object.
     fn write_object(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
+        let bytes_max = self.parser.get_ref().bytes_max;
         let mut value = std::mem::take(&mut self.value);
         value.clear();
         value.shrink_to(1 << 20);
@@ -351,10 +265,10 @@ impl<R: BufRead> Reader<R> {
                 "" => value.extend_from_slice(format!("\"column {}\":", at + 1).as_bytes()),
                 name => value.extend_from_slice(name.as_bytes()),
             }
-            push_string(&mut value, cell, self.bytes_max, line)?;
+            push_string(&mut value, cell, bytes_max, line)?;
         }
 
-        limits::reserve(&mut value, 1, self.bytes_max, line)?;
+        limits::reserve(&mut value, 1, bytes_max, line)?;
         value.push(b'}');
         self.value = value;
         Ok(())
@@ -362,12 +276,12 @@ impl<R: BufRead> Reader<R> {
 
     /// Refuses a row whose cells may be other than its author meant.
     fn check_row(&mut self, names: usize, line: u64) -> Result<(), ReadError> {
-        let cells = self.cells;
-        if self.quotes.has_stray {
+        let cells = self.cells.len();
+        if self.raw.quotes.has_stray {
             let next = "put the whole cell into quotes, and write a quote inside it twice";
             return Err(ReadError::new(line, "text follows a closing quote", next));
         }
-        if self.is_padded && self.quotes.has_indented {
+        if self.is_padded && self.raw.quotes.has_indented {
             return Err(ReadError::new(
                 line,
                 "a quote follows a space",
@@ -377,7 +291,7 @@ impl<R: BufRead> Reader<R> {
         // Surplus cells are accepted if they are empty.
         if (names..cells).any(|at| !self.content(at).is_empty()) {
             let what = format!("the row has {cells} cells, and there are {names} columns");
-            let next = if self.quotes.has_indented {
+            let next = if self.raw.quotes.has_indented {
                 "remove the spaces before opening quotes"
             } else {
                 "put cells with a separator, a quote or a line end into quotes"
@@ -399,7 +313,7 @@ impl<R: BufRead> Reader<R> {
             return Err(ReadError::new(line, what, next));
         }
 
-        if self.is_unterminated && !self.has_short_rows {
+        if self.raw.is_unterminated && !self.has_short_rows {
             let next = "check that the file is complete, then end its last line";
             return Err(ReadError::new(line, "the last row is short and has no line end", next));
         }
@@ -411,15 +325,14 @@ impl<R: BufRead> Reader<R> {
     /// Returns whether the row repeats the header, as in concatenated files. In an export, such a row is a
     /// record.
     fn is_header_again(&self, columns: &Columns) -> bool {
-        let cells = (0..self.cells).map(|at| self.cell(at));
-        self.field.is_some() && self.cells > 1 && cells.eq(columns.header.iter().map(Vec::as_slice))
+        self.field.is_some() && self.cells.len() > 1 && self.cells == columns.header
     }
 
     fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
         self.check_row(columns.names.len(), line)?;
 
-        let cell = cell_of(&self.text, &self.ends[..self.cells], columns.key);
-        let key = self.quotes.trim(columns.key, cell);
+        let cell = self.cells.get(columns.key).unwrap_or_default();
+        let key = self.raw.quotes.trim(columns.key, cell);
         if key.is_empty() {
             let next = "fill the cell or remove the row, or use another --key";
             return Err(ReadError::new(line, "the cell of the key is empty", next));
@@ -466,15 +379,6 @@ fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> R
     Ok(())
 }
 
-/// Returns a cell. One that the row omits is empty.
-fn cell_of<'a>(text: &'a [u8], ends: &[usize], at: usize) -> &'a [u8] {
-    ends.get(at).map_or(&[], |end| &text[at.checked_sub(1).map_or(0, |before| ends[before])..*end])
-}
-
-fn count(bytes: &[u8], what: u8) -> u64 {
-    bytes.iter().filter(|b| **b == what).count() as u64
-}
-
 impl<R: BufRead> RecordReader for Reader<R> {
     fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
         let columns = match self.columns.take() {
@@ -497,34 +401,20 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// Detects the delimiter: the one that yields the required columns and the most rows with the same cell
-/// count. Returns `None` if no delimiter yields the columns.
-pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
-    let score_of = |separator: u8| {
-        let mut reader = Reader::new(head.lines(), separator, field);
-        let columns = reader.find_columns().ok()?.names.len();
-        let mut like_it = 0;
-        for _ in 0..ROWS_SAMPLED {
-            match reader.row(Some(columns)) {
-                Ok(Some(_)) => like_it += usize::from(reader.cells == columns),
-                _ => break,
-            }
-        }
-        Some((columns > 1, like_it, columns))
+/// Returns the separator with which the header has the required columns, and among those the most cells. If
+/// there is none, the result only serves to list the columns in the error.
+pub fn separator(head: &Head, field: Option<&str>) -> u8 {
+    let header_with = |separator: &u8| {
+        let mut reader = Reader::new(head.lines(), *separator, field);
+        let columns = reader.find_columns().ok().map(|columns| columns.names.len());
+        // The head may end inside a quoted name, and then that row is an error.
+        (columns, reader.cells_max.max(reader.cells.len()))
     };
-    // `max_by_key` picks the last of equal scores, so reverse to prefer the more common delimiter.
-    SEPARATORS
-        .into_iter()
-        .rev()
-        .filter_map(|s| Some((score_of(s)?, s)))
-        .max_by_key(|(score, _)| *score)
-        .map(|(_, s)| s)
+    // `max_by_key` picks the last of equals, so reverse to prefer the more common separator.
+    SEPARATORS.into_iter().rev().max_by_key(header_with).unwrap_or(b',')
 }
 
-/// Returns the most frequent delimiter in the first line that has one and is no comment, as a fallback when
-/// the required columns are missing.
-pub fn usual_separator(head: &Head) -> u8 {
-    let mut lines = head.bytes.split(|b| *b == b'\n').filter(|line| !line.starts_with(b"# "));
-    let line = lines.find(|line| line.iter().any(|b| SEPARATORS.contains(b))).unwrap_or_default();
-    SEPARATORS.into_iter().rev().max_by_key(|separator| count(line, *separator)).unwrap_or(b',')
+/// Returns whether the input starts with a table that has the required columns.
+pub fn has_header(head: &Head, field: Option<&str>) -> bool {
+    Reader::new(head.lines(), separator(head, field), field).find_columns().is_ok()
 }

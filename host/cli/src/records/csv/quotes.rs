@@ -12,7 +12,7 @@ pub(super) struct Quotes {
     /// A cell starts with spaces and a quote, which does not open a quoted cell.
     pub(super) has_indented: bool,
     /// The index of the current cell.
-    cell: usize,
+    pub(super) cell: usize,
     /// The index of each quoted cell, and the number of blanks after its closing quote.
     quoted: Vec<(usize, usize)>,
 }
@@ -70,6 +70,11 @@ impl Quotes {
             Ok(found) => &cell[..cell.len().saturating_sub(self.quoted[found].1)],
             Err(_) => std::str::from_utf8(cell).map_or(cell.trim_ascii(), |text| text.trim().as_bytes()),
         }
+    }
+
+    /// Returns whether the cell at index `at` is in quotes.
+    pub(super) fn is_quoted(&self, at: usize) -> bool {
+        self.quoted.binary_search_by_key(&at, |(index, _)| *index).is_ok()
     }
 
     /// Returns whether the bytes so far end inside a quoted cell.

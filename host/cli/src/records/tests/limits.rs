@@ -45,6 +45,12 @@ fn an_endless_record_stops_at_the_limit_in_every_format() {
 }
 
 #[test]
+fn an_endless_row_of_empty_cells_stops_at_the_limit() {
+    let read = count("--format csv", b"key,value\nk".chain(repeat(b',')));
+    assert_eq!(read, Err("the row has more than 16384 cells".to_owned()));
+}
+
+#[test]
 fn the_limit_is_for_each_record_and_not_for_what_is_buffered() {
     let object = r#"{"key":"k","value":"v"}"#;
     let read = |max: usize| {

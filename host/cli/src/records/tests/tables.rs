@@ -9,7 +9,7 @@ fn head(text: &str) -> Head {
 }
 
 fn table(text: &str, field: Option<&str>) -> Result<Vec<Owned>, String> {
-    let separator = csv::find_separator(&head(text), field).unwrap_or(csv::usual_separator(&head(text)));
+    let separator = csv::separator(&head(text), field);
     drain(csv::Reader::new(text.as_bytes(), separator, field)).map_err(|error| error.to_string())
 }
 
@@ -65,6 +65,7 @@ fn a_wrong_table_is_named_by_its_line() {
     assert!(complain("id,name\n,a\n").starts_with("line 2: the cell of the key is empty"));
     assert!(complain("id,a,a\n1,2,3\n").starts_with("line 1: the column a appears twice"));
     assert!(complain("id,a\n1,\"b\n2,c\n3,d\n").starts_with("line 2: a quote of the row is not closed"));
+    assert!(complain("id\n1,5\n2,5\n").starts_with("line 2: the row has 2 cells, and there are 1"));
     let latin = drain(csv::Reader::new(&b"id,a\n1,\xe9\n"[..], b',', Some("id"))).unwrap_err();
     assert_eq!((latin.line, latin.what.as_str()), (2, "the text is not UTF-8"));
 }
