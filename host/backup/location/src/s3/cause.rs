@@ -12,17 +12,45 @@ use object_store::Error;
 use super::http::{LISTING_CUT, PLAIN_HTTP_REFUSED, TOO_MANY_REDIRECTS};
 
 /// Error codes of S3 and STS that are transient although their status may be 200, 400 or 409.
-const TRANSIENT_CODES: [&str; 10] = [
+const TRANSIENT_CODES: &[&str] = &[
+    // The upload was damaged on its way. Stores differ in the checksum that they check first.
     "BadDigest",
+    "IncompleteBody",
+    "XAmzContentChecksumMismatch",
+    "XAmzContentSHA256Mismatch",
+    // Another request was in the way, or the server failed.
     "ConditionalRequestConflict",
     "IDPCommunicationError",
-    "IncompleteBody",
     "InternalError",
     "OperationAborted",
+    "PriorRequestNotComplete",
     "RequestTimeout",
+    "RequestTimeoutException",
     "ServiceUnavailable",
+    // The codes that AWS's SDKs repeat as throttling.
+    "BandwidthLimitExceeded",
+    "EC2ThrottledException",
+    "LimitExceededException",
+    "ProvisionedThroughputExceededException",
+    "RequestLimitExceeded",
+    "RequestThrottled",
+    "RequestThrottledException",
     "SlowDown",
+    "ThrottledException",
     "Throttling",
+    "ThrottlingException",
+    "TooManyRequestsException",
+    "TransactionInProgressException",
+];
+
+/// Parts of a response with the status 400, in lower case, which show that the store lacks a write's condition.
+const REFUSED_CONDITION: [&str; 6] = [
+    "<code>notimplemented<",
+    "<code>notsupported<",
+    "<code>unsupported",
+    "conditional",
+    "if-match",
+    "if-none-match",
 ];
 
 /// Parts of the errors of a full store or an exhausted quota: Ceph and MinIO, Ceph, MinIO, B2, and any store.
@@ -97,7 +125,7 @@ impl Cause {
     pub(super) fn of(error: &Error, was_reached: bool) -> Self {
         let text = text_of(error);
         let (kind, next) = classify(error, &text, was_reached);
-        let is_unsupported = next == CONDITIONAL || (next == UNKNOWN && status_of(&text) == Some(400));
+        let is_unsupported = next == CONDITIONAL || (next == UNKNOWN && refuses_condition(&text));
         Self { kind, what: summary(&text), next, is_unsupported }
     }
 
@@ -167,6 +195,13 @@ fn status_of(text: &str) -> Option<u16> {
     text.split_once("status code: ")?.1.get(..3)?.parse().ok()
 }
 
+fn refuses_condition(text: &str) -> bool {
+    // Skip the request's address, which may contain any word.
+    let Some((_, response)) = text.split_once("status code: 400") else { return false };
+    let response = response.to_ascii_lowercase();
+    REFUSED_CONDITION.iter().any(|part| response.contains(part))
+}
+
 fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'static str) {
     let has = |part: &str| text.contains(part);
 
@@ -234,6 +269,26 @@ mod tests {
             assert!(
                 cause.is_transient() == is_transient && cause.next.contains(setting),
                 "{text}: {cause:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_bad_request_is_classified_by_its_code_and_message() {
+        for (code, message, is_transient, is_unsupported) in [
+            ("XAmzContentSHA256Mismatch", "", true, false),
+            ("ThrottlingException", "Rate exceeded", true, false),
+            ("KMS.DisabledException", "The key is disabled", false, false),
+            ("InvalidArgument", "Invalid storage class", false, false),
+            ("InvalidArgument", "If-None-Match is not allowed", false, true),
+            ("NotImplemented", "", false, true),
+        ] {
+            let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+            let cause = cause(&format!("PUT /conditional: status code: 400 Bad Request: {body}"), true);
+            assert_eq!(
+                (cause.is_transient(), cause.is_unsupported),
+                (is_transient, is_unsupported),
+                "{body}"
             );
         }
     }
