@@ -5,6 +5,8 @@
 //! and no trailing zeros. The exponent range is that of `long double`, so the longest output has about 5,000
 //! digits.
 
+use num_bigint::BigUint;
+
 /// Maximum length of a number to parse.
 const TEXT_BYTES_MAX: usize = 5 << 10;
 /// Largest decimal exponent to evaluate. Anything beyond it overflows or rounds to zero.
@@ -14,7 +16,7 @@ const EXPONENT_END: i64 = 16_384;
 /// Exponent of the smallest subnormal number.
 const EXPONENT_LOW: i64 = -16_445;
 /// Maximum decimal places in the output.
-const DIGITS: usize = 17;
+const DIGITS: u32 = 17;
 
 /// A number: `mantissa * 2^exponent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,13 +74,13 @@ impl LongDouble {
             None => (text, 0),
         };
 
-        let mut number = Big::default();
+        let mut number = BigUint::ZERO;
         let mut seen = 0i64;
         let mut point = None;
         for byte in digits {
             match byte {
                 b'0'..=b'9' => {
-                    number.mul_add(10, u32::from(byte - b'0'));
+                    number = number * 10u8 + (byte - b'0');
                     seen += 1;
                 }
                 b'.' if point.is_none() => point = Some(seen),
@@ -90,28 +92,22 @@ impl LongDouble {
         }
 
         let exponent = (exponent - (seen - point.unwrap_or(seen))).max(-2 * EXPONENT_10_MAX);
-        if number.is_zero() {
+        if number == BigUint::ZERO {
             return Some(Self { is_negative, ..Self::ZERO });
         }
         if exponent > EXPONENT_10_MAX {
             return None;
         }
 
+        let scale = BigUint::from(10u8).pow(u32::try_from(exponent.unsigned_abs()).ok()?);
         let rounded = if exponent >= 0 {
-            for _ in 0..exponent {
-                number.mul_add(10, 0);
-            }
-            round(is_negative, &number, 0, false)
+            round(is_negative, &(number * scale), 0, false)
         } else {
-            let mut divisor = Big::from(1);
-            for _ in 0..-exponent {
-                divisor.mul_add(10, 0);
-            }
             // Scale for a quotient of at least 66 bits, which covers the 64-bit mantissa and a rounding bit.
-            let shift = (divisor.bits() + 66).saturating_sub(number.bits());
-            number.shift_left(shift);
-            let (quotient, is_exact) = number.divide(&divisor);
-            round(is_negative, &quotient, -i64::try_from(shift).ok()?, !is_exact)
+            let shift = (scale.bits() + 66).saturating_sub(number.bits());
+            number <<= shift;
+            let is_more = &number % &scale != BigUint::ZERO;
+            round(is_negative, &(number / scale), -i64::try_from(shift).ok()?, is_more)
         };
         rounded.filter(|number| !number.is_infinite)
     }
@@ -126,43 +122,31 @@ impl LongDouble {
         }
 
         let low = self.exponent.min(other.exponent);
-        let wide = |of: &Self| {
-            let mut big = Big::from(of.mantissa);
-            big.shift_left(usize::try_from(of.exponent - low).unwrap_or(0));
-            big
-        };
-        let (mut a, mut b) = (wide(self), wide(other));
+        let a = BigUint::from(self.mantissa) << (self.exponent - low);
+        let b = BigUint::from(other.mantissa) << (other.exponent - low);
 
-        let is_negative = if self.is_negative == other.is_negative {
-            a.add(&b);
-            self.is_negative
-        } else if a.is_less(&b) {
-            b.subtract(&a);
-            a = b;
-            other.is_negative
+        let (is_negative, sum) = if self.is_negative == other.is_negative {
+            (self.is_negative, a + b)
+        } else if a < b {
+            (other.is_negative, b - a)
         } else {
-            a.subtract(&b);
-            self.is_negative
+            (self.is_negative, a - b)
         };
-        round(is_negative, &a, low, false).filter(|sum| !sum.is_infinite)
+        round(is_negative, &sum, low, false).filter(|sum| !sum.is_infinite)
     }
 
     /// Formats the number with up to 17 decimal places.
     pub fn to_text(&self) -> String {
-        let mut number = Big::from(self.mantissa);
-        let mut scaled_by = 0;
-        if self.exponent >= 0 {
-            number.shift_left(usize::try_from(self.exponent).unwrap_or(0));
+        let scaled = BigUint::from(self.mantissa) * 10u64.pow(DIGITS);
+        let scaled = if self.exponent >= 0 {
+            scaled << self.exponent
         } else {
-            scaled_by = DIGITS;
-            for _ in 0..DIGITS {
-                number.mul_add(10, 0);
-            }
-            number.shift_right_round(usize::try_from(-self.exponent).unwrap_or(0));
-        }
-        let digits = number.to_decimal();
-        let digits = format!("{digits:0>width$}", width = scaled_by + 1);
-        let (whole, behind) = digits.split_at(digits.len() - scaled_by);
+            shift_rounded(&scaled, self.exponent.unsigned_abs(), false)
+        };
+
+        let places = DIGITS as usize;
+        let digits = format!("{scaled:0width$}", width = places + 1);
+        let (whole, behind) = digits.split_at(digits.len() - places);
         let behind = behind.trim_end_matches('0');
         let point = if behind.is_empty() { "" } else { "." };
         let is_zero = whole == "0" && behind.is_empty();
@@ -186,198 +170,30 @@ fn exponent_of(text: &[u8]) -> Option<i64> {
 
 /// Rounds `big * 2^exponent` to a 64-bit mantissa. `is_more` is the sticky bit: the true value is slightly
 /// larger.
-fn round(is_negative: bool, big: &Big, exponent: i64, is_more: bool) -> Option<LongDouble> {
-    if big.is_zero() {
+fn round(is_negative: bool, big: &BigUint, exponent: i64, is_more: bool) -> Option<LongDouble> {
+    if *big == BigUint::ZERO {
         return Some(LongDouble { is_negative: is_negative && is_more, ..LongDouble::ZERO });
     }
     let bits = i64::try_from(big.bits()).ok()?;
-    let drop = (bits - 64).max(EXPONENT_LOW - exponent);
-    let drop = usize::try_from(drop.max(0)).ok()?;
-    let mut kept = big.clone();
-    kept.shift_right(drop);
-    let half = drop > 0 && big.bit(drop - 1);
-    let below = is_more || (drop > 1 && big.has_bits_below(drop - 1));
-    if half && (below || kept.bit(0)) {
-        kept.mul_add(1, 1);
-    }
-    let mut exponent = exponent + i64::try_from(drop).ok()?;
+    let drop = (bits - 64).max(EXPONENT_LOW - exponent).max(0);
+    let mut kept = shift_rounded(big, drop.unsigned_abs(), is_more);
+    let mut exponent = exponent + drop;
     if kept.bits() > 64 {
-        kept.shift_right(1);
+        kept >>= 1u8;
         exponent += 1;
     }
+
     let top = exponent + i64::try_from(kept.bits()).ok()?;
     let is_infinite = top > EXPONENT_END;
-    Some(LongDouble { is_negative, mantissa: kept.low_64(), exponent, is_infinite })
+    Some(LongDouble { is_negative, mantissa: kept.try_into().ok()?, exponent, is_infinite })
 }
 
-/// An unsigned big integer: 32-bit limbs, least significant first, without leading zero limbs.
-#[derive(Debug, Clone, Default)]
-struct Big(Vec<u32>);
-
-impl From<u64> for Big {
-    fn from(number: u64) -> Self {
-        let mut big = Self(vec![number as u32, (number >> 32) as u32]);
-        big.trim();
-        big
-    }
-}
-
-impl Big {
-    fn trim(&mut self) {
-        while self.0.last() == Some(&0) {
-            self.0.pop();
-        }
-    }
-
-    const fn is_zero(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn bits(&self) -> usize {
-        self.0.last().map_or(0, |top| self.0.len() * 32 - top.leading_zeros() as usize)
-    }
-
-    fn limb(&self, at: usize) -> u32 {
-        self.0.get(at).copied().unwrap_or(0)
-    }
-
-    fn bit(&self, at: usize) -> bool {
-        self.limb(at / 32) >> (at % 32) & 1 == 1
-    }
-
-    fn has_bits_below(&self, at: usize) -> bool {
-        (0..at.min(self.bits())).any(|bit| self.bit(bit))
-    }
-
-    fn low_64(&self) -> u64 {
-        u64::from(self.limb(1)) << 32 | u64::from(self.limb(0))
-    }
-
-    fn mul_add(&mut self, by: u32, plus: u32) {
-        let mut carry = u64::from(plus);
-        for limb in &mut self.0 {
-            carry += u64::from(*limb) * u64::from(by);
-            *limb = carry as u32;
-            carry >>= 32;
-        }
-        if carry > 0 {
-            self.0.push(carry as u32);
-        }
-    }
-
-    fn shift_left(&mut self, by: usize) {
-        if self.is_zero() {
-            return;
-        }
-        let bits = by % 32;
-        if bits > 0 {
-            let mut carry = 0;
-            for limb in &mut self.0 {
-                let wide = u64::from(*limb) << bits | carry;
-                *limb = wide as u32;
-                carry = wide >> 32;
-            }
-            if carry > 0 {
-                self.0.push(carry as u32);
-            }
-        }
-        self.0.splice(0..0, std::iter::repeat_n(0, by / 32));
-    }
-
-    fn shift_right(&mut self, by: usize) {
-        self.0.drain(..(by / 32).min(self.0.len()));
-        let bits = by % 32;
-        if bits > 0 {
-            let mut carry = 0;
-            for limb in self.0.iter_mut().rev() {
-                let wide = carry << 32 | u64::from(*limb);
-                *limb = (wide >> bits) as u32;
-                carry = wide & ((1 << bits) - 1);
-            }
-        }
-        self.trim();
-    }
-
-    fn shift_right_round(&mut self, by: usize) {
-        let half = by > 0 && self.bit(by - 1);
-        let below = by > 1 && self.has_bits_below(by - 1);
-        self.shift_right(by);
-        if half && (below || self.bit(0)) {
-            self.mul_add(1, 1);
-        }
-    }
-
-    fn is_less(&self, other: &Self) -> bool {
-        let by_size = self.0.len().cmp(&other.0.len());
-        by_size.then_with(|| self.0.iter().rev().cmp(other.0.iter().rev())).is_lt()
-    }
-
-    fn add(&mut self, other: &Self) {
-        let len = self.0.len().max(other.0.len());
-        self.0.resize(len, 0);
-        let mut carry = 0;
-        for (at, limb) in self.0.iter_mut().enumerate() {
-            carry += u64::from(*limb) + u64::from(other.limb(at));
-            *limb = carry as u32;
-            carry >>= 32;
-        }
-        if carry > 0 {
-            self.0.push(carry as u32);
-        }
-    }
-
-    /// Subtracts `other`, which must not be larger.
-    fn subtract(&mut self, other: &Self) {
-        let mut borrow = 0;
-        for (at, limb) in self.0.iter_mut().enumerate() {
-            let wide = i64::from(*limb) - i64::from(other.limb(at)) - borrow;
-            borrow = i64::from(wide < 0);
-            *limb = wide as u32;
-        }
-        self.trim();
-    }
-
-    /// Returns the quotient and whether the remainder is zero.
-    fn divide(&self, divisor: &Self) -> (Self, bool) {
-        let mut quotient = Self(vec![0; self.0.len()]);
-        // Skip the leading bits, whose value is below the divisor.
-        let start = self.bits().saturating_sub(divisor.bits().saturating_sub(1));
-        let mut rest = self.clone();
-        rest.shift_right(start);
-        for at in (0..start).rev() {
-            rest.shift_left(1);
-            if self.bit(at) {
-                if rest.is_zero() { rest = Self::from(1) } else { rest.0[0] |= 1 }
-            }
-            if !rest.is_less(divisor) {
-                rest.subtract(divisor);
-                quotient.0[at / 32] |= 1 << (at % 32);
-            }
-        }
-        quotient.trim();
-        (quotient, rest.is_zero())
-    }
-
-    fn to_decimal(&self) -> String {
-        let mut rest = self.clone();
-        let mut parts = Vec::new();
-        while !rest.is_zero() {
-            let mut left = 0;
-            for limb in rest.0.iter_mut().rev() {
-                let wide = left << 32 | u64::from(*limb);
-                *limb = (wide / 1_000_000_000) as u32;
-                left = wide % 1_000_000_000;
-            }
-            rest.trim();
-            parts.push(left);
-        }
-        let Some((first, others)) = parts.split_last() else { return "0".to_owned() };
-        let mut text = first.to_string();
-        for part in others.iter().rev() {
-            text.push_str(&format!("{part:09}"));
-        }
-        text
-    }
+/// Divides `big` by `2^bits`, ties to even. `is_more` is the sticky bit.
+fn shift_rounded(big: &BigUint, bits: u64, is_more: bool) -> BigUint {
+    let kept = big >> bits;
+    let has_half = bits > 0 && big.bit(bits - 1);
+    let has_more = is_more || big.trailing_zeros().is_some_and(|zeros| zeros + 1 < bits);
+    if has_half && (has_more || kept.bit(0)) { kept + 1u8 } else { kept }
 }
 
 #[cfg(test)]
