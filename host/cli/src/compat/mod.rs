@@ -79,8 +79,8 @@ pub mod progress {
 /// Text formats for records.
 pub mod records {
     pub use crate::records::{
-        RECORD_BYTES_MAX, ReadError, Record, RecordReader, RecordWriter, csv, deb822, json, jsonl, push_hex,
-        source, text, tsv,
+        RECORD_BYTES_MAX, ReadError, Record, RecordReader, RecordWriter, csv, deb822, json, jsonl, source,
+        text, tsv,
     };
 
     /// Format detection.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::commands::monitor::screen::WIDTH;
 use crate::output::units::{Unit, amount, clip};
-use crate::records::{push_hex, tsv};
+use crate::records::tsv;
 use crate::store::{CheckReport, RepairReport, WalRecord};
 
 pub(crate) mod meter;
@@ -161,17 +161,11 @@ fn scalar(name: &str, value: &Json) -> String {
 ///
 /// # Errors
 /// Returns the error of `out`.
-pub fn wal_record(
-    out: &mut dyn Write,
-    record: &WalRecord<'_>,
-    json: bool,
-    hex: &mut String,
-) -> io::Result<()> {
+pub fn wal_record(out: &mut dyn Write, record: &WalRecord<'_>, json: bool) -> io::Result<()> {
     let WalRecord { segment, offset, log_index, data } = record;
     let own = own_record(data, Position { segment: *segment, offset: *offset });
     if json {
-        hex.clear();
-        push_hex(hex, data);
+        let hex = base16ct::lower::encode_string(data);
         write!(
             out,
             "{{\"segment\":{segment},\"offset\":{offset},\"log_index\":{log_index},\"data_hex\":\"{hex}\""

@@ -19,7 +19,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess
 use serde_json::error::Category;
 use serde_json::value::RawValue;
 
-use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, push_hex, read_hex};
+use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits};
 use crate::store::Row;
 
 /// A string that borrows from the line where it has no escapes.
@@ -159,10 +159,10 @@ pub(super) fn read_object(
         to.shrink_to(1 << 20);
         match (text, hex) {
             (Some(text), None) => to.extend_from_slice(text.0.as_bytes()),
-            (None, Some(hex)) if read_hex(&hex.0, to) => {}
-            (None, Some(_)) => {
-                let what = format!("{name}_hex is not pairs of hexadecimal digits");
-                return Err(ReadError::new(line, what, next));
+            (None, Some(hex)) => {
+                let what = || format!("{name}_hex is not pairs of hexadecimal digits");
+                *to = base16ct::mixed::decode_vec(hex.0.as_bytes())
+                    .map_err(|_| ReadError::new(line, what(), next))?;
             }
             (None, None) => return Err(ReadError::new(line, format!("there is no {name}"), next)),
             (Some(_), Some(_)) => {
@@ -311,9 +311,7 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
 
 /// Prints pairs.
 #[derive(Debug, Default)]
-pub struct Writer {
-    hex: String,
-}
+pub struct Writer;
 
 impl Writer {
     /// Prints a key without a value as one line.
@@ -334,9 +332,7 @@ impl Writer {
                 write!(out, "\"{name}_hex\":\"")?;
                 // Encode in chunks, so that the hex text of a huge value is never held in memory.
                 for piece in bytes.chunks(16 << 10) {
-                    self.hex.clear();
-                    push_hex(&mut self.hex, piece);
-                    out.write_all(self.hex.as_bytes())?;
+                    out.write_all(base16ct::lower::encode_string(piece).as_bytes())?;
                 }
                 out.write_all(b"\"")
             }

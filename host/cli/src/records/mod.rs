@@ -186,35 +186,5 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// Appends `bytes` as lower-case hexadecimal.
-pub fn push_hex(to: &mut String, bytes: &[u8]) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for byte in bytes {
-        to.push(DIGITS[usize::from(byte >> 4)] as char);
-        to.push(DIGITS[usize::from(byte & 15)] as char);
-    }
-}
-
-/// The value of one hexadecimal digit.
-fn hex_digit(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
-    }
-}
-
-/// Replaces `to` with the bytes decoded from hexadecimal `text`. Returns false if `text` is invalid.
-pub(super) fn read_hex(text: &str, to: &mut Vec<u8>) -> bool {
-    to.clear();
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    for [high, low] in pairs {
-        let (Some(high), Some(low)) = (hex_digit(*high), hex_digit(*low)) else { return false };
-        to.push(high << 4 | low);
-    }
-    rest.is_empty()
-}
-
 #[cfg(test)]
 mod tests;

@@ -19,7 +19,7 @@ use clap::ValueEnum;
 use nokv_core::formats::shown::Escaped;
 
 use super::text::Head;
-use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits, hex_digit};
+use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits};
 use crate::store::Row;
 
 /// How the reader interprets backslashes.
@@ -243,8 +243,8 @@ pub fn unescape(mut text: &[u8], to: &mut Vec<u8>) -> Result<(), String> {
             [b'n', rest @ ..] => push(to, b'\n', rest),
             [b'r', rest @ ..] => push(to, b'\r', rest),
             [b'\\', rest @ ..] => push(to, b'\\', rest),
-            [b'x', high, low, rest @ ..] => match (hex_digit(*high), hex_digit(*low)) {
-                (Some(high), Some(low)) => push(to, high << 4 | low, rest),
+            [b'x', high, low, rest @ ..] => match base16ct::mixed::decode([*high, *low], &mut [0]) {
+                Ok(&[byte]) => push(to, byte, rest),
                 _ => return Err("\\x without two hexadecimal digits".to_owned()),
             },
             [b'x', ..] => return Err("\\x without two hexadecimal digits".to_owned()),

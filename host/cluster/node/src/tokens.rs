@@ -32,7 +32,11 @@ pub fn make(name: &str, rights: &[impl AsRef<str>]) -> Result<NewToken, String> 
     let rights: Vec<&str> = rights.iter().map(AsRef::as_ref).collect();
     grant(name, &rights)?;
     let secret = random_secret()?;
-    let line = format!("{name} sha256:{} {}", hex(&hash_token(&secret)), rights.join(" "));
+    let line = format!(
+        "{name} sha256:{} {}",
+        base16ct::lower::encode_string(&hash_token(&secret)),
+        rights.join(" ")
+    );
     Ok(NewToken { secret, line })
 }
 
@@ -40,7 +44,7 @@ pub(crate) fn random_secret() -> Result<String, String> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)
         .map_err(|error| format!("the system's random number generator failed: {error}"))?;
-    Ok(format!("nokv_{}", hex(&random)))
+    Ok(format!("nokv_{}", base16ct::lower::encode_string(&random)))
 }
 
 /// Parses the contents of a token file.
@@ -62,8 +66,7 @@ fn add(tokens: &mut Tokens, line: &str) -> Result<(), String> {
     let [name, hash, rights @ ..] = &words[..] else {
         return Err("expected a name, a hash and rights".to_owned());
     };
-    let bytes: Option<Vec<u8>> =
-        hash.strip_prefix("sha256:").and_then(|hex| hex.as_bytes().chunks(2).map(byte).collect());
+    let bytes = hash.strip_prefix("sha256:").and_then(|hex| base16ct::mixed::decode_vec(hex).ok());
     let hash = bytes
         .and_then(|bytes| bytes.try_into().ok())
         .ok_or("a hash must be sha256: followed by 64 hex digits")?;
@@ -121,17 +124,8 @@ fn key(text: &str) -> Result<Vec<u8>, &'static str> {
     for part in parts {
         let (digits, rest) =
             part.strip_prefix(b"x").and_then(|part| part.split_at_checked(2)).ok_or(ESCAPE)?;
-        key.push(byte(digits).ok_or(ESCAPE)?);
+        key.extend(base16ct::mixed::decode_vec(digits).map_err(|_| ESCAPE)?);
         key.extend(rest);
     }
     Ok(key)
-}
-
-fn byte(digits: &[u8]) -> Option<u8> {
-    let [high, low] = *digits else { return None };
-    u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -33,11 +33,6 @@ pub fn hash(password: &[u8]) -> Hash {
     Sha256::digest(password).into()
 }
 
-/// Encodes bytes as lowercase hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 impl User {
     /// A new user: off, and allowed nothing.
     pub fn nothing(name: &str) -> Self {
@@ -140,7 +135,11 @@ impl User {
     pub fn words(&self) -> Vec<Vec<u8>> {
         let mut words = vec![self.name.clone().into_bytes()];
         words.extend(self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()));
-        words.extend(self.passwords.iter().map(|hash| format!("#{}", hex(hash)).into_bytes()));
+        words.extend(
+            self.passwords
+                .iter()
+                .map(|hash| format!("#{}", base16ct::lower::encode_string(hash)).into_bytes()),
+        );
         words.extend(self.root.words());
         let inner = |selector: &Selector| selector.words().join(&b' ');
         words.extend(self.selectors.iter().map(|selector| [b"(", &inner(selector)[..], b")"].concat()));
@@ -199,19 +198,8 @@ fn unhex(digits: &[u8]) -> Result<Hash, String> {
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             .to_owned()
     };
-    let digit = |b: &u8| match b {
-        b'0'..=b'9' => Some(b - b'0'),
-        b'a'..=b'f' => Some(b - b'a' + 10),
-        _ => None,
-    };
-    let mut hash = [0; 32];
-    if digits.len() != 64 {
-        return Err(wrong());
-    }
-    for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = digit(&pair[0]).ok_or_else(wrong)? << 4 | digit(&pair[1]).ok_or_else(wrong)?;
-    }
-    Ok(hash)
+    let bytes = base16ct::lower::decode_vec(digits).map_err(|_| wrong())?;
+    bytes.try_into().map_err(|_| wrong())
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::categories::{Categories, NAMES};
-use crate::acl::user::hex;
 use crate::acl::{DEFAULT, Denied, Selector};
 use crate::server::remote::Change;
 
@@ -221,7 +220,7 @@ fn generate(call: &mut Call<'_>) -> Answer<Reply> {
     let mut random = vec![0; digits.div_ceil(2)];
     getrandom::fill(&mut random)
         .map_err(|error| Fail::text(format!("ERR the system has no randomness: {error}")))?;
-    let mut password = hex(&random);
+    let mut password = base16ct::lower::encode_string(&random);
     password.truncate(digits);
     Ok(Reply::bulk(password))
 }
@@ -230,7 +229,8 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(user) = call.state.acl.get(&text(call.args[2])) else { return Ok(Reply::Nil) };
     let [commands, keys, channels] = rights(&user.root);
     let selectors = user.selectors.iter().map(|selector| Reply::Map(rights(selector).into()));
-    let passwords = user.passwords.iter().map(|hash| Reply::bulk(hex(hash))).collect();
+    let passwords =
+        user.passwords.iter().map(|hash| Reply::bulk(base16ct::lower::encode_string(hash))).collect();
     let mut fields = vec![
         (Reply::Text("flags"), Reply::Set(user.flags().into_iter().map(Reply::Text).collect())),
         (Reply::Text("passwords"), Reply::Array(passwords)),

@@ -14,7 +14,6 @@ use std::net::{IpAddr, SocketAddr};
 use crc::{CRC_16_XMODEM, Crc};
 use sha2::{Digest, Sha256};
 
-use crate::acl::user::hex;
 use crate::commands::Call;
 use crate::commands::args::parse_integer;
 use crate::config::Config;
@@ -62,7 +61,7 @@ fn announced_port(config: &Config, is_tls: bool) -> Option<u16> {
 
 /// Derives a Redis Cluster node id (40 hexadecimal digits) from a server's name and a shard's slot.
 fn id_of(name: &str, slot: u16) -> String {
-    hex(&Sha256::digest(format!("{name} {slot}"))[..20])
+    base16ct::lower::encode_string(&Sha256::digest(format!("{name} {slot}"))[..20])
 }
 
 /// Where a client reaches a server.

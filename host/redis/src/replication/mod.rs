@@ -68,7 +68,6 @@ use tokio::sync::Notify;
 
 use self::backlog::Backlog;
 use self::replicas::{Replica, Waiting};
-use crate::acl::user::hex;
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
@@ -154,7 +153,7 @@ pub fn new_id() -> String {
     let mut random = [0u8; 20];
     // The id is not a secret.
     let _ = getrandom::fill(&mut random);
-    hex(&random)
+    base16ct::lower::encode_string(&random)
 }
 
 impl Replication {

@@ -211,7 +211,7 @@ impl State {
             slow: SlowLog::default(),
             latency: Latency::default(),
             started: Instant::now(),
-            run_id: crate::acl::user::hex(&random),
+            run_id: base16ct::lower::encode_string(&random),
             monitors: 0,
             scripts: Scripts::default(),
             busy: None,

@@ -108,7 +108,7 @@ fn parameters(name: &str, hosts: &[String], expires: u64) -> Result<CertificateP
 fn create_ca(directory: &Directory, name: &str, key: &KeyPair, lifetime: Duration) -> Result<Certificate> {
     // The name derives from the key, so two CAs in one file have different names.
     let id = CertificateParams::default().key_identifier(key);
-    let id: String = id.iter().take(6).map(|byte| format!("{byte:02x}")).collect();
+    let id = base16ct::lower::encode_string(&id[..6]);
     let title = if name == CA { "NoKV CA" } else { "NoKV Redis CA" };
     let mut parameters = parameters(&format!("{title} {id}"), &[], from_now(lifetime.max(CA_LIFETIME_MIN)))?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -64,7 +64,7 @@ pub fn tsv(bytes: &[u8]) {
 
 /// Lines of JSON to import: pairs, and objects with a key field.
 pub fn jsonl(bytes: &[u8]) {
-    let writer = records::jsonl::Writer::default;
+    let writer = || records::jsonl::Writer;
     let (records, _) = all(records::jsonl::Reader::new(bytes, None));
     let (again, whole) = all(records::jsonl::Reader::new(&print(writer(), &records)[..], None));
     assert!(whole);

@@ -61,7 +61,7 @@ impl<B: Backend> Session<'_, B> {
             return Err(Failure::new("there is no such key", place, next).with_exit(Exit::Negative));
         };
         let printed = if self.json {
-            jsonl::Writer::default().write(self.out, Row::new(&key, &value))
+            jsonl::Writer.write(self.out, Row::new(&key, &value))
         } else {
             self.out.write_all(&value).and_then(|()| self.out.write_all(b"\n"))
         };
@@ -143,7 +143,7 @@ impl<B: Backend> Session<'_, B> {
         let writer: &mut dyn RecordWriter = match (args.count, args.keys_only, self.json) {
             (true, ..) => &mut Discard,
             (_, true, json) => &mut KeyWriter(json.then(jsonl::Writer::default)),
-            (.., true) => &mut jsonl::Writer::default(),
+            (.., true) => &mut jsonl::Writer,
             (.., false) => &mut tsv::Writer,
         };
 
@@ -156,7 +156,7 @@ impl<B: Backend> Session<'_, B> {
 
     pub(crate) fn export(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
         let (writer, header, carries): (&mut dyn RecordWriter, _, _) = match args.format {
-            args::OutputFormat::Jsonl => (&mut jsonl::Writer::default(), "", Carries::Expiry),
+            args::OutputFormat::Jsonl => (&mut jsonl::Writer, "", Carries::Expiry),
             args::OutputFormat::Tsv => (&mut tsv::Export::default(), "", Carries::Nothing),
             args::OutputFormat::Csv => {
                 (&mut spreadsheet::Writer::default(), spreadsheet::HEADER, Carries::Text)

@@ -18,7 +18,6 @@ use serde_json::{Value as Json, json};
 
 use super::args::{Wal, WalAppend, WalBackup, WalDir, WalTail};
 use crate::output;
-use crate::records::read_hex;
 use crate::session::Session;
 use crate::store::db::{failure, is_database, text_of};
 use crate::store::{Backend, Exit, Failure, Result, WalEnd, WalRecord};
@@ -61,9 +60,8 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn wal_dump(&mut self, log: &WalDir) -> Result<()> {
-        let mut hex = String::new();
         let end = self.backend.wal_dump(&log.dir, &log.ext, &mut |record| {
-            output::wal_record(self.out, record, self.json, &mut hex).map_err(|e| Failure::output(&e))
+            output::wal_record(self.out, record, self.json).map_err(|e| Failure::output(&e))
         })?;
 
         let dir = log.dir.display();
@@ -164,7 +162,6 @@ impl<B: Backend> Session<'_, B> {
         let fail = |e: Error| log_failure(dir, &e);
         let after = args.after.map(|(segment, offset)| Position { segment, offset });
         let mut tail = FileTail::new(listed(&args.log)?, dir, &args.log.ext, after).map_err(fail)?;
-        let mut hex = String::new();
 
         loop {
             while let Some(record) = tail.poll().map_err(fail)? {
@@ -174,8 +171,7 @@ impl<B: Backend> Session<'_, B> {
                     log_index: record.log_index,
                     data: record.payload,
                 };
-                output::wal_record(self.out, &record, self.json, &mut hex)
-                    .map_err(|e| Failure::output(&e))?;
+                output::wal_record(self.out, &record, self.json).map_err(|e| Failure::output(&e))?;
             }
 
             if !args.follow {
@@ -288,8 +284,7 @@ fn given_records(args: &WalAppend) -> Result<Option<Vec<Vec<u8>>>> {
         return Ok(None);
     }
     let bytes = |text: &String| {
-        let mut bytes = Vec::new();
-        if read_hex(text, &mut bytes) {
+        if let Ok(bytes) = base16ct::mixed::decode_vec(text) {
             return Ok(bytes);
         }
         Err(Failure::new(

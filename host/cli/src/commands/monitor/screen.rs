@@ -291,8 +291,7 @@ fn header(name: &str) -> &str {
 
 /// Decodes a hex-encoded hot key.
 fn bytes_of_hex(hex: &Json) -> Option<Vec<u8>> {
-    let pairs = hex.as_str()?.as_bytes().chunks(2);
-    pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
+    base16ct::mixed::decode_vec(hex.as_str()?).ok()
 }
 
 fn text_of(value: &Json) -> Vec<u8> {

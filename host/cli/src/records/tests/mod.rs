@@ -43,7 +43,7 @@ proptest! {
         all in prop::collection::vec((side(), side()), 0..20),
         buffer in 1usize..64,
     ) {
-        let text = print(jsonl::Writer::default(), &all);
+        let text = print(jsonl::Writer, &all);
         prop_assert_eq!(text.iter().filter(|b| **b == b'\n').count(), all.len());
         let input = BufReader::with_capacity(buffer, &text[..]);
         prop_assert_eq!(&pairs(drain(jsonl::Reader::new(input, None)).unwrap()), &all);
@@ -176,7 +176,7 @@ fn json_errors_name_line_and_column() {
 #[test]
 fn json_pairs_print_as_scripts_expect() {
     let all = [(b"a\"".to_vec(), b"line\n".to_vec()), (vec![0xff, 0], vec![])];
-    let text = print(jsonl::Writer::default(), &all);
+    let text = print(jsonl::Writer, &all);
     let expected = "{\"key\":\"a\\\"\",\"value\":\"line\\n\"}\n{\"key_hex\":\"ff00\",\"value\":\"\"}\n";
     assert_eq!(String::from_utf8(text).unwrap(), expected);
 }

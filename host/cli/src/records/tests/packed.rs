@@ -25,8 +25,7 @@ fn read(packed: &[u8]) -> Result<Vec<u8>, String> {
 #[test]
 fn each_compression_format_is_detected_and_concatenated_streams_are_read() {
     for (name, hex) in PACKED {
-        let mut packed = Vec::new();
-        assert!(read_hex(hex, &mut packed), "{name}");
+        let packed = base16ct::mixed::decode_vec(hex).expect(name);
         assert_eq!(read(&packed).unwrap(), b"a\t1\nb\t2\n", "{name}");
         assert_eq!(read(&packed.repeat(2)).unwrap(), b"a\t1\nb\t2\n".repeat(2), "{name}");
     }
@@ -38,8 +37,7 @@ fn zeros_after_the_last_stream_are_padding() {
     gzip.write_all(b"a\t1\nb\t2\n").unwrap();
     let mut all = vec![("gzip", gzip.finish().unwrap())];
     for (name, hex) in PACKED {
-        let mut packed = Vec::new();
-        assert!(read_hex(hex, &mut packed), "{name}");
+        let packed = base16ct::mixed::decode_vec(hex).expect(name);
         all.push((name, packed));
     }
     for (name, packed) in all {
@@ -52,8 +50,7 @@ fn zeros_after_the_last_stream_are_padding() {
 #[test]
 fn a_truncated_or_corrupt_compressed_file_is_an_error() {
     for (name, hex) in PACKED {
-        let mut packed = Vec::new();
-        assert!(read_hex(hex, &mut packed), "{name}");
+        let mut packed = base16ct::mixed::decode_vec(hex).expect(name);
         for len in 7..packed.len() {
             let cut = read(&packed[..len]);
             assert!(cut.is_err(), "{name} of {len} bytes: {cut:?}");

@@ -8,10 +8,7 @@ pub type Name = [u8; 40];
 /// Returns the digest of a script.
 pub fn name_of(bytes: &[u8]) -> Name {
     let mut name = [0; 40];
-    let nibbles = Sha1::digest(bytes).into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    name.iter_mut()
-        .zip(nibbles)
-        .for_each(|(digit, nibble)| *digit = b"0123456789abcdef"[usize::from(nibble)]);
+    base16ct::lower::encode(&Sha1::digest(bytes), &mut name).expect("two digits for each of 20 bytes");
     name
 }
 

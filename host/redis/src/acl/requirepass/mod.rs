@@ -10,7 +10,7 @@
 //! A command can replace a password that a flag or another file still gives. The line that the server then
 //! stores removes that password, so the next start neither fails nor admits it again.
 
-use super::user::{Hash, hash, hex};
+use super::user::{Hash, hash};
 use super::{Acl, DEFAULT, User};
 
 /// A `user default` line that would leave `requirepass` without effect.
@@ -42,7 +42,7 @@ impl Acl {
     }
 
     fn is_removed(&self, password: &Hash) -> bool {
-        let digits = hex(password);
+        let digits = base16ct::lower::encode_string(password);
         self.default_rules.iter().any(|rule| match rule.split_first() {
             Some((b'<', removed)) => hash(removed) == *password,
             Some((b'!', removed)) => removed == digits.as_bytes(),
@@ -61,7 +61,7 @@ impl User {
         if !self.passwords.contains(&digest) && !gets_password {
             // As in Redis, only a password that the user has can be removed. The pair comes before `nopass`,
             // which `#` would undo.
-            let digits = hex(&digest);
+            let digits = base16ct::lower::encode_string(&digest);
             words.splice(1..1, [format!("#{digits}").into_bytes(), format!("!{digits}").into_bytes()]);
         }
         words

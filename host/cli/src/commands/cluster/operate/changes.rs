@@ -15,7 +15,7 @@ use super::Admin;
 use crate::commands::cluster::client::partial::is_swapped;
 use crate::commands::cluster::subcommands::data::ChangesArgs;
 use crate::output;
-use crate::records::{push_hex, tsv};
+use crate::records::tsv;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
 
@@ -29,9 +29,7 @@ fn insert(line: &mut Json, name: &str, bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         line[name] = text.into();
     } else {
-        let mut hex = String::new();
-        push_hex(&mut hex, bytes);
-        line[format!("{name}_hex")] = hex.into();
+        line[format!("{name}_hex")] = base16ct::lower::encode_string(bytes).into();
     }
 }
 

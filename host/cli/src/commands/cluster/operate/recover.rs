@@ -13,7 +13,6 @@ use super::data::counted;
 use crate::args::moment::date;
 use crate::commands::maintain::args::KeyArgs;
 use crate::output::plural;
-use crate::records::push_hex;
 use crate::session::Session;
 use crate::store::db::{is_internal_value, key_text, open_survivors, range_text};
 use crate::store::location::is_url;
@@ -189,11 +188,7 @@ fn lock_json(UndecidedLock { key, value, primary, start, is_committed, .. }: &Un
     lock["committed"] = (*is_committed).into();
     match value.as_deref().map(|value| std::str::from_utf8(value).map_err(|_| value)).transpose() {
         Ok(text) => lock["value"] = text.into(),
-        Err(bytes) => {
-            let mut hex = String::new();
-            push_hex(&mut hex, bytes);
-            lock["value_hex"] = hex.into();
-        }
+        Err(bytes) => lock["value_hex"] = base16ct::lower::encode_string(bytes).into(),
     }
     lock
 }

@@ -94,9 +94,7 @@ pub fn key(text: &str) -> Option<Vec<u8>> {
     let Some(digits) = text.strip_prefix("hex:") else {
         return Some(if text == "-" { Vec::new() } else { text.as_bytes().to_vec() });
     };
-    let is_whole = digits.len().is_multiple_of(2) && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    is_whole.then(|| (0..digits.len()).step_by(2).filter_map(byte).collect())
+    base16ct::mixed::decode_vec(digits).ok()
 }
 
 /// Returns the container value if the scope is `Docker` and the value is set, otherwise the host value.

@@ -1,6 +1,5 @@
 //! `nokv config`: prints parts of a topology file of the Go original for scripts.
 
-use std::fmt::Write;
 use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -108,11 +107,7 @@ fn shown(text: &str) -> String {
     if is_plain {
         return word(String::from_utf8_lossy(&key).into_owned());
     }
-    key.iter().fold("hex:".to_owned(), |mut digits, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(digits, "{byte:02x}");
-        digits
-    })
+    format!("hex:{}", base16ct::lower::encode_string(&key))
 }
 
 fn store_line(topology: &Topology, store: &Store) -> String {

@@ -90,10 +90,7 @@ impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tag = self.cluster().map(|id| [TAG, &id.to_be_bytes()].concat()).unwrap_or_default();
         write!(f, "{}{}", self.after, if self.key.is_empty() && tag.is_empty() { "" } else { "." })?;
-        for byte in self.key.iter().chain(&tag) {
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        write!(f, "{:x}{:x}", base16ct::HexDisplay(&self.key), base16ct::HexDisplay(&tag))
     }
 }
 
@@ -108,10 +105,7 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self> {
         let (after, hex) = text.split_once('.').unwrap_or((text, ""));
-        let digit = |pair: &[u8], at: usize| char::from(*pair.get(at)?).to_digit(16);
-        let byte = |pair: &[u8]| Some((digit(pair, 0)? << 4 | digit(pair, 1)?) as u8);
-        let (Ok(after), Some(bytes)) =
-            (after.parse(), hex.as_bytes().chunks(2).map(byte).collect::<Option<Bytes>>())
+        let (Ok(after), Ok(bytes)) = (after.parse(), base16ct::mixed::decode_vec(hex).map(Bytes::from))
         else {
             return Err(ClusterError::Invalid(format!("{text:?} is neither a timestamp nor a position")));
         };
