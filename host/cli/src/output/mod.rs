@@ -8,12 +8,14 @@ pub use nokv_net::internal::units::plural;
 use serde_json::{Map, Value as Json};
 
 use crate::commands::monitor::screen::WIDTH;
+use crate::output::table::Column;
 use crate::output::units::{Unit, amount, clip};
 use crate::records::tsv;
 use crate::store::{CheckReport, RepairReport, WalRecord};
 
 pub(crate) mod meter;
 pub(crate) mod progress;
+pub(crate) mod table;
 pub(crate) mod units;
 
 /// Payload bytes of a log record shown in text output.
@@ -68,10 +70,10 @@ fn object(out: &mut dyn Write, fields: &Map<String, Json>, indent: usize) -> io:
 /// continue in another table below, which repeats the key column (`file`, or else the first). Sizes are
 /// rounded; the JSON output has the exact values.
 fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
-    let mut columns: Vec<&str> = Vec::new();
+    let mut names: Vec<&str> = Vec::new();
     for name in items.iter().filter_map(Json::as_object).flat_map(Map::keys) {
-        if !columns.contains(&name.as_str()) {
-            columns.push(name);
+        if !names.contains(&name.as_str()) {
+            names.push(name);
         }
     }
 
@@ -83,42 +85,21 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
         Some(value) => short(&scalar(name, value), width),
     };
 
+    let column = |name: &str, width_max: usize| Column {
+        header: name.to_owned(),
+        cells: items.iter().map(|item| cell(item, name, width_max)).collect(),
+        is_number: false,
+    };
+
+    // Each other column must fit beside the key.
     let room = WIDTH - indent;
-    let width = |name: &str, most: usize| {
-        items.iter().map(|item| cell(item, name, most).len()).max().unwrap_or(0).max(name.len())
-    };
-    let Some(key) = columns.iter().find(|name| **name == "file").or(columns.first()).copied() else {
-        return Ok(());
-    };
-    let key_width = width(key, room);
-    let most = room.saturating_sub(key_width + 2).max(key.len());
+    let key = names.iter().position(|name| *name == "file").unwrap_or(0);
+    let Some(key_name) = names.get(key) else { return Ok(()) };
+    let beside_key = room.saturating_sub(column(key_name, room).width()).max(key_name.len());
+    let width_max = |name| if name == key_name { room } else { beside_key };
+    let columns: Vec<Column> = names.iter().map(|name| column(name, width_max(name))).collect();
 
-    let mut part: Vec<(&str, usize)> = Vec::new();
-    let mut parts: Vec<Vec<(&str, usize)>> = Vec::new();
-    let mut used = 0;
-    for name in columns {
-        let width = if name == key { key_width } else { width(name, most) };
-        if !part.is_empty() && used + width > room {
-            parts.push(std::mem::replace(&mut part, vec![(key, key_width)]));
-            used = key_width + 2;
-        }
-        if part.iter().all(|(taken, _)| *taken != name) {
-            part.push((name, width));
-            used += width + 2;
-        }
-    }
-    parts.push(part);
-
-    for part in parts {
-        let mut line = |cell: &dyn Fn(&str, usize) -> String| {
-            let cells: String =
-                part.iter().map(|&(name, width)| format!("{:width$}  ", cell(name, width))).collect();
-            writeln!(out, "{:indent$}{}", "", cells.trim_end())
-        };
-        line(&|name, _| name.to_owned())?;
-        items.iter().try_for_each(|item| line(&|name, width| cell(item, name, width)))?;
-    }
-    Ok(())
+    table::lines_within(&columns, key, room).iter().try_for_each(|line| writeln!(out, "{:indent$}{line}", ""))
 }
 
 /// Truncates `text` to one line of at most `width` columns. Keys are already escaped, so printable ASCII is

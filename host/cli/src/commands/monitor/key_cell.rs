@@ -48,7 +48,7 @@ fn is_visible_mark(character: char) -> bool {
     character.width() == Some(0) && is_printable && !is_invisible
 }
 
-pub(super) fn width_of(text: &str) -> usize {
+fn width_of(text: &str) -> usize {
     text.chars().filter_map(UnicodeWidthChar::width).sum()
 }
 

@@ -9,7 +9,8 @@
 
 use serde_json::{Map, Value as Json};
 
-use super::key_cell::{key_cell, padded, width_of};
+use super::key_cell::key_cell;
+use crate::output::table::{self, Column};
 use crate::output::units::{Unit, WIDTH_MAX, clip, has_time_unit, plain, show};
 
 /// The terminal width that all output fits.
@@ -178,46 +179,13 @@ impl Screen {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
         }
-        let mut columns = columns(&rows, self.now).into_iter();
-        let Some(first) = columns.next() else { return };
+        let columns = columns(&rows, self.now);
+        if columns.is_empty() {
+            return;
+        }
         self.title(path);
-        let mut part = vec![&first];
-        let columns: Vec<Column> = columns.collect();
-        for column in &columns {
-            let width: usize = part.iter().map(|c| c.width + 2).sum();
-            if part.len() > 1 && width + column.width + 2 > WIDTH {
-                self.part(&part);
-                part.truncate(1);
-            }
-            part.push(column);
-        }
-        self.part(&part);
+        self.lines.extend(table::lines_within(&columns, 0, WIDTH - 2).iter().map(|line| format!("  {line}")));
     }
-
-    fn part(&mut self, columns: &[&Column]) {
-        let rows = columns.first().map_or(0, |c| c.cells.len());
-        let line = |cell: &dyn Fn(&Column) -> String| {
-            let mut line = String::new();
-            for column in columns {
-                let text = cell(column);
-                let width = column.width;
-                line.push_str("  ");
-                line.push_str(&if column.is_text { padded(&text, width) } else { format!("{text:>width$}") });
-            }
-            line.trim_end().to_owned()
-        };
-        self.lines.push(line(&|c| c.header.clone()));
-        for row in 0..rows {
-            self.lines.push(line(&|c| c.cells.get(row).cloned().unwrap_or_default()));
-        }
-    }
-}
-
-struct Column {
-    header: String,
-    cells: Vec<String>,
-    is_text: bool,
-    width: usize,
 }
 
 /// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are
@@ -267,8 +235,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
         };
         let cells: Vec<String> = rows.iter().zip(values()).map(cell).collect();
         let header = clip(header(name).as_bytes(), 20);
-        let width = cells.iter().map(|cell| width_of(cell)).max().unwrap_or(0).max(header.len());
-        columns.push(Column { header, cells, is_text, width });
+        columns.push(Column { header, cells, is_number: !is_text });
     }
     columns
 }

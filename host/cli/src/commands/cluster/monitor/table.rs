@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use nokv_client::space;
 
+use crate::output::table::{Column, lines};
 use crate::records::tsv;
 
 /// Maximum width of a key in a table, in characters.
@@ -35,23 +36,14 @@ pub(crate) fn cell(boundary: &str) -> String {
 
 /// Prints an aligned table with a header row. Numbers and sizes are right-aligned.
 pub(crate) fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
-    let cells = |at: usize| rows.iter().filter_map(move |row| row.get(at));
-    let columns: Vec<(usize, bool)> = (0..head.len())
-        .map(|at| {
-            let width = cells(at).map(|cell| cell.chars().count()).max().unwrap_or(0);
-            let is_number = cells(at).all(|cell| cell.starts_with(|c: char| c.is_ascii_digit()));
-            (width.max(head[at].len()), is_number && !matches!(head[at], "address" | "stores" | "note"))
-        })
-        .collect();
-    let head = head.iter().map(|name| (*name).to_owned()).collect();
-    for row in std::iter::once(&head).chain(rows) {
-        let mut line = String::new();
-        for (cell, (width, is_number)) in row.iter().zip(&columns) {
-            line += &if *is_number { format!("{cell:>width$}  ") } else { format!("{cell:<width$}  ") };
-        }
-        writeln!(out, "{}", line.trim_end())?;
-    }
-    Ok(())
+    let column = |(at, name): (usize, &&str)| {
+        let cells: Vec<String> = rows.iter().map(|row| row.get(at).cloned().unwrap_or_default()).collect();
+        let is_number = !matches!(*name, "address" | "stores" | "note")
+            && cells.iter().all(|cell| cell.starts_with(|c: char| c.is_ascii_digit()));
+        Column { header: (*name).to_owned(), cells, is_number }
+    };
+    let columns: Vec<Column> = head.iter().enumerate().map(column).collect();
+    lines(&Vec::from_iter(&columns)).iter().try_for_each(|line| writeln!(out, "{line}"))
 }
 
 #[cfg(test)]
