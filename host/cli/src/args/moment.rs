@@ -9,12 +9,17 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use jiff::fmt::strtime;
+use jiff::tz::Offset;
 pub(crate) use nokv_server::backup::{millis_of, now_unix_ms, period, retention_note};
 
 use crate::store::Failure;
 
 const FORMS: &str = "write a date such as 2026-03-01T14:05:00Z or \"2026-03-01 15:05 +01:00\", a time such as \
                      \"5m ago\", or a timestamp that nokv printed";
+/// The forms of a date and of its zone, for `strptime`.
+const DATES: [&str; 3] = ["%F", "%F %H:%M", "%F %H:%M:%S%.f"];
+const ZONES: [&str; 3] = ["", " %z", " %:::z"];
 /// The last second of the year 9999.
 const UNIX_SECONDS_MAX: u64 = 253_402_300_799;
 
@@ -68,36 +73,13 @@ fn millis(fraction: &str) -> Option<u64> {
 
 fn unix_ms_of(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
-    let (day, rest) = text.split_at_checked("YYYY-MM-DD".len())?;
-    let rest = rest.strip_prefix('T').unwrap_or(rest).trim_start();
-    let clock_end = rest.find(|c: char| !c.is_ascii_digit() && !":.,".contains(c)).unwrap_or(rest.len());
-    let (clock, zone) = rest.split_at(clock_end);
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
-    let clock = match clock.matches(':').count() {
-        2 => format!("{clock:0>8}"),
-        1 if fraction.is_empty() => format!("{clock:0>5}:00"),
-        _ if clock_end == 0 => "00:00:00".to_owned(),
-        _ => return None,
-    };
-    let time = humantime::parse_rfc3339(&format!("{day}T{clock}Z")).ok()?;
-    let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs().checked_add_signed(-east(zone.trim())?)?;
-    Some(seconds * 1000 + millis(fraction)?)
-}
+    let text = ["Z", "UTC", "GMT"].iter().find_map(|utc| text.strip_suffix(utc)).unwrap_or(&text);
+    let text = text.replacen('T', " ", 1).replace(',', ".");
 
-/// Returns how many seconds a zone is ahead of UTC.
-fn east(zone: &str) -> Option<i64> {
-    if ["", "Z", "UTC", "GMT"].contains(&zone) {
-        return Some(0);
-    }
-    let (sign, digits) =
-        (zone.strip_prefix('+').map(|rest| (1, rest))).or(zone.strip_prefix('-').map(|rest| (-1, rest)))?;
-    let (hours, minutes) = digits.split_at_checked(2)?;
-    let minutes = if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
-    let two_digits = |text: &str, end: i64| {
-        let is_sound = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-        text.parse::<i64>().ok().filter(|number| is_sound && *number < end)
-    };
-    Some(sign * (two_digits(hours, 24)? * 3600 + two_digits(minutes, 60)? * 60))
+    let mut formats = DATES.iter().flat_map(|date| ZONES.map(|zone| format!("{date}{zone}")));
+    let parsed = formats.find_map(|format| strtime::parse(format, text.trim_end()).ok())?;
+    let moment = parsed.offset().unwrap_or(Offset::UTC).to_timestamp(parsed.to_datetime().ok()?).ok()?;
+    moment.as_millisecond().try_into().ok()
 }
 
 /// Formats a wall time as an RFC 3339 date in UTC, rounded down to the second.
