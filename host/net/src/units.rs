@@ -49,17 +49,8 @@ fn scaled(mut n: f64, step: f64, units: &[&str]) -> String {
 
 /// Formats a size in the largest fitting binary unit, followed by the exact count: `1.5 KiB (1536)`.
 pub fn exact_bytes(n: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let mut shown = n as f64 / 1024.0;
-    let mut unit = 0;
-    if shown < 1.0 {
-        return format!("{n} B");
-    }
-    while shown >= 1024.0 && unit + 1 < UNITS.len() {
-        shown /= 1024.0;
-        unit += 1;
-    }
-    format!("{shown:.1} {} ({n})", UNITS[unit])
+    let size = bytesize::ByteSize(n);
+    if n < bytesize::KIB { size.to_string() } else { format!("{size} ({n})") }
 }
 
 /// A time in whole seconds, minutes, hours, days or years.
