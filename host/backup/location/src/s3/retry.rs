@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
 use super::LOG_TARGET;
 use super::cause::Cause;
 
@@ -61,15 +63,15 @@ impl Retry {
 
     /// Starts the schedule of one request.
     pub(super) fn backoff(&self) -> Backoff {
-        Backoff { failed_at: None, retries_left: self.attempts.saturating_sub(1), pause: PAUSE_MIN }
+        let pauses = ExponentialBuilder::new().with_min_delay(PAUSE_MIN).with_max_delay(PAUSE_MAX);
+        Backoff { failed_at: None, pauses: pauses.with_max_times(self.attempts.saturating_sub(1)).build() }
     }
 }
 
 /// The pauses between the attempts of one request.
 pub(super) struct Backoff {
     failed_at: Option<Instant>,
-    retries_left: usize,
-    pause: Duration,
+    pauses: ExponentialBackoff,
 }
 
 impl Backoff {
@@ -89,10 +91,7 @@ impl Backoff {
     }
 
     fn pause_at(&mut self, elapsed: Duration) -> Option<Duration> {
-        self.retries_left = self.retries_left.checked_sub(1)?;
-        let pause = self.pause.min(DEADLINE.checked_sub(elapsed)?);
-        self.pause = PAUSE_MAX.min(2 * self.pause);
-        Some(pause)
+        Some(self.pauses.next()?.min(DEADLINE.checked_sub(elapsed)?))
     }
 }
 

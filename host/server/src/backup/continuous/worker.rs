@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use nokv_archive::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
 use nokv_db::origin::Origin;
 use nokv_db::{Db, StdFs};
@@ -14,9 +15,12 @@ use super::{LOG_TARGET, SAMPLE_INTERVAL, Settings, kind_of, pause};
 use crate::Error;
 use crate::backup::BackupTarget;
 
-/// The pause after a failure, or between two looks at another server's address, doubles within these bounds.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The pause after a failure, or between two looks at another server's address, doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(500))
+    .with_max_delay(PAUSE_MAX)
+    .without_max_times();
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// How one attempt has ended.
@@ -39,11 +43,11 @@ pub(super) struct Worker {
     running: Receiver<()>,
     /// Fails the server's start with an error. The start waits until this is used or dropped.
     refuse: Option<Sender<Error>>,
-    pause: Duration,
+    pauses: ExponentialBackoff,
 }
 
 impl Worker {
-    pub const fn new(
+    pub fn new(
         settings: Settings,
         db: Db,
         claim: Claim<StdFs>,
@@ -52,7 +56,7 @@ impl Worker {
         refuse: Sender<Error>,
     ) -> Self {
         let origin = claim.origin();
-        Self { settings, db, claim, origin, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
+        Self { settings, db, claim, origin, status, running, refuse: Some(refuse), pauses: PAUSES.build() }
     }
 
     /// Repeats attempts until the server stops. Returns false if the backup may lack the last write.
@@ -158,9 +162,7 @@ impl Worker {
     }
 
     fn next_pause(&mut self) -> Duration {
-        let time = self.pause;
-        self.pause = PAUSE_MAX.min(2 * time);
-        time
+        self.pauses.next().unwrap_or(PAUSE_MAX)
     }
 
     /// Sleeps for `time`, or until the server's standing changes. Returns false if the server stops.
@@ -168,7 +170,7 @@ impl Worker {
         let end = Instant::now() + time;
         while pause(SAMPLE_INTERVAL, &self.running) {
             if self.status.standing() != *standing {
-                self.pause = PAUSE_MIN;
+                self.pauses = PAUSES.build();
                 return true;
             }
             if Instant::now() >= end {
@@ -194,7 +196,7 @@ impl Worker {
             };
 
             if writer.written_bytes() > before {
-                self.pause = PAUSE_MIN;
+                self.pauses = PAUSES.build();
             }
             self.status.update(place, &writer);
             let time = match stepped {
