@@ -24,6 +24,7 @@ pub mod pem;
 pub mod reloaded;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 mod shared_ca;
+mod system;
 mod units;
 
 #[cfg(feature = "grpc")]

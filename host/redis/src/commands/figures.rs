@@ -1,8 +1,10 @@
 //! `INFO` fields about the process, memory and files.
 
+use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
 use nokv_db::internal::PROCESS_MEMORY;
+use nokv_net::internal::system::{CpuTimes, Resident, kernel_release, machine_memory};
 
 use super::connection::REDIS_VERSION;
 use super::info::line;
@@ -81,11 +83,6 @@ fn human(bytes: u64) -> String {
     if unit == 0 { format!("{bytes}B") } else { format!("{size:.2}{}", units[unit]) }
 }
 
-/// Reads a file below `/proc`. On Windows that would be an ordinary directory, which any user can create.
-fn read_proc(file: &str) -> Option<String> {
-    if cfg!(unix) { std::fs::read_to_string(file).ok() } else { None }
-}
-
 /// Returns what `read` has found before, or calls it. A failure is not kept: descriptors may be free again.
 fn read_once<T>(kept: &OnceLock<T>, read: impl FnOnce() -> Option<T>) -> Option<&T> {
     kept.get().or_else(|| read().map(|value| kept.get_or_init(|| value)))
@@ -94,7 +91,7 @@ fn read_once<T>(kept: &OnceLock<T>, read: impl FnOnce() -> Option<T>) -> Option<
 /// The name and release of the operating system.
 fn system() -> &'static str {
     static SYSTEM: OnceLock<String> = OnceLock::new();
-    let read = || Some(format!("Linux {}", read_proc("/proc/sys/kernel/osrelease")?.trim()));
+    let read = || Some(format!("Linux {}", kernel_release()?));
     read_once(&SYSTEM, read).map_or(std::env::consts::OS, String::as_str)
 }
 
@@ -106,13 +103,7 @@ static PROGRAM: LazyLock<String> = LazyLock::new(|| {
 /// The total memory of the system. As in Redis, it is read once.
 fn system_memory_bytes() -> Option<u64> {
     static BYTES: OnceLock<u64> = OnceLock::new();
-    read_once(&BYTES, || bytes_in(&read_proc("/proc/meminfo")?, "MemTotal:")).copied()
-}
-
-/// Reads a `name value` line of a `/proc` file, converting KiB to bytes.
-fn bytes_in(text: &str, name: &str) -> Option<u64> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
+    read_once(&BYTES, || machine_memory(Path::new("/"))).copied()
 }
 
 fn percent(part: u64, whole: u64) -> f64 {
@@ -148,8 +139,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();
     let seen = &call.state.memory;
-    let status = read_proc("/proc/self/status").unwrap_or_default();
-    let rss = bytes_in(&status, "VmRSS:");
+    let resident = Resident::now();
 
     let mut figure = |name: &str, bytes: Option<u64>| {
         if let Some(bytes) = bytes {
@@ -158,8 +148,8 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         }
     };
     figure("used_memory", Some(used));
-    figure("used_memory_rss", rss);
-    figure("used_memory_rss_peak", bytes_in(&status, "VmHWM:"));
+    figure("used_memory_rss", resident.total);
+    figure("used_memory_rss_peak", resident.peak);
     figure("used_memory_peak", Some(seen.peak));
     figure("total_system_memory", system_memory_bytes());
     figure("used_memory_lua", Some(vm as u64));
@@ -174,7 +164,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let free = used.saturating_sub(seen.at_start);
     line(out, format_args!("used_memory_dataset_perc:{:.2}%", percent(dataset, free)));
     line(out, format_args!("maxmemory_policy:{}", shown("maxmemory-policy", call)));
-    fragmentation(&status, allocated, out);
+    fragmentation(resident, allocated, out);
 
     let libraries = &call.state.scripts.libraries;
     let (functions_vm, functions_texts) = libraries.usage();
@@ -215,13 +205,11 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     Ok(())
 }
 
-/// Compares the resident size in `status`, the text of `/proc/self/status`, with the memory in use.
-fn fragmentation(status: &str, allocated: u64, out: &mut String) {
-    let Some(rss) = bytes_in(status, "VmRSS:") else { return };
+/// Compares the resident size with the memory in use.
+fn fragmentation(resident: Resident, allocated: u64, out: &mut String) {
+    let Some(rss) = resident.total else { return };
     // The program's code and other mapped files are in use too, and dwarf what a small server allocates.
-    // Files on a tmpfs count as shared memory.
-    let mapped: u64 = ["RssFile:", "RssShmem:"].into_iter().filter_map(|name| bytes_in(status, name)).sum();
-    let in_use = allocated + mapped;
+    let in_use = allocated + resident.mapped;
     line(out, format_args!("mem_fragmentation_ratio:{:.2}", rss as f64 / in_use.max(1) as f64));
     line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - in_use as i64));
 }
@@ -285,22 +273,14 @@ pub(super) fn traffic(call: &Call<'_>, out: &mut String) {
 }
 
 pub(super) fn cpu(_: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    // utime, stime, cutime and cstime are fields 14 to 17, in hundredths of a second; the name before may
-    // hold blanks.
-    let seconds = |file: &str| -> Option<[f64; 4]> {
-        let text = read_proc(file)?;
-        let mut fields = text.rsplit(')').next()?.split_whitespace().skip(11);
-        let mut next = || Some(fields.next()?.parse::<f64>().ok()? / 100.0);
-        Some([next()?, next()?, next()?, next()?])
-    };
-    if let Some([user, system, children_user, children_system]) = seconds("/proc/self/stat") {
+    if let Some(CpuTimes { user, system, children_user, children_system }) = CpuTimes::of_process() {
         line(out, format_args!("used_cpu_sys:{system:.6}"));
         line(out, format_args!("used_cpu_user:{user:.6}"));
         line(out, format_args!("used_cpu_sys_children:{children_system:.6}"));
         line(out, format_args!("used_cpu_user_children:{children_user:.6}"));
     }
     // `INFO` runs on the connection thread, which counts as the main thread.
-    if let Some([user, system, ..]) = seconds("/proc/thread-self/stat") {
+    if let Some(CpuTimes { user, system, .. }) = CpuTimes::of_thread() {
         line(out, format_args!("used_cpu_sys_main_thread:{system:.6}"));
         line(out, format_args!("used_cpu_user_main_thread:{user:.6}"));
     }
@@ -314,10 +294,10 @@ mod tests {
     #[test]
     fn only_unused_heap_counts_as_fragmentation() {
         let shown = |heap_kib: u64, allocated_kib: u64| {
-            let rss_kib = heap_kib + 20_000;
-            let status = format!("VmRSS:\t{rss_kib} kB\nRssFile:\t19000 kB\nRssShmem:\t1000 kB\n");
+            let mapped = 20_000 * 1024;
+            let resident = Resident { total: Some(heap_kib * 1024 + mapped), mapped, ..Resident::default() };
             let mut out = String::new();
-            fragmentation(&status, allocated_kib * 1024, &mut out);
+            fragmentation(resident, allocated_kib * 1024, &mut out);
             out
         };
         // A nearly empty server.

@@ -24,9 +24,7 @@ pub(super) fn keep_within(budget_bytes: u64) {
 }
 
 fn heap_bytes() -> Option<u64> {
-    let status = cfg!(target_os = "linux").then(|| std::fs::read_to_string("/proc/self/status"))?.ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    kib.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
+    nokv_net::internal::system::Resident::now().anonymous
 }
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]

@@ -13,13 +13,13 @@ use std::path::Path;
 
 use nokv_db::Options;
 use nokv_db::internal::show_size as show;
+use nokv_net::internal::system;
 
 use crate::{Error, Result};
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 pub mod heap;
-mod limit;
 #[cfg(feature = "cluster")]
 pub mod node;
 #[cfg(all(test, feature = "cluster", feature = "redis"))]
@@ -63,8 +63,8 @@ impl Budget {
     /// Returns three quarters of the cgroup's limit or of the machine's memory, whichever is lower. The rest
     /// is left for the page cache, and for what no limit covers: iterators and replicas.
     fn of_system(root: &Path) -> Self {
-        let machine = limit::of_machine(root).unwrap_or(u64::MAX);
-        match limit::of_cgroup(root).filter(|limit| *limit < machine) {
+        let machine = system::machine_memory(root).unwrap_or(u64::MAX);
+        match system::memory_limit(root).filter(|limit| *limit < machine) {
             Some(limit) => Self::Cgroup(limit / 4 * 3),
             None => Self::Machine(machine / 4 * 3),
         }

@@ -3,16 +3,7 @@
 
 use std::fs;
 
-/// Returns the start and the length of that memory: `arg_start` and `arg_end` in `proc_pid_stat(5)`.
-fn area() -> Option<(usize, usize)> {
-    let stat = fs::read("/proc/self/stat").ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // The second field is the program's name in parentheses, which may contain anything.
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(48 - 3).map(str::parse::<usize>);
-    let start = fields.next()?.ok()?;
-    let end = fields.next()?.ok()?;
-    (start != 0).then_some((start, end.checked_sub(start)?))
-}
+use nokv_net::internal::system::command_line_area;
 
 /// Lets `change` edit the arguments, each of which ends with a zero byte. Does nothing without `/proc`, under
 /// an emulator that shows another command line, or if the process has other threads.
@@ -23,7 +14,7 @@ pub(super) fn overwrite(change: fn(&mut [u8])) {
     if changed == given || !fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
         return;
     }
-    let Some((start, len)) = area().filter(|(_, len)| *len == changed.len()) else { return };
+    let Some((start, len)) = command_line_area().filter(|(_, len)| *len == changed.len()) else { return };
     // SAFETY: the kernel has placed these `len` bytes on the initial stack, which is writable and lasts as
     // long as the process. The standard library keeps only raw pointers to them, and there is no other thread
     // that could read them.

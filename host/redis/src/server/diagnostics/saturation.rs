@@ -2,29 +2,27 @@
 
 use std::time::Instant;
 
+use nokv_net::internal::system::{CpuTimes, idle_seconds};
+
 /// The ticks between two samples.
 const TICKS: u32 = 30;
-/// The unit of the times in `/proc`.
-const TICKS_PER_SECOND: f64 = 100.0;
 
-/// CPU times so far.
+/// CPU times so far, in seconds.
 #[derive(Clone, Copy)]
 struct Sample {
-    thread: u64,
+    thread: f64,
     /// The idle time of all cores.
-    idle: u64,
+    idle: f64,
 }
 
 impl Sample {
-    fn parse(thread: &str, machine: &str) -> Option<Self> {
-        // The thread's name may contain anything.
-        let times = thread.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-        let thread = times.map(|time| time.parse::<u64>().ok()).sum::<Option<u64>>()?;
-        Some(Self { thread, idle: machine.split_whitespace().nth(4)?.parse().ok()? })
+    fn now() -> Option<Self> {
+        let thread = CpuTimes::of_thread()?;
+        Some(Self { thread: thread.user + thread.system, idle: idle_seconds()? })
     }
 
     fn is_saturated(self, before: Self, seconds: f64) -> bool {
-        let cores = |now: u64, before| now.saturating_sub(before) as f64 / TICKS_PER_SECOND / seconds;
+        let cores = |now: f64, before: f64| (now - before) / seconds;
         cores(self.thread, before.thread) >= 0.9 && cores(self.idle, before.idle) >= 0.5
     }
 }
@@ -42,10 +40,7 @@ impl Saturation {
         if self.ticks != 1 {
             return false;
         }
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-        let Some(now) = Sample::parse(&read("/proc/thread-self/stat"), &read("/proc/stat")) else {
-            return false;
-        };
+        let Some(now) = Sample::now() else { return false };
         let last = self.last.replace((now, Instant::now()));
         if !last.is_some_and(|(before, at)| now.is_saturated(before, at.elapsed().as_secs_f64())) {
             return false;
@@ -68,12 +63,8 @@ mod tests {
 
     #[test]
     fn only_a_busy_thread_beside_an_idle_core_counts_as_saturated() {
-        let sample = |user: u64, system: u64, idle: u64| {
-            let thread = format!("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 {user} {system} 0 0 20 0");
-            Sample::parse(&thread, &format!("cpu  500 0 300 {idle} 9 0 1 0 0 0\ncpu0 1")).expect("a sample")
-        };
-        let after = [sample(110, 200, 1290), sample(110, 100, 1290), sample(110, 200, 1020)];
-        assert_eq!(after.map(|now| now.is_saturated(sample(10, 10, 1000), 3.0)), [true, false, false]);
-        assert!(Sample::parse("", "").is_none());
+        let sample = |thread, idle| Sample { thread, idle };
+        let after = [sample(3.1, 12.9), sample(2.1, 12.9), sample(3.1, 10.2)];
+        assert_eq!(after.map(|now| now.is_saturated(sample(0.2, 10.0), 3.0)), [true, false, false]);
     }
 }
