@@ -81,7 +81,7 @@ impl Clients {
                 key => builder = builder.with_config(key, value),
             }
         }
-        let dialer = Dialer::new(proxies(&options)?, trust(variables, &options)?);
+        let dialer = Dialer::new(proxies(&options)?, trust(variables, &options)?, connect_timeout(&options)?);
         check_credentials(&builder, address, variables)?;
         if has_plain_endpoint(&builder)? {
             options = options.with_allow_http(true);
@@ -139,6 +139,13 @@ pub(super) fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
 /// Reads a switch as the crate does.
 fn is_true(value: &str) -> bool {
     matches!(&*value.to_ascii_lowercase(), "1" | "true" | "on" | "yes" | "y")
+}
+
+fn connect_timeout(options: &ClientOptions) -> Result<Duration> {
+    let text = options.get_config_value(&ClientConfigKey::ConnectTimeout).unwrap_or_default();
+    humantime::parse_duration(&text).map_err(|_| {
+        LocationError::new("this is no duration", "AWS_CONNECT_TIMEOUT", "write one such as 30s")
+    })
 }
 
 /// `AWS_PROXY_URL` overrides `HTTPS_PROXY` and its siblings.

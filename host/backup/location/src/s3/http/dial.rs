@@ -1,32 +1,58 @@
 //! Opens the stream to a server: TCP, then the tunnel of a proxy, then TLS.
 
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper::header::HeaderValue;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
 use rustls_platform_verifier::Verifier;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use tower_service::Service;
+use tower::{BoxError, ServiceExt, service_fn};
 
-use super::socket::{Activity, Socket};
+use super::SILENCE;
+use super::socket::Socket;
 
 /// While a response is awaited, probes at this interval find a server that has vanished.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
-const TUNNEL_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+type Result<T> = std::result::Result<T, BoxError>;
+type Opening = Pin<Box<dyn Future<Output = Result<TokioIo<Box<dyn Stream>>>> + Send>>;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+/// A socket, below any layers of TLS.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
+    fn socket(&self) -> &Socket;
+}
+
+impl Stream for Socket {
+    fn socket(&self) -> &Socket {
+        self
+    }
+}
+
+impl Stream for TlsStream<Box<dyn Stream>> {
+    fn socket(&self) -> &Socket {
+        self.get_ref().0.socket()
+    }
+}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        let socket = self.socket().clone();
+        Connected::new().proxy(socket.is_forwarded).extra(socket)
+    }
+}
 
 /// Which certificates of servers are accepted.
 pub(in crate::s3) enum Trust {
@@ -37,17 +63,11 @@ pub(in crate::s3) enum Trust {
     Any,
 }
 
-/// Who reads the requests on a stream.
-pub(super) enum Route {
-    /// The server, perhaps through a tunnel.
-    Direct,
-    /// A proxy.
-    Forwarded { credentials: Option<HeaderValue> },
-}
-
 pub(in crate::s3) struct Dialer {
     proxies: Matcher,
     trust: Trust,
+    /// For the TCP connection.
+    timeout: Duration,
     /// Built at its first use, so that plain HTTP works on a machine without CA certificates.
     tls: OnceLock<std::result::Result<Arc<ClientConfig>, rustls::Error>>,
 }
@@ -57,48 +77,48 @@ fn is_https(uri: &Uri) -> bool {
 }
 
 impl Dialer {
-    pub(in crate::s3) const fn new(proxies: Matcher, trust: Trust) -> Self {
-        Self { proxies, trust, tls: OnceLock::new() }
+    pub(in crate::s3) const fn new(proxies: Matcher, trust: Trust, timeout: Duration) -> Self {
+        Self { proxies, trust, timeout, tls: OnceLock::new() }
     }
 
-    /// `timeout` is for the TCP connection.
-    pub(super) async fn dial(
-        &self,
-        uri: &Uri,
-        timeout: Duration,
-        activity: Arc<Activity>,
-    ) -> Result<(Box<dyn Stream>, Route)> {
-        let Some(proxy) = self.proxies.intercept(uri) else {
-            return Ok((self.connect(uri, timeout, activity).await?, Route::Direct));
-        };
+    /// The credentials of the proxy that reads a request for `uri`. A tunnel has sent them already.
+    pub(super) fn proxy_credentials(&self, uri: &Uri) -> Option<HeaderValue> {
+        self.proxies.intercept(uri).filter(|_| !is_https(uri))?.basic_auth().cloned()
+    }
+
+    pub(super) async fn dial(self: Arc<Self>, uri: Uri) -> Result<TokioIo<Box<dyn Stream>>> {
+        // The connector's own timeout is shorter, so this one is for the name lookup and the handshakes.
+        let timeout = self.timeout.max(SILENCE).saturating_add(3 * SILENCE);
+        let opened = tokio::time::timeout(timeout, self.open(uri)).await;
+        opened.map_err(|_| "the connection could not be set up in time")?.map(TokioIo::new)
+    }
+
+    async fn open(&self, uri: Uri) -> Result<Box<dyn Stream>> {
+        let Some(proxy) = self.proxies.intercept(&uri) else { return self.connect(&uri, false).await };
         if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
             return Err("only HTTP and HTTPS proxies are supported".into());
         }
 
-        let mut stream = self.connect(proxy.uri(), timeout, activity).await?;
-        if !is_https(uri) {
-            return Ok((stream, Route::Forwarded { credentials: proxy.basic_auth().cloned() }));
+        let stream = self.connect(proxy.uri(), !is_https(&uri)).await?;
+        if !is_https(&uri) {
+            return Ok(stream);
         }
-        open_tunnel(&mut stream, uri, proxy.basic_auth()).await?;
-        Ok((self.encrypt(stream, uri).await?, Route::Direct))
+        let tunnel = open_tunnel(stream, &proxy, uri.clone());
+        let stream = tunnel.await.map_err(|error| format!("the proxy opens no tunnel ({error})"))?;
+        self.encrypt(stream.into_inner(), &uri).await
     }
 
-    async fn connect(
-        &self,
-        uri: &Uri,
-        timeout: Duration,
-        activity: Arc<Activity>,
-    ) -> Result<Box<dyn Stream>> {
+    async fn connect(&self, uri: &Uri, is_forwarded: bool) -> Result<Box<dyn Stream>> {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(timeout));
+        connector.set_connect_timeout(Some(self.timeout));
         connector.set_keepalive(Some(KEEPALIVE));
         connector.set_keepalive_interval(Some(KEEPALIVE));
         connector.set_keepalive_retries(Some(KEEPALIVE_PROBES));
 
-        let stream = connector.call(uri.clone()).await?.into_inner();
-        let socket: Box<dyn Stream> = Box::new(Socket::new(stream, activity));
+        let stream = connector.oneshot(uri.clone()).await?.into_inner();
+        let socket: Box<dyn Stream> = Box::new(Socket::new(stream, is_forwarded));
         if is_https(uri) { self.encrypt(socket, uri).await } else { Ok(socket) }
     }
 
@@ -111,35 +131,16 @@ impl Dialer {
     }
 }
 
-async fn open_tunnel(
-    proxy: &mut Box<dyn Stream>,
-    uri: &Uri,
-    credentials: Option<&HeaderValue>,
-) -> Result<()> {
-    let server = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
-    let mut request = format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n");
-    if let Some(credentials) = credentials {
-        request += &format!("Proxy-Authorization: {}\r\n", credentials.to_str()?);
+/// Asks `proxy`, at the other end of `stream`, for a tunnel to `uri`.
+fn open_tunnel(stream: Box<dyn Stream>, proxy: &Intercept, uri: Uri) -> Opening {
+    // The tunnel asks for its stream once.
+    let mut stream = Some(TokioIo::new(stream));
+    let opened = service_fn(move |_| std::future::ready(stream.take().ok_or("the stream is in use")));
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), opened);
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
     }
-    request += "\r\n";
-    proxy.write_all(request.as_bytes()).await?;
-    proxy.flush().await?;
-
-    // One byte at a time, because all that follows the head belongs to TLS.
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        if head.len() == TUNNEL_RESPONSE_BYTES_MAX {
-            return Err("the proxy's response is too long".into());
-        }
-        head.push(proxy.read_u8().await?);
-    }
-
-    let head = String::from_utf8_lossy(&head);
-    let status_line = head.lines().next().unwrap_or_default();
-    match status_line.split(' ').nth(1) {
-        Some("200") => Ok(()),
-        _ => Err(format!("the proxy refuses the tunnel ({status_line})").into()),
-    }
+    Box::pin(tunnel.map_err(BoxError::from).oneshot(uri))
 }
 
 impl Trust {

@@ -1,9 +1,12 @@
-//! Turns a request into the one that a redirect asks for.
+//! Which redirects are followed, and with which headers.
 
-use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
-use hyper::{Method, Response};
-use object_store::client::{HttpRequest, HttpRequestBody};
-use object_store::signer::Url;
+use hyper::Uri;
+use object_store::client::{HttpError, HttpErrorKind};
+use tower_http::follow_redirect::policy::{Action, Attempt, Policy};
+
+use super::{Body, Request, TOO_MANY_REDIRECTS, failure};
+
+const REDIRECTS_MAX: usize = 10;
 
 /// These headers never go to another scheme, host or port.
 const CREDENTIALS: [&str; 6] = [
@@ -15,31 +18,37 @@ const CREDENTIALS: [&str; 6] = [
     "x-aws-ec2-metadata-token",
 ];
 
-/// If `response` redirects `request` from `url`, adapts its method, headers and body, and returns its new
-/// address.
-pub(super) fn follow<B>(request: &mut HttpRequest, url: &Url, response: &Response<B>) -> Option<Url> {
-    let becomes_read = match response.status().as_u16() {
-        301 | 302 => request.method() == Method::POST,
-        303 => request.method() != Method::HEAD,
-        307 | 308 => false,
-        _ => return None,
-    };
-    let next = url.join(response.headers().get(LOCATION)?.to_str().ok()?).ok()?;
-    if !matches!(next.scheme(), "http" | "https") {
-        return None;
+/// The redirects of one request.
+#[derive(Clone, Default)]
+pub(super) struct Redirects {
+    followed: usize,
+    has_left_origin: bool,
+}
+
+impl Policy<Body, HttpError> for Redirects {
+    fn redirect(&mut self, attempt: &Attempt<'_>) -> Result<Action, HttpError> {
+        if !matches!(attempt.location().scheme_str(), Some("http" | "https")) {
+            return Ok(Action::Stop);
+        }
+        if self.followed == REDIRECTS_MAX {
+            return Err(failure(HttpErrorKind::Unknown, TOO_MANY_REDIRECTS));
+        }
+
+        let origin = |uri: &Uri| (uri.scheme().cloned(), uri.authority().cloned());
+        self.followed += 1;
+        self.has_left_origin |= origin(attempt.location()) != origin(attempt.previous());
+        Ok(Action::Follow)
     }
 
-    if becomes_read {
-        *request.method_mut() = Method::GET;
-        *request.body_mut() = HttpRequestBody::empty();
-        for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE] {
-            request.headers_mut().remove(name);
+    fn on_request(&mut self, request: &mut Request) {
+        if self.has_left_origin {
+            for name in CREDENTIALS {
+                request.headers_mut().remove(name);
+            }
         }
     }
-    if next.origin() != url.origin() {
-        for name in CREDENTIALS {
-            request.headers_mut().remove(name);
-        }
+
+    fn clone_body(&self, body: &Body) -> Option<Body> {
+        Some(body.clone())
     }
-    Some(next)
 }

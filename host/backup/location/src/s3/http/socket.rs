@@ -1,10 +1,9 @@
-//! A TCP socket that records when it last moved a byte, and that is reset if it is closed during a request.
+//! A TCP socket that records when it last moved a byte, and that the request which uses it can reset.
 
-use std::io::{IoSlice, Result};
+use std::io::{ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,109 +12,114 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// What a socket shares with the request that uses it.
-pub(super) struct Activity {
-    progress_at: Mutex<Instant>,
-    /// A request may have unsent bytes.
-    is_busy: AtomicBool,
-}
-
-impl Activity {
-    pub(super) fn new() -> Self {
-        Self { progress_at: Mutex::new(Instant::now()), is_busy: AtomicBool::new(false) }
-    }
-
-    pub(super) fn note_progress(&self) {
-        *self.progress_at.lock() = Instant::now();
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        self.is_busy.load(Ordering::SeqCst)
-    }
-
-    pub(super) fn set_busy(&self, is_busy: bool) {
-        self.is_busy.store(is_busy, Ordering::SeqCst);
-    }
-
-    /// Returns once no byte has moved for `time`.
-    pub(super) async fn silence(&self, time: Duration) {
-        loop {
-            let end = *self.progress_at.lock() + time;
-            if end <= Instant::now() {
-                return;
-            }
-            tokio::time::sleep_until(end).await;
-        }
-    }
-}
-
+/// The connection's task reads and writes one clone, and the request watches another.
+#[derive(Clone)]
 pub(super) struct Socket {
-    stream: TcpStream,
-    activity: Arc<Activity>,
+    state: Arc<Mutex<State>>,
+    /// The peer is a proxy that reads the requests, and forwards them.
+    pub(super) is_forwarded: bool,
+}
+
+struct State {
+    /// `None` after a reset.
+    stream: Option<TcpStream>,
+    progress_at: Instant,
+    /// The kernel did not accept the last write.
+    is_write_blocked: bool,
+    /// Wakes the connection's task.
+    waker: Waker,
 }
 
 impl Socket {
-    pub(super) fn new(stream: TcpStream, activity: Arc<Activity>) -> Self {
+    pub(super) fn new(stream: TcpStream, is_forwarded: bool) -> Self {
         // Otherwise the kernel accepts megabytes at once, and their progress is invisible. The option does
         // not limit the bytes in flight. Without it, a slow upload relies on its longer timeout.
         #[cfg(any(target_os = "android", target_os = "linux"))]
         if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(64 << 10) {
             tracing::debug!(target: super::LOG_TARGET, %error, "cannot limit the unsent bytes of a socket");
         }
-        activity.note_progress();
-        Self { stream, activity }
+        let state = State {
+            stream: Some(stream),
+            progress_at: Instant::now(),
+            is_write_blocked: false,
+            waker: Waker::noop().clone(),
+        };
+        Self { state: Arc::new(Mutex::new(state)), is_forwarded }
     }
 
-    fn note<T>(&self, polled: Poll<T>) -> Poll<T> {
-        if polled.is_ready() {
-            self.activity.note_progress();
+    /// Returns once no byte has moved for `time`, counted from now at the earliest.
+    pub(super) async fn silence(&self, time: Duration) {
+        let mut end = Instant::now() + time;
+        while end > Instant::now() {
+            tokio::time::sleep_until(end).await;
+            end = self.state.lock().progress_at + time;
+        }
+    }
+
+    pub(super) fn is_write_blocked(&self) -> bool {
+        self.state.lock().is_write_blocked
+    }
+
+    /// Closes the connection at once. After an orderly close, the kernel would go on sending what it has buffered.
+    pub(super) fn reset(&self) {
+        let mut state = self.state.lock();
+        if let Some(stream) = state.stream.take()
+            && let Err(error) = SockRef::from(&stream).set_linger(Some(Duration::ZERO))
+        {
+            tracing::debug!(target: super::LOG_TARGET, %error, "cannot reset a connection");
+        }
+        state.waker.wake_by_ref();
+    }
+
+    fn poll<T>(
+        &self,
+        cx: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<Result<T>>,
+    ) -> Poll<Result<T>> {
+        let mut state = self.state.lock();
+        let Some(stream) = &mut state.stream else {
+            return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
+        };
+        let polled = operation(Pin::new(stream), cx);
+        match polled {
+            Poll::Ready(_) => state.progress_at = Instant::now(),
+            Poll::Pending => state.waker.clone_from(cx.waker()),
         }
         polled
     }
 }
 
-impl Drop for Socket {
-    fn drop(&mut self) {
-        // After an orderly close, the kernel would go on sending what it has buffered.
-        if self.activity.is_busy()
-            && let Err(error) = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
-        {
-            tracing::debug!(target: super::LOG_TARGET, %error, "cannot reset a connection");
-        }
-    }
-}
-
 impl AsyncRead for Socket {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<()>> {
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
-        self.note(polled)
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_read(cx, buf))
     }
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.note(polled)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.note(polled)
+        let polled = self.poll(cx, |stream, cx| stream.poll_write_vectored(cx, slices));
+        self.state.lock().is_write_blocked = polled.is_pending();
+        polled
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    /// TCP has nothing to flush, and a flush is no progress.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        self.poll(cx, AsyncWrite::poll_shutdown)
     }
 }

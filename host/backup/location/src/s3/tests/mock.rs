@@ -39,7 +39,7 @@ pub enum Quirk {
     RequiresChecksum,
     /// A page of a listing has two entries.
     ShortPages,
-    /// The next listing is answered only after a second copy of it has arrived, which never is.
+    /// The next two listings are answered only after the first timeout.
     SlowListing,
     /// The next listing is never answered.
     LostListing,
@@ -70,7 +70,7 @@ pub struct State {
     pub last_headers: HashMap<String, String>,
     marks: HashMap<String, String>,
     parts: HashMap<String, BTreeMap<u32, Vec<u8>>>,
-    slow_listing: Option<String>,
+    slow_listings: usize,
     /// The attempts, by their targets.
     large_uploads: HashMap<String, u64>,
     changes: u64,
@@ -252,13 +252,13 @@ impl Mock {
         if !request.query.contains_key("list-type") {
             return true;
         }
-        if state.slow_listing.take_if(|target| *target == request.target).is_some() {
-            self.changed.notify_all();
-            return false;
+        if state.quirks.remove(&Quirk::SlowListing) {
+            state.slow_listings = 2;
         }
-        if state.slow_listing.is_none() && state.quirks.remove(&Quirk::SlowListing) {
-            state.slow_listing = Some(request.target.clone());
-            self.changed.wait_while(&mut state, |state| state.slow_listing.is_some());
+        if state.slow_listings > 0 {
+            state.slow_listings -= 1;
+            drop(state);
+            std::thread::sleep(crate::s3::http::SILENCE * 5 / 4);
             return true;
         }
         !state.quirks.remove(&Quirk::LostListing)

@@ -98,9 +98,10 @@ fn a_denied_read_counts_as_missing_only_if_the_listing_lacks_the_object() {
 #[test]
 fn a_slow_listing_is_awaited_and_a_lost_one_is_sent_again() {
     let mock = Mock::start(&[Quirk::ShortPages]);
-    let bucket = mock.connect_with(&[("AWS_MAX_ATTEMPTS", "1")]);
     mock.state.lock().objects.extend((0..5).map(|name| (format!("one/{name}"), vec![0])));
     for quirk in [Quirk::SlowListing, Quirk::LostListing] {
+        // Two attempts suffice for a slow listing only if the timeout grows.
+        let bucket = mock.connect_with(&[("AWS_MAX_ATTEMPTS", "2")]);
         mock.switch_on(quirk);
         assert_eq!(list(&bucket, DIR).unwrap().len(), 5);
     }
