@@ -70,7 +70,6 @@ pub use vfs::{Vfs, VfsFile};
 //
 // Modules that the table above omits, because they are private or hidden:
 //   buffer      byte buffers that reads fill
-//   compat      former names of renamed public items
 //   frames      streaming reader of the records of logs and manifests
 //   histogram   histograms for statistics
 //   pace        rate limiting of background work
@@ -84,7 +83,6 @@ cfg_if::cfg_if! {
         mod buffer;
         pub mod clock;
         pub mod compact;
-        mod compat;
         pub mod cursor;
         pub mod engine;
         mod frames;

@@ -16,8 +16,6 @@ use alloc::vec::Vec;
 use crate::bytes::{Malformed, Reader};
 use crate::versions::{CLUSTER_CHANGE, CLUSTER_STEP};
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::place_change;
 
 const DELETED: u8 = 0;
 const PLAIN: u8 = 1;

@@ -20,7 +20,6 @@ pub mod block;
 pub mod bloom;
 pub mod bytes;
 pub mod cluster;
-mod compat;
 #[doc(hidden)]
 pub mod compressed_value;
 pub mod crc;

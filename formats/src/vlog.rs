@@ -29,8 +29,6 @@ use crate::key::{CfId, KEY_BYTES_MAX, KeyRef, VALUE_BYTES_MAX};
 use crate::planted::{self, Checksum};
 use crate::versions;
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::Place;
 
 /// First bytes of a segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"NOKVVLOG";

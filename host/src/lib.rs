@@ -66,8 +66,6 @@
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli {
-    #[allow(deprecated, reason = "keeps the released paths")]
-    pub use nokv_cli::compat::*;
     pub use nokv_cli::{internal, main, run};
 }
 #[cfg(feature = "client")]

@@ -24,8 +24,6 @@ use super::{ALIGN, Arena};
 use crate::sync::{AtomicPtr, Fixed, Ordering};
 use crate::{prefetch, splitmix};
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::EntryPlace;
 
 const SKIP_LINKS_MAX: u32 = 8;
 

@@ -28,5 +28,3 @@ pub use pick::{Pressure, pick, pick_range};
 pub use score::{Scores, density_of, scores, suggested_weight, value_score};
 pub(crate) use tiers::neighbours_to_merge;
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::Place;

@@ -17,13 +17,6 @@
 
 mod args;
 mod commands;
-#[cfg_attr(
-    not(test),
-    deprecated(
-        note = "the parts of the command line are no API: run the program, or call `nokv::cli::main`"
-    )
-)]
-pub mod compat;
 mod output;
 mod process;
 mod records;

@@ -20,7 +20,6 @@ mod api;
 mod background;
 mod background_pace;
 mod commit;
-mod compat;
 mod events;
 mod group_sync;
 mod hot;

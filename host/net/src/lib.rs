@@ -5,7 +5,6 @@
 
 #[doc(hidden)]
 pub mod audit;
-mod compat;
 #[doc(hidden)]
 pub mod conditions;
 mod descriptors;
@@ -27,8 +26,6 @@ mod shared_ca;
 mod system;
 mod units;
 
-#[cfg(feature = "grpc")]
-pub use compat::grpc::*;
 pub use descriptors::raise_descriptor_limit;
 #[cfg(feature = "grpc")]
 pub use grpc::*;

@@ -4,7 +4,6 @@
 pub use nokv_redis_data::internal::is_redis_place;
 pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
-pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::load_hints::is_failed_load;
 pub use crate::replication::unconfirmed::Directory;

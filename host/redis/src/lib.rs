@@ -78,7 +78,6 @@ pub mod acl;
 pub mod aof;
 #[doc(hidden)]
 pub mod commands;
-mod compat;
 #[doc(hidden)]
 pub mod conf_file;
 pub mod config;
@@ -104,8 +103,6 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use compat::cluster;
 use nokv_redis_data::budget;
 #[doc(inline)]
 pub use nokv_redis_data::{eviction, store};

@@ -21,7 +21,7 @@ use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_redis::internal::{Connector, Directory};
-use nokv_redis::server::standing::SharedStanding;
+use nokv_redis::server::diagnostics::role_status::SharedStanding;
 use nokv_redis::store::backend::Backend;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;

@@ -6,7 +6,7 @@ use nokv_metrics::REDIS_KEY;
 use nokv_metrics::internal::Source;
 use nokv_net::conditions::Condition;
 use nokv_redis::replication::LinkState;
-use nokv_redis::server::standing::{MasterLink, SharedStanding};
+use nokv_redis::server::diagnostics::role_status::{MasterLink, SharedStanding};
 use serde_json::{Value as Json, json};
 
 pub(crate) struct WithRole<S> {

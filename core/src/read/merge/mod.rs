@@ -17,8 +17,6 @@ mod flat;
 #[cfg(test)]
 mod tests;
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::Room;
 use flat::Slot;
 pub(crate) use flat::{Direction, FlatMerge, Move, Sources};
 

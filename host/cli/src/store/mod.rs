@@ -458,18 +458,7 @@ pub trait Store {
     /// # Errors
     /// Returns the engine's error if the backend cannot be set up.
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>>;
-
-    /// As [`Store::redis`], with the connector that makes the server a gateway. The default asks the backend,
-    /// so that a store of another program can return a gateway from [`Store::redis`].
-    ///
-    /// # Errors
-    /// As [`Store::redis`].
-    #[cfg(feature = "redis")]
-    #[doc(hidden)]
-    fn redis_with_connector(&self) -> Result<RedisStore> {
-        self.redis().map(|backend| (backend.clone(), nokv_redis::internal::connector(&backend)))
-    }
+    fn redis(&self) -> Result<RedisStore>;
 
     /// The embedded database, if this is one.
     #[doc(hidden)]

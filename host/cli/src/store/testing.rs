@@ -145,7 +145,7 @@ impl Store for MapStore {
     }
 
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>> {
+    fn redis(&self) -> Result<crate::store::RedisStore> {
         Err(Failure::new("a map serves nothing", "redis", ""))
     }
 

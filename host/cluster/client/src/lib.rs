@@ -10,7 +10,6 @@ mod backoff;
 mod blocking;
 mod chunked;
 mod cluster;
-mod compat;
 mod error;
 #[doc(hidden)]
 pub mod internal;
@@ -23,8 +22,6 @@ mod wire;
 #[cfg(feature = "wire")]
 pub use blocking::{BlockingNet, Client};
 pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};
-#[expect(deprecated, reason = "re-exports the alias")]
-pub use compat::Hold;
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 #[cfg(feature = "wire")]

@@ -9,7 +9,6 @@ compile_error!(
     "the feature `cluster` needs Linux or another Unix; the default features build on this system"
 );
 
-mod compat;
 #[doc(hidden)]
 pub mod erase;
 mod join;

@@ -25,8 +25,6 @@ use nokv_net::internal::ShutdownOnDrop;
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
-#[expect(deprecated, reason = "re-exports the aliases")]
-pub use crate::compat::{Place, told};
 
 /// A node that exits within this time after its start is restarted only after a backoff.
 const UPTIME_MIN: Duration = Duration::from_secs(2);

@@ -18,14 +18,12 @@
 #![forbid(unsafe_code)]
 
 mod check;
-mod compat;
 mod read;
 mod two_phase;
 mod types;
 mod write;
 
 pub use check::{Status, check, check_lock};
-pub use compat::*;
 pub use read::{Reader, blocks_read};
 pub use two_phase::{commit, commit_primary, commit_primary_before, prewrite, rollback};
 pub use types::{Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, expiry_of_lock, unix_ms};

@@ -51,7 +51,6 @@
 #![forbid(unsafe_code)]
 
 mod affinity;
-mod compat;
 mod counters;
 pub mod data;
 mod flush_locks;

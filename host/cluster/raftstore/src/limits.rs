@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-pub use crate::compat::limits::*;
 
 /// Maximum encoded size of a command, in bytes. A larger one is rejected with `too_large`.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;

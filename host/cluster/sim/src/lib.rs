@@ -10,7 +10,6 @@
 #![forbid(unsafe_code)]
 
 mod clients;
-mod compat;
 mod faults;
 pub mod history;
 #[doc(hidden)]
@@ -22,7 +21,6 @@ pub mod simulation;
 mod world;
 
 pub use clients::{Clients, SimNet};
-pub use compat::*;
 pub use faults::{Disk, Faults};
 pub use nokv_testkit::Rng;
 pub use world::{Call, Counts, World, WorldOptions};

@@ -27,7 +27,6 @@ pub mod x509;
 use flaws::{ADVICE, Usage};
 use x509::Certificate;
 
-pub use crate::compat::pem::*;
 #[doc(hidden)]
 pub use dates::record_expiry;
 

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Net, SnapshotPin, Span, Value, Wire};
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
-use nokv_redis::cluster::Cluster;
 use nokv_redis::internal::Cancellation;
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
@@ -453,19 +452,11 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         true
     }
 
-    fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
-        Some(self)
-    }
-
-    fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
-        Some(Box::new(self.server_connector()))
-    }
-
-    fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+    fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
         self.put_note(name, note, expires_at)
     }
 
-    fn read_note(self: Arc<Self>, name: &[u8]) -> Result<Option<Vec<u8>>> {
+    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
         self.get_note(name)
     }
 

@@ -36,7 +36,6 @@ mod batcher;
 mod callers;
 mod collections;
 mod commit;
-mod compat;
 mod counts;
 mod cursor;
 mod due_scan;

@@ -18,7 +18,6 @@
 pub mod budget;
 #[doc(hidden)]
 pub mod commands;
-mod compat;
 #[doc(hidden)]
 pub mod cursors;
 pub mod encodings;
@@ -46,7 +45,7 @@ pub mod types;
 pub mod unit;
 
 #[doc(hidden)]
-pub use {compat::cluster, nokv_db::internal::within_budget};
+pub use nokv_db::internal::within_budget;
 
 /// For the other packages of NoKV. Not part of the API: any release may change it.
 #[doc(hidden)]

@@ -22,7 +22,6 @@ pub mod batch;
 #[doc(hidden)]
 pub mod catalog;
 mod changes;
-mod compat;
 #[doc(hidden)]
 pub mod executor;
 #[doc(hidden)]

@@ -3,8 +3,6 @@
 use sha2::{Digest, Sha256};
 
 use super::selector::Selector;
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::Which;
 
 /// The hash of a password.
 pub type Hash = [u8; 32];

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
 use nokv_redis_data::cursors::Cursors;
 
-use super::{Answer, Call, Command, Entry, Fail, Reply};
+use super::{Answer, Call, Command, Fail, Reply};
 use crate::server::clients::blocked::class_of;
 use crate::server::clients::client::{Blocked, ClientRef};
 use crate::server::clients::wait_queues::Class;
@@ -31,7 +31,7 @@ static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
 
 fn adapt(command: &data::Command, subcommands: &'static [Command]) -> Command {
     let data::Command { name, arity, flags, keys, group, since, summary, usage, .. } = *command;
-    Command { name, arity, flags, keys, handler: run, group, since, summary, usage, subcommands }
+    Command { name, arity, flags, keys, handler: run_by_executor, group, since, summary, usage, subcommands }
 }
 
 /// Each data command, with its description in the server's table.
@@ -39,32 +39,23 @@ pub(super) fn commands() -> impl Iterator<Item = (&'static Command, &'static dat
     COMMANDS.iter().zip(data::all())
 }
 
-/// The handler of all data commands, for programs that call handlers themselves. The executor does not use
-/// it.
-fn run(call: &mut Call<'_>) -> Answer<Reply> {
-    let table = call.state.table;
-    let is_same = |entry: &&Entry| {
-        (entry.command.name, entry.command.summary) == (call.command.name, call.command.summary)
-    };
-    let entry = table.entries().iter().find(is_same).or_else(|| table.named(call.args));
-    let command = entry.and_then(|entry| table.data(entry)).ok_or(Fail::of("ERR not a data command"))?;
-    let (answer, wait) = call.in_session(command, command.handler);
-    answer.map(|reply| call.reply_or_block(reply, wait))
+/// The handler of data commands and scripts in the server's table. The executor runs those itself.
+pub(super) fn run_by_executor(call: &mut Call<'_>) -> Answer<Reply> {
+    unreachable!("the executor runs {}", call.command.name)
 }
 
 impl Call<'_> {
     /// Lets a server command run non-blocking code that needs the context of a data command.
     pub(crate) fn with_data<T>(&mut self, work: impl FnOnce(&mut data::Call<'_>) -> T) -> T {
-        self.in_session(&data::Command::NEW, work).0
+        self.in_session(&data::Command::NEW, work)
     }
 
-    /// Runs `work` as the data command `command`, then applies its session's side effects to the server. A
-    /// request to block is returned instead of applied.
+    /// Runs `work` as the data command `command`, then applies its session's side effects to the server.
     pub(crate) fn in_session<T>(
         &mut self,
         command: &'static data::Command,
         work: impl FnOnce(&mut data::Call<'_>) -> T,
-    ) -> (T, Option<Wait>) {
+    ) -> T {
         let mut session = {
             let client = self.client.borrow();
             Session {
@@ -87,11 +78,8 @@ impl Call<'_> {
             in_exec: self.in_exec,
             ready: self.ready,
         });
-        (result, self.apply_session(session))
-    }
 
-    /// Applies the side effects recorded in a session. A request to block is returned instead of applied.
-    pub(crate) fn apply_session(&mut self, session: Session) -> Option<Wait> {
+        debug_assert!(session.wait.is_none(), "a server command runs no code that blocks");
         self.state.counters.hits += session.hits;
         self.state.counters.misses += session.misses;
         if let Some(db) = session.selected {
@@ -100,18 +88,7 @@ impl Call<'_> {
         if let Some(rest) = session.rest {
             self.client.borrow_mut().rest = Some(rest);
         }
-        session.wait
-    }
-
-    /// Returns `reply`, or blocks the client if the command asked to block. A closing client gets the timeout
-    /// reply at once.
-    pub(crate) fn reply_or_block(&self, reply: Reply, wait: Option<Wait>) -> Reply {
-        let Some(wait) = wait else { return reply };
-        if self.client.borrow().close.is_some() {
-            return wait.otherwise;
-        }
-        self.state.block(self.client, self.db, wait);
-        reply
+        result
     }
 }
 

@@ -286,7 +286,8 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     call.change(Change::Begin)?;
     let (mut config, mut users) = call
         .state
-        .gateway()
+        .remote
+        .as_ref()
         .and_then(|remote| remote.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
     if let Some(file) = &config.acl_file {

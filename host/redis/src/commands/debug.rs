@@ -160,6 +160,7 @@ fn object(call: &mut Call<'_>) -> Answer<Reply> {
 fn encoding(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<String>> {
     let args: [&[u8]; 3] = [b"object", b"encoding", key];
     let Ok(entry) = call.state.table.resolve(&args) else { return Ok(None) };
+    let Some(object) = call.state.table.data(entry) else { return Ok(None) };
     let command = entry.command;
     let mut ask = Call {
         args: &args,
@@ -171,7 +172,7 @@ fn encoding(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<String>> {
         in_exec: true,
         ready: None,
     };
-    Ok(match (command.handler)(&mut ask)? {
+    Ok(match ask.in_session(object, object.handler)? {
         Reply::Text(name) => Some(name.to_owned()),
         Reply::Bulk(name) => Some(String::from_utf8_lossy(&name).into_owned()),
         _ => None,

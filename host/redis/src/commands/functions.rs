@@ -1,7 +1,8 @@
 //! FUNCTION, FCALL, FCALL_RO.
 
+use super::adapter::run_by_executor;
 use super::args::is;
-use super::scripts::{kill, run};
+use super::scripts::kill;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::glob::Matcher;
 use crate::rdb;
@@ -28,14 +29,14 @@ const FUNCTION: Command =
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "fcall",
-        handler: run,
+        handler: run_by_executor,
         summary: "Runs a Lua function of a loaded library atomically.",
         ..FCALL
     },
     Command {
         name: "fcall_ro",
         flags: RUN.and(Flags::READ),
-        handler: run,
+        handler: run_by_executor,
         summary: "Like FCALL, for functions that do not write.",
         ..FCALL
     },

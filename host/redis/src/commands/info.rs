@@ -182,7 +182,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_commands_processed:{}", counters.commands));
     if !state.is_standalone() {
         line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
-        for (reason, count) in state.gateway().iter().flat_map(|remote| remote.statistics().slow_routes) {
+        for (reason, count) in state.remote.clone().iter().flat_map(|remote| remote.statistics().slow_routes) {
             line(out, format_args!("commands_in_gateway_{reason}:{count}"));
         }
     }

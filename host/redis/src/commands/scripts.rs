@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::adapter::run_by_executor;
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::scripts::run::busy_line;
@@ -24,21 +25,21 @@ const SCRIPT: Command =
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "eval",
-        handler: run,
+        handler: run_by_executor,
         summary: "Runs Lua source atomically with the given keys and arguments.",
         ..EVAL
     },
     Command {
         name: "eval_ro",
         flags: RUN.and(Flags::READ),
-        handler: run,
+        handler: run_by_executor,
         since: "7.0.0",
         summary: "Like EVAL, but the script may not write.",
         ..EVAL
     },
     Command {
         name: "evalsha",
-        handler: run,
+        handler: run_by_executor,
         summary: "Like EVAL, for a cached script named by its SHA-1.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
         ..EVAL
@@ -46,7 +47,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "evalsha_ro",
         flags: RUN.and(Flags::READ),
-        handler: run,
+        handler: run_by_executor,
         since: "7.0.0",
         summary: "Like EVALSHA, but the script may not write.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
@@ -108,15 +109,6 @@ pub const COMMANDS: &[Command] = &[
         ..SCRIPT
     },
 ];
-
-/// The handler of all commands that run scripts. The executor does not call it, because it runs scripts
-/// itself.
-pub(super) fn run(call: &mut Call<'_>) -> Answer<Reply> {
-    let command = call.command;
-    let args = call.args;
-    let in_exec = call.in_exec;
-    call.with_executor(|executor| executor.script(command.name, command.flags, args, in_exec))
-}
 
 fn exists(call: &mut Call<'_>) -> Answer<Reply> {
     let names = call.args[2..].iter();

@@ -32,11 +32,6 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::SYNTAX);
     }
 
-    if call.keys.is_shared() && !call.state.is_gateway() {
-        return Err(Fail::of(
-            "ERR other servers write to this store, so nobody can say when a cached key changes",
-        ));
-    }
     if !options.is_broadcast && !options.prefixes.is_empty() {
         return Err(Fail::of("ERR PREFIX option requires BCAST mode to be enabled"));
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::server::clients::client::Queue;
 use crate::server::clients::subscriptions::Watched;
-use crate::server::dispatch::take_multi;
 use crate::store::backend::{Table, Unchanged};
 
 const CONTROL: Flags =
@@ -87,9 +86,8 @@ fn discard(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// The `EXEC` handler. The dispatcher runs a queued transaction itself, so it calls this only for `EXEC`
 /// without `MULTI`.
-fn exec(call: &mut Call<'_>) -> Answer<Reply> {
-    let multi = take_multi(call.client, call.command).ok_or(Fail::of("ERR EXEC without MULTI"))?;
-    call.with_executor(|executor| executor.multi(&multi))
+fn exec(_: &mut Call<'_>) -> Answer<Reply> {
+    Err(Fail::of("ERR EXEC without MULTI"))
 }
 
 fn watch(call: &mut Call<'_>) -> Answer<Reply> {

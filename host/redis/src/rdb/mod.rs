@@ -19,5 +19,3 @@ pub use nokv_redis_data::rdb::{Element, TYPE_OF_STREAMS, Target, Writer, payload
 use nokv_redis_data::rdb::crc::crc64_on;
 use nokv_redis_data::rdb::*;
 
-#[allow(deprecated, reason = "keeps the former paths")]
-pub use crate::compat::rdb::{body, check, each};

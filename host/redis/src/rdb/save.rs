@@ -201,7 +201,7 @@ pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
         sync(call);
         return Ok(Reply::Ok);
     }
-    let reply = call.wait_for(&[], 0.0, Reply::Ok);
+    let reply = call.wait(0.0, Reply::Ok);
     let id = call.client.borrow().id;
     call.state.saver.waiting.push(id);
     Ok(reply)

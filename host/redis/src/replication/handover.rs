@@ -133,7 +133,7 @@ pub(super) fn abort_in_doubt(call: &mut Call<'_>) -> Reply {
             client.borrow_mut().drop_now();
         }
     }
-    call.wait_for(&[], ABORT_SECONDS, Reply::Error(UNKNOWN.into()))
+    call.wait(ABORT_SECONDS, Reply::Error(UNKNOWN.into()))
 }
 
 /// The former master's answer to `PSYNC` or `SYNC`. Returns `None` if it goes on as a master.

@@ -251,7 +251,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
     let wanted = Waiting { client, offset, replicas, is_for_sync };
 
     if call.state.is_gateway() {
-        let reply = call.wait_for(&[], seconds, wanted.reply(0));
+        let reply = call.wait(seconds, wanted.reply(0));
         let count = u32::try_from(replicas.max(0)).unwrap_or(u32::MAX);
         if call.client.borrow().blocked.is_some() {
             let reply_of = Box::new(move |count: u32| wanted.reply(count.into()));
@@ -270,7 +270,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
         call.state.push_stream(&getack);
     }
-    let reply = call.wait_for(&[], seconds, wanted.reply(count));
+    let reply = call.wait(seconds, wanted.reply(count));
     if call.client.borrow().blocked.is_some() {
         call.state.add_waiting(&mut call.client.borrow_mut(), wanted);
     }

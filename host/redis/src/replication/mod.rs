@@ -18,7 +18,6 @@
 //!   feed        fills their output buffers, from a `dump` and from the backlog
 //!   retention   what the backlog keeps: in memory (`backlog`), and on the disk (`spill`)
 //!   kept        the file that carries it over a clean stop
-//! effects   rewrites commands into a deterministic form
 //! sentinels what Redis Sentinel learns of this server, and may do to it
 //! report    counters, metrics and conditions
 //! ```
@@ -30,11 +29,12 @@
 pub mod apply;
 pub mod backlog;
 pub mod dump;
-pub mod effects;
 pub(crate) mod failover;
 mod feed;
 pub mod follow;
 mod handover;
+#[cfg(test)]
+mod stream_tests;
 #[cfg(test)]
 mod idempotence_tests;
 pub(crate) mod kept;

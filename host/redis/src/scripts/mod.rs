@@ -10,7 +10,6 @@ pub use nokv_redis_executor::scripts::{Request, api, bridge, convert, flags, lib
 use self::flags::ScriptFlags;
 use self::libraries::Libraries;
 use self::run::Run;
-use crate::commands::Call;
 use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply};
 use crate::server::clients::client::{Client, ClientRef};
@@ -99,27 +98,6 @@ impl Scripts {
             run.lua.end();
             self.lend().put_back(run);
         }
-    }
-}
-
-impl Call<'_> {
-    /// Starts a script or function with its keys and arguments.
-    ///
-    /// # Errors
-    /// A storage error, an exceeded request limit, or an invocation that is not allowed.
-    pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
-        let args = self.args;
-        let in_exec = self.in_exec;
-        self.with_executor(|executor| executor.begin_script(request, args, in_exec))
-    }
-
-    /// Runs a script to its end. If it pauses, [`Scripts::paused`] has it, and this command runs again later.
-    ///
-    /// # Errors
-    /// A storage error, or an exceeded request limit.
-    pub fn run_script(&mut self, run: Run) -> Answer<Reply> {
-        let args = self.args;
-        self.with_executor(|executor| executor.run_script(run, args))
     }
 }
 

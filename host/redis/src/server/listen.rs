@@ -292,10 +292,12 @@ impl Bound {
     /// thread.
     ///
     /// # Errors
-    /// [`ServeError`].
+    /// [`ServeError`], also if `backend` is a cluster: `nokv redis --cluster` serves that.
     pub fn run(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
-        let connector = crate::compat::connector(&backend);
-        self.run_with(backend, connector, stop)
+        if backend.is_shared() {
+            return Err(ServeError::Store("a cluster is served by nokv redis --cluster".to_owned()));
+        }
+        self.run_with(backend, None, stop)
     }
 
     /// Serves `backend` like [`Bound::run`]. Given the `connector` of a remote `backend`, the server is its
@@ -398,7 +400,7 @@ impl Bound {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), load_dir, name));
         }
 
-        let routed = shared.server.borrow().state.gateway();
+        let routed = shared.server.borrow().state.remote.clone();
         let following = match routed {
             Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),

@@ -24,17 +24,20 @@
 pub(crate) mod access;
 pub(crate) mod background;
 pub mod busy;
-pub(crate) mod clients;
+#[doc(hidden)]
+pub mod clients;
 mod clock;
 #[doc(hidden)]
 pub(crate) mod connection;
-pub(crate) mod diagnostics;
+#[doc(hidden)]
+pub mod diagnostics;
 mod directory;
 #[doc(hidden)]
 pub(crate) mod dispatch;
 pub mod exec;
 pub mod listen;
-pub(crate) mod memory;
+#[doc(hidden)]
+pub mod memory;
 pub(crate) mod net;
 mod parsed;
 pub mod pipeline;
@@ -51,19 +54,5 @@ pub mod state;
 #[doc(hidden)]
 pub mod streamed;
 
-// The paths under which these modules were released.
-#[doc(hidden)]
-pub use self::{
-    background::{jobs, syncer},
-    clients::{client, monitor, pubsub, subscriptions as held, tracking, wait_queues as waiting, watching},
-    diagnostics::{latency as diagnosis, role_status as standing},
-    memory::{eviction as room, oom},
-    net::{descriptors, listeners, socket},
-    simulated as driven, streamed as steps,
-};
-
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use nokv_redis_data::cursors;

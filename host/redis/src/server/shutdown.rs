@@ -57,7 +57,7 @@ pub(crate) fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let id = call.client.borrow().id;
     call.state.begin_shutdown(has).clients.push(id);
-    Ok(call.wait_for(&[], 0.0, Reply::Error(FAILED.into())))
+    Ok(call.wait(0.0, Reply::Error(FAILED.into())))
 }
 
 impl State {

@@ -17,7 +17,7 @@ use super::clients::client::{Client, ClientRef};
 use super::connection::{Shared, serve_requests};
 use super::exec::{Clock, Server};
 use super::listen::ServeError;
-use super::remote::{self, Later};
+use super::remote::{self, Connector, Later};
 use super::state::{Counters, State};
 use crate::config::Config;
 use crate::store::backend::Backend;
@@ -30,24 +30,13 @@ pub struct Driven(Rc<Shared>);
 
 impl Driven {
     /// Starts with the default settings. Waits to discover the other gateways until `timeout` completes.
+    /// `start_worker` gets the work that blocks.
     ///
     /// # Errors
-    /// The backend is not a cluster, or cannot be read.
+    /// The cluster cannot be read.
     pub async fn start(
         backend: Arc<dyn Backend>,
-        spawn: impl Fn(Later<()>) + 'static,
-        timeout: impl Future<Output = ()>,
-    ) -> Result<Self, ServeError> {
-        Self::start_with_workers(backend, spawn, |work| work(), timeout).await
-    }
-
-    /// As [`Driven::start`], but hands blocking work to `start_worker` to run concurrently, instead of
-    /// running it synchronously.
-    ///
-    /// # Errors
-    /// As [`Driven::start`].
-    pub async fn start_with_workers(
-        backend: Arc<dyn Backend>,
+        connector: Box<dyn Connector>,
         spawn: impl Fn(Later<()>) + 'static,
         start_worker: impl Fn(Work) + 'static,
         timeout: impl Future<Output = ()>,
@@ -56,10 +45,7 @@ impl Driven {
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
-        remote::attach(&shared, crate::compat::connector(&backend), start_worker, None, timeout).await?;
-        if shared.server.borrow().state.is_standalone() {
-            return Err(ServeError::Store("the store is no cluster".to_owned()));
-        }
+        remote::attach(&shared, Some(connector), start_worker, None, timeout).await?;
         Ok(Self(shared))
     }
 

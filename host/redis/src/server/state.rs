@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nokv_redis_data::cursors::Cursors;
+
 use super::access::ports::Ports;
 use super::background::expiry::CleanupLog;
 use super::background::jobs::Jobs;
@@ -16,7 +18,6 @@ use super::clients::monitor;
 use super::clients::pubsub::PubSub;
 use super::clients::tracking::Tracking;
 use super::clients::watching::{Rewatched, WatchPins};
-use super::cursors::Cursors;
 use super::diagnostics::audit;
 pub use super::diagnostics::counters::{CommandCounters, Counters, Rate};
 use super::diagnostics::latency::{Latency, Slow, SlowLog, cut, without_values};
@@ -30,7 +31,6 @@ use super::net::listeners::Listeners;
 use super::remote::{Remote, RemoteStatus, Topology};
 use super::request::{Ledger, Pool, Watch};
 use crate::acl::{Acl, User};
-use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
 use crate::commands::migrate::connections::Connections;
 use crate::commands::sentinel::Sentinel;
@@ -148,8 +148,6 @@ pub struct State {
     pub memory: Memory,
     /// The tick counter that paces memory sampling.
     pub memory_ticks: u8,
-    /// Unused.
-    pub expiring: Expiring,
     /// Metrics published to other threads.
     pub shared: Arc<Shared>,
     commands_refresh: CommandsRefresh,
@@ -237,7 +235,6 @@ impl State {
             prepared_reads: Default::default(),
             memory: Memory::default(),
             memory_ticks: 0,
-            expiring: Expiring::default(),
             shared: Arc::default(),
             commands_refresh: CommandsRefresh::default(),
             next_client: 0,

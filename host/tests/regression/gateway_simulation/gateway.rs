@@ -9,7 +9,7 @@ use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nokv::cluster::redis::Gateway;
 use nokv_client::{BlockingNet, Client, Net};
-use nokv_redis::server::driven::Driven;
+use nokv_redis::server::simulated::Driven;
 use nokv_redis::server::state::Counters;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -30,7 +30,8 @@ pub fn serve(client: &Client<Process>, mut port: UnboundedReceiver<DuplexStream>
     let backend = Arc::new(Gateway::new(client.clone()));
     let (spawn, process) = (move |task| drop(spawn.send(task)), net.clone());
     let start_worker = move |work| process.start_thread(work);
-    let started = Driven::start_with_workers(backend, spawn, start_worker, net.sleep(JOIN_MS));
+    let connector = backend.clone().server_connector();
+    let started = Driven::start(backend, connector, spawn, start_worker, net.sleep(JOIN_MS));
     let Ok(server) = net.block_on(started) else { return };
     let ticks = async {
         loop {

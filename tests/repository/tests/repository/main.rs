@@ -1,7 +1,7 @@
 //! Repository checks: its layout, and documents that must agree with the code.
 #![allow(missing_docs)]
 
-mod compat;
+mod sources;
 mod figures;
 mod links;
 mod parity;

@@ -163,7 +163,7 @@ impl<B: Backend> Session<'_, B> {
             self.note(&note)?;
         }
 
-        let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
+        let mut keys = Keyspace::transient(store.redis()?.0, std::array::from_fn(|space| space as u8), 0..0);
         let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
         let chosen = args.rdb_target.as_deref();
         let target = Target::NAMES.into_iter().find(|(name, _)| Some(*name) == chosen);
@@ -248,7 +248,7 @@ fn store_keys(
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
-    let (backend, connector) = store.redis_with_connector().map_err(refused)?;
+    let (backend, connector) = store.redis().map_err(refused)?;
     let now = now_ms();
     if let Some(connector) = connector {
         let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);

@@ -212,7 +212,7 @@ impl<B: Backend> Session<'_, B> {
                 None => store.serve(addr, options),
             })?;
 
-        let (backend, connector) = store.redis_with_connector()?;
+        let (backend, connector) = store.redis()?;
         server.check_files(&*backend)?;
 
         // Install the handlers before printing the startup line, because a script may signal the server as

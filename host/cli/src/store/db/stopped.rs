@@ -296,7 +296,7 @@ impl Store for StoppedNode<'_> {
     }
 
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>> {
+    fn redis(&self) -> Result<crate::store::RedisStore> {
         self.refuse()
     }
 

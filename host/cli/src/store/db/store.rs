@@ -305,8 +305,9 @@ impl Store for FileStore {
     }
 
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>> {
-        nokv_redis::store::embedded::on_files(self.db.clone()).map_err(|error| self.fail(&error))
+    fn redis(&self) -> Result<crate::store::RedisStore> {
+        let backend = nokv_redis::store::embedded::on_files(self.db.clone());
+        Ok((backend.map_err(|error| self.fail(&error))?, None))
     }
 
     fn caches(&self) -> Option<std::sync::Arc<nokv_db::core::table::TableShared>> {

@@ -77,7 +77,6 @@ pub(crate) use self::gc::GC_PAGE_DELETES;
 pub(crate) use self::reads::cold_reads::ReadPool;
 pub(crate) use self::reads::cold_reads::{ColdRead, ColdReadId};
 pub use self::writes::apply::{Applying, Neighbour};
-pub use crate::compat::group::*;
 
 /// A request id chosen by the driver. The reply carries the same id.
 pub type Ticket = u64;

@@ -100,7 +100,6 @@ pub use self::lifecycle::cluster_version::CLUSTER_VERSION;
 pub use self::options::StoreOptions;
 pub use self::outbox::Outbox;
 pub use self::raft_log::sync_counters::trust_disks;
-pub use crate::compat::store::*;
 
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive
 /// it.

@@ -12,4 +12,3 @@ pub use nokv_testkit::serializable;
 
 pub use register::{Op, OpKind, is_linearizable};
 
-pub use crate::compat::history::*;

@@ -2,7 +2,7 @@
 //! written.
 
 use nokv_redis::resp::reply::Reply;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 
 use super::Frontend;
 

@@ -9,7 +9,7 @@ use nokv_redis::commands::Flags;
 use nokv_redis::internal::{Pending, Response, Stop, UnitBatch, UnitReport, is_use};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::resp::reply::Reply;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis_data::budget::MemorySource;
 use nokv_redis_data::unit::{Args, Unit};

@@ -37,7 +37,7 @@ use nokv_redis::internal::{
 };
 use nokv_redis::rdb::file::Outcome;
 use nokv_redis::rdb::load::Loaded;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Listeners;

@@ -23,7 +23,7 @@ use nokv_redis::commands::{Entry, Flags};
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Mode, Pending, Response, borrowed, declared_keys};
 use nokv_redis::scripts::run::Source;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
@@ -459,7 +459,7 @@ fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let state = &server.state;
     let client = client.borrow();
     let Some(tracks) = &client.tracks else { return units.len() };
-    let is_broadcast = matches!(tracks.mode, nokv_redis::server::tracking::Mode::Broadcast(_));
+    let is_broadcast = matches!(tracks.mode, nokv_redis::server::clients::tracking::Mode::Broadcast(_));
     let is_tracked = |unit: &Pending| {
         let has_prefix = || is_broadcast && unit.keys.iter().any(|(_, key)| state.tracking.has(key));
         let registers = unit.flags.has(Flags::READ) && (client.tracks_reads() || has_prefix());

@@ -20,9 +20,9 @@ use nokv_redis::commands::Flags;
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::Pending;
 use nokv_redis::planted::{self, Bug};
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::state::State;
-use nokv_redis::server::tracking::Changed;
+use nokv_redis::server::clients::tracking::Changed;
 use nokv_redis::store::effects::Effects;
 use nokv_redis_data::unit::SpaceKey;
 

@@ -26,9 +26,9 @@ use nokv_redis::internal::{
     CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, execute_all, would_block,
 };
 use nokv_redis::server::busy::Busy;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::exec::Server;
-use nokv_redis::server::watching::Rewatched;
+use nokv_redis::server::clients::watching::Rewatched;
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;

@@ -13,7 +13,6 @@ use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 use super::changes::Changes;
 use super::counts::CounterStore;
 use super::ranks::RankIndex;
-use crate::compat::cluster::Cluster;
 
 /// [`Backend::get_metadata`] returns every value up to this length.
 pub(super) const READ_BYTES_MAX: u64 = 511;
@@ -182,29 +181,17 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Returns the cluster interface, if this backend is a cluster.
-    fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
-        None
-    }
-
-    /// For a remote backend, the object that attaches a Redis server to it. It is `Any` because the server's
-    /// package, which is above this one, defines its type.
-    #[doc(hidden)]
-    fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
-        self.cluster()?.as_connector()
-    }
-
     /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor.
     /// All servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
     #[doc(hidden)]
-    fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        self.cluster().map_or(Ok(()), |cluster| cluster.keep_note(name, note, expires_at))
+    fn store_note(&self, _name: &[u8], _note: &[u8], _expires_at: u64) -> Result<()> {
+        Ok(())
     }
 
     /// Reads a record that [`Backend::store_note`] has stored.
     #[doc(hidden)]
-    fn read_note(self: Arc<Self>, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.cluster().map_or(Ok(None), |cluster| cluster.note(name))
+    fn read_note(&self, _name: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(None)
     }
 
     /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release

@@ -48,7 +48,7 @@ impl Call<'_> {
             done.notify_one();
         };
         spawn(Box::new(run))?;
-        let reply = self.wait_for(&[], 0.0, Reply::Nil);
+        let reply = self.wait(0.0, Reply::Nil);
         let client = self.client.borrow().id;
         self.state.jobs.running.push(Job { client, end });
         Ok(reply)

@@ -7,14 +7,11 @@
 
 use std::rc::Rc;
 
-use nokv_redis_data::commands as data;
-
 use super::client::ClientRef;
 use super::wait_queues::{Class, Key, Progress};
 use crate::commands::args::is;
 use crate::commands::{Call, Command, Flags};
 use crate::executor::{Request, borrowed};
-use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::server::dispatch::{Deferral, Flight, Mode, Pending, Scheduler, Task, Ticket};
 use crate::server::exec::Server;
@@ -225,30 +222,19 @@ impl Task {
 }
 
 impl Call<'_> {
-    /// Returns all of `keys`, or only the one that woke the command.
-    pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
-        data::candidates(self.ready, keys)
-    }
-
-    /// Blocks the client until one of `keys` is written, then reruns the command. Replies `otherwise` after
-    /// `seconds` (0: no timeout), or at once inside a transaction.
-    pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
-        self.wait_as(self.args, keys, seconds, otherwise)
-    }
-
-    /// As [`Call::wait_for`], with other arguments when the command runs again.
-    pub fn wait_as(&mut self, args: &[&[u8]], keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
-        let (reply, wait) =
-            self.in_session(&data::Command::NEW, |call| call.wait_as(args, keys, seconds, otherwise));
-        self.reply_or_block(reply, wait)
-    }
-
-    /// Blocks the client until the key counts are known, then reruns the command.
-    ///
-    /// # Errors
-    /// Fails inside a transaction, which cannot block.
-    pub fn wait_for_count(&mut self) -> Answer<Reply> {
-        let (answer, wait) = self.in_session(&data::Command::NEW, |call| call.wait_for_count());
-        answer.map(|reply| self.reply_or_block(reply, wait))
+    /// Blocks the client until the server wakes it. Replies `otherwise` after `seconds` (0: no timeout), or
+    /// at once inside a transaction and to a closing client.
+    pub(crate) fn wait(&mut self, seconds: f64, otherwise: Reply) -> Reply {
+        let args = self.args;
+        let (reply, wait) = self.with_data(|call| {
+            let reply = call.wait_as(args, &[], seconds, otherwise);
+            (reply, call.session.wait.take())
+        });
+        let Some(wait) = wait else { return reply };
+        if self.client.borrow().close.is_some() {
+            return wait.otherwise;
+        }
+        self.state.block(self.client, self.db, wait);
+        reply
     }
 }

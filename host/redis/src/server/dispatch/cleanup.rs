@@ -23,7 +23,7 @@ impl Server {
         let room = MET_MAX - scheduler.met.borrow().len();
         scheduler.met.borrow_mut().extend(met.into_iter().take(room));
         if !scheduler.is_cleaning.replace(true) {
-            let remote = self.state.gateway();
+            let remote = self.state.remote.clone();
             scheduler.spawn(|task| async move {
                 match remote {
                     Some(remote) => remote.clean_up().await,

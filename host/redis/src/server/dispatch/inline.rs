@@ -115,7 +115,7 @@ impl Server {
 
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
-        if let Some(remote) = self.state.gateway() {
+        if let Some(remote) = self.state.remote.clone() {
             // On a gateway, only units that need no round trip to the cluster run inline.
             let is_local =
                 multi.map_or_else(|| remote.is_local(&self.state, entry, args), |multi| multi.is_broken);

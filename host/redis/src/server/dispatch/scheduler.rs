@@ -321,7 +321,7 @@ impl Task {
 
     /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
     pub(crate) async fn run(&self, client: &ClientRef, units: Vec<Pending>) -> Option<()> {
-        let remote = self.server().state.gateway();
+        let remote = self.server().state.remote.clone();
         if let Some(remote) = remote {
             return remote.run(client.clone(), units).await;
         }

@@ -5,9 +5,8 @@ use super::clients::client::{Client, ClientRef, Close};
 pub use super::clock::{Clock, now_ms};
 use super::dispatch::{Admitted, take_multi};
 use super::state::State;
-use crate::commands::adapter::ServerHost;
-use crate::commands::{Call, Entry};
-use crate::executor::{Executor, Journal, Request, Site, WOULD_BLOCK};
+use crate::commands::Entry;
+use crate::executor::{Request, WOULD_BLOCK};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::store::keyspace::Keyspace;
@@ -75,50 +74,6 @@ impl State {
             self.monitors = self.monitors.saturating_sub(1);
         }
         self.forget_subscriptions(client);
-    }
-}
-
-impl Call<'_> {
-    /// Runs `work` with an executor in this call's transaction, and applies its side effects at once. This is
-    /// for programs that call handlers themselves; the server creates its executors in the module `dispatch`.
-    pub(crate) fn with_executor(
-        &mut self,
-        work: impl FnOnce(&mut Executor<'_>) -> Answer<Reply>,
-    ) -> Answer<Reply> {
-        let mut session = self.state.execution(self.keys, self.client, true).session;
-        let journal = &mut Journal::default();
-        let catalog = self.state.table.catalog();
-        let keys = &mut *self.keys;
-        let db = self.db;
-        let mut host = ServerHost { state: self.state, client: self.client };
-        let site = Site::Server(&mut host);
-        let answer = work(&mut Executor {
-            catalog,
-            keys,
-            session: &mut session,
-            journal,
-            site,
-            db,
-            slices_left: None,
-        });
-        self.state.publish_journal(self.client, journal);
-        let wait = self.apply_session(session);
-        answer.map(|reply| self.reply_or_block(reply, wait))
-    }
-
-    /// Runs the queued commands as one transaction, and returns all replies. `replies` has those of the
-    /// commands that have already run. If a script among them pauses, [`crate::scripts::Scripts::replies`]
-    /// has the replies so far.
-    ///
-    /// # Errors
-    /// A storage error, or an exceeded request limit: nothing was written then.
-    pub fn run_queue(&mut self, queue: &[Vec<Vec<u8>>], replies: Vec<Reply>) -> Answer<Vec<Reply>> {
-        let mut all = Vec::new();
-        self.with_executor(|executor| {
-            all = executor.queue(queue, replies)?;
-            Ok(Reply::None)
-        })?;
-        Ok(all)
     }
 }
 

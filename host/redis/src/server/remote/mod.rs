@@ -50,8 +50,6 @@ pub(crate) enum Topology {
     Standalone,
     /// Units run in a remote store, without blocking the connection thread.
     Gateway,
-    /// A backend with the former `Cluster` interface: units run here, and only messages reach the peers.
-    LegacyPeer,
 }
 
 /// A remote store, before a server is attached to it.
@@ -83,15 +81,9 @@ pub(super) async fn attach(
     bound: Option<IpAddr>,
     timeout: impl Future<Output = ()>,
 ) -> Answer<()> {
-    let backend = shared.server.borrow_mut().keys.txn().backend().clone();
     Scheduler::install(shared, connector.is_some(), start_worker);
-    let is_gateway = shared.server.borrow().state.is_gateway();
-    match connector {
-        Some(connector) if is_gateway => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
-        unused => {
-            drop(unused);
-            crate::compat::attach(shared, backend, bound, timeout).await;
-        }
+    if let Some(connector) = connector {
+        connector.attach(shared.clone(), bound, Box::pin(timeout)).await?;
     }
     shared.server.borrow().state.report_conditions();
     Ok(())
@@ -314,7 +306,7 @@ impl KeyCount {
 impl Call<'_> {
     /// Changes users, settings or scripts: for the whole cluster on a gateway, and otherwise here.
     pub(crate) fn change(&mut self, change: Change<'_>) -> Answer<()> {
-        if let Some(gateway) = self.state.gateway() {
+        if let Some(gateway) = self.state.remote.clone() {
             self.state.admit_change(&change)?;
             return gateway.change(self, change);
         }
@@ -363,12 +355,6 @@ impl State {
     #[inline]
     pub(crate) fn is_standalone(&self) -> bool {
         self.topology == Topology::Standalone
-    }
-
-    /// The remote store, if [`State::is_gateway`].
-    pub(crate) fn gateway(&self) -> Option<Rc<dyn Remote>> {
-        let remote = self.remote.as_ref()?;
-        if self.is_gateway() { Some(remote.clone()) } else { None }
     }
 
     pub(crate) fn notify_remote(&mut self, event: Event<'_>) {

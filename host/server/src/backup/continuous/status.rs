@@ -10,7 +10,7 @@ use nokv_metrics::internal::{Source, gauge, total};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use nokv_net::internal::units::{exact_bytes, whole_seconds};
-use nokv_redis::server::standing::{self, SharedStanding};
+use nokv_redis::server::diagnostics::role_status::{self, SharedStanding};
 use serde_json::Value as Json;
 
 use crate::Error;
@@ -106,14 +106,14 @@ impl Status {
         let status = Self {
             facts: Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }),
             info: Arc::default(),
-            standing: Arc::new(standing::Standing { is_replica, ..Default::default() }.into()),
+            standing: Arc::new(role_status::Standing { is_replica, ..Default::default() }.into()),
         };
         status.report();
         status
     }
 
     pub(super) fn standing(&self) -> Standing {
-        let standing::Standing { is_replica, is_linked, replication_ids, promotions, requests, .. } =
+        let role_status::Standing { is_replica, is_linked, replication_ids, promotions, requests, .. } =
             self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Standing { is_replica, is_linked, replication_ids, promotions, requests }
     }

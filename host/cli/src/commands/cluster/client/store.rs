@@ -484,12 +484,7 @@ impl Store for ClusterStore {
     }
 
     #[cfg(feature = "redis")]
-    fn redis(&self) -> Result<Arc<dyn nokv_redis::store::backend::Backend>> {
-        Ok(self.redis_with_connector()?.0)
-    }
-
-    #[cfg(feature = "redis")]
-    fn redis_with_connector(&self) -> Result<crate::store::RedisStore> {
+    fn redis(&self) -> Result<crate::store::RedisStore> {
         let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(self.client.clone());
         let counted = Arc::downgrade(&gateway);
         self.counters.get_or_init(|| Box::new(move || counted.upgrade()?.metrics()));

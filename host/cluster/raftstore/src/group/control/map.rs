@@ -20,7 +20,6 @@ use nokv_proto::Message;
 use nokv_proto::v1::{Region, SetStore, StoreInfo, StoreState};
 
 use super::{CONTROL_BYTE, number, put, settings};
-pub use crate::compat::map::*;
 use crate::data::Data;
 use crate::group::writes::evaluate::push_op;
 use crate::settings::Setting;

@@ -44,7 +44,6 @@ pub(crate) use terms::Terms;
 pub(crate) use work::LogProgress;
 pub use work::{AfterPersist, Work};
 
-pub use crate::compat::group_raft::*;
 
 /// The Raft state that a member must persist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

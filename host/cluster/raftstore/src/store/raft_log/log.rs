@@ -351,11 +351,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.on_synced(now);
     }
 
-    /// The batch that [`Store::take_log_batch`] would return.
-    pub(crate) fn sealed_log_batch(&mut self) -> Option<&mut LogBatch> {
-        self.log.in_flight.as_mut()?.batch.as_mut()
-    }
-
     pub(crate) fn on_synced(&mut self, now: Now) {
         self.health.synced(now.mono_ms);
     }

@@ -21,7 +21,7 @@ use nokv_redis::replication::resharding::translate;
 use nokv_redis::replication::times::absolute;
 use nokv_redis::replication::unsupported::{self, Skipper};
 use nokv_redis::resp::request::{Limits, Parser};
-use nokv_redis::server::client::{Client, ClientRef};
+use nokv_redis::server::clients::client::{Client, ClientRef};
 use nokv_redis::server::exec::now_ms;
 use nokv_redis::server::state::State;
 use nokv_redis::store::backend::{Conditions, Table};

@@ -23,7 +23,7 @@ use nokv_redis::eviction::Policy;
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Pending, borrowed};
 use nokv_redis::server::exec::Server;
-use nokv_redis::server::room::{self, NO_ROOM, NO_ROOM_FOR_ALL};
+use nokv_redis::server::memory::eviction::{self, NO_ROOM, NO_ROOM_FOR_ALL};
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
 
@@ -178,7 +178,7 @@ impl Frontend {
     /// Follows the settings, and starts or sustains this gateway's evictor.
     pub(super) fn maintain_evictor(&self, server: &mut Server) {
         let State { remote_status, config, run_id, .. } = &server.state;
-        room::follow_uses(&mut server.keys, config, server.clock.unix_ms());
+        eviction::follow_uses(&mut server.keys, config, server.clock.unix_ms());
         let memory = &mut *self.memory.borrow_mut();
         let now_ms = self.router.now_ms();
         memory.other_gateways = remote_status.peers().len() as u64;

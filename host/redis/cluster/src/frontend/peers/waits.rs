@@ -1,7 +1,7 @@
 //! The steps that wait for the answers of other gateways.
 
 use nokv_redis::internal::{Pending, borrowed, peer_query};
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis_data::unit::Args;
 
 use super::PEER_WAIT_MS;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use nokv_redis::acl::{DEFAULT, User};
 use nokv_redis::config::TlsClients;
 use nokv_redis::internal::Flight;
-use nokv_redis::server::client::{ClientRef, Close};
+use nokv_redis::server::clients::client::{ClientRef, Close};
 use nokv_redis::server::state::State;
 
 use crate::frontend::Frontend;

@@ -32,7 +32,7 @@ use nokv_core::formats::redis::{self, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::{Pending, borrowed};
 use nokv_redis::scripts::libraries::stored_texts;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::backend::{CommitError, Table, Unchanged};

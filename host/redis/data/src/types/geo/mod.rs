@@ -11,8 +11,6 @@ pub use cell::{Cell, hash_text};
 pub(crate) use polygon::Polygon;
 pub use search::{Area, Shape};
 
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::geo::Place;
 
 /// The mean radius of the earth, in meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;

@@ -23,8 +23,6 @@ pub(crate) use self::print::Printer;
 pub(crate) use self::select::Selection;
 pub(crate) use self::work::{Work, parsed_bytes};
 use crate::budget::Budget;
-#[allow(deprecated, reason = "keeps the former path")]
-pub use crate::compat::json::Place;
 use crate::fail::{Answer, Fail};
 
 /// Maximum nesting depth of a document.
