@@ -16,7 +16,6 @@ use alloc::vec::Vec;
 use crate::bytes::{Malformed, Reader};
 use crate::versions::{CLUSTER_CHANGE, CLUSTER_STEP};
 
-
 const DELETED: u8 = 0;
 const PLAIN: u8 = 1;
 const EXPIRING: u8 = 2;

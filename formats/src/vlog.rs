@@ -29,7 +29,6 @@ use crate::key::{CfId, KEY_BYTES_MAX, KeyRef, VALUE_BYTES_MAX};
 use crate::planted::{self, Checksum};
 use crate::versions;
 
-
 /// First bytes of a segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"NOKVVLOG";
 /// Length of a segment header; the first record starts here.

@@ -259,8 +259,3 @@ impl VfsFile for FlashFile {
         map(len: u64) -> IoResult<Box<dyn VfsMap>>;
     }
 }
-
-// The released API lists this impl. The inner file closes itself.
-impl Drop for FlashFile {
-    fn drop(&mut self) {}
-}

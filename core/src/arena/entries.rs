@@ -24,7 +24,6 @@ use super::{ALIGN, Arena};
 use crate::sync::{AtomicPtr, Fixed, Ordering};
 use crate::{prefetch, splitmix};
 
-
 const SKIP_LINKS_MAX: u32 = 8;
 
 /// An entry's head. The value follows it, and its skip links precede it, the lowest last.

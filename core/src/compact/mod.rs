@@ -27,4 +27,3 @@ pub(crate) use pick::at_close::{AtClose, is_wasteful};
 pub use pick::{Pressure, pick, pick_range};
 pub use score::{Scores, density_of, scores, suggested_weight, value_score};
 pub(crate) use tiers::neighbours_to_merge;
-

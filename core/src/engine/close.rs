@@ -9,7 +9,6 @@
 //! | e. CURRENT with the clean mark | a clean database |
 //! | f. the reserve file refilled | the same |
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
@@ -57,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(());
         }
         if let Some(cause) = self.health.failure() {
-            return Err(Error::ReadOnly(cause.to_string()));
+            return Err(cause.into_read_only());
         }
 
         // A transient flush error does not end the close: the log is kept, and the next open replays it.

@@ -4,25 +4,18 @@ use core::fmt;
 
 use super::Error;
 
-/// The text that follows the file name in the message of [`Error::Corrupt`].
-const DAMAGED: &str = " is damaged";
-
-/// Whether corruption has made the database read-only. The released variant keeps only the message of its
-/// cause.
-pub fn is_read_only_after_corruption(error: &Error) -> bool {
-    matches!(error, Error::ReadOnly(cause) if cause.contains(DAMAGED))
-}
-
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { op, file, source } => write!(f, "{op} {file}: {source}"),
-            Self::Corrupt { file, offset, what } => write!(f, "{file}{DAMAGED} at byte {offset}: {what}"),
+            Self::Corrupt { file, offset, what, .. } => {
+                write!(f, "{file} is damaged at byte {offset}: {what}")
+            }
             Self::Unsupported { what, file } => {
                 write!(f, "{file} needs {what}, which this build does not have")
             }
             Self::Closed => write!(f, "the database is closed"),
-            Self::ReadOnly(text) => write!(f, "the database is read-only: {text}"),
+            Self::ReadOnly(cause) => write!(f, "the database is read-only: {cause}"),
             Self::Locked { file, pid: None } => write!(f, "{file} is locked"),
             Self::Locked { file, pid: Some(pid) } => write!(f, "{file} is locked by process {pid}"),
             Self::Conflict => write!(f, "write conflict: a key in the batch's preconditions was changed"),
@@ -84,17 +77,5 @@ impl core::error::Error for Error {
             Self::Io { source, .. } => Some(source),
             _ => None,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn corruption_is_recognized_as_the_cause_of_read_only_mode() {
-        let after = |cause: Error| Error::ReadOnly(alloc::format!("{cause}"));
-        assert!(is_read_only_after_corruption(&after(Error::corrupt("file", 9, "bad checksum"))));
-        assert!(!is_read_only_after_corruption(&after(Error::Closed)));
     }
 }

@@ -1,6 +1,7 @@
 //! The engine's error type.
 
 use alloc::borrow::Cow;
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use core::fmt;
 
@@ -12,15 +13,6 @@ mod display;
 #[cfg_attr(not(target_has_atomic = "ptr"), allow(dead_code, reason = "these targets have no engine"))]
 mod io_op;
 mod kind;
-#[cfg_attr(not(target_has_atomic = "ptr"), allow(dead_code, reason = "these targets have no engine"))]
-pub(crate) mod missing;
-
-/// For the other packages of NoKV. Not part of the API: any release may change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::display::is_read_only_after_corruption;
-    pub use super::missing::is_missing_file;
-}
 
 pub(crate) use io_op::IoOp;
 pub use kind::ErrorKind;
@@ -50,6 +42,8 @@ pub enum Error {
         offset: u64,
         /// What is wrong there.
         what: Cow<'static, str>,
+        /// A whole file is missing, so `offset` means nothing.
+        is_missing: bool,
     },
     /// The file needs something that this build does not have.
     Unsupported {
@@ -60,8 +54,8 @@ pub enum Error {
     },
     /// The database is closed.
     Closed,
-    /// The database rejects writes but still serves reads.
-    ReadOnly(String),
+    /// The database rejects writes but still serves reads, because of this error.
+    ReadOnly(Box<Self>),
     /// Another process has the database open.
     Locked {
         /// The lock file.
@@ -189,7 +183,24 @@ impl Error {
 
     /// A corruption error in `file` at `offset`.
     pub fn corrupt(file: impl ToString, offset: u64, what: impl Into<Cow<'static, str>>) -> Self {
-        Self::Corrupt { file: file.to_string(), offset, what: what.into() }
+        Self::Corrupt { file: file.to_string(), offset, what: what.into(), is_missing: false }
+    }
+
+    /// A corruption error for a file that should exist.
+    pub(crate) fn missing(file: impl ToString, what: impl Into<Cow<'static, str>>) -> Self {
+        Self::Corrupt { file: file.to_string(), offset: 0, what: what.into(), is_missing: true }
+    }
+
+    /// [`Error::ReadOnly`] for a reason that is no earlier failure.
+    #[doc(hidden)]
+    pub fn read_only(reason: &str) -> Self {
+        Self::InvalidArgument(reason.into()).into_read_only()
+    }
+
+    /// [`Error::ReadOnly`] with this error as its cause.
+    #[doc(hidden)]
+    pub fn into_read_only(self) -> Self {
+        Self::ReadOnly(Box::new(self))
     }
 
     /// Converts a decoding error for a buffer that starts at offset `base` of `file`.

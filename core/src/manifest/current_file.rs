@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use nokv_formats::current::{self, BYTES_MAX, Current, NAME, SLOTS, UNKNOWN_FORMAT};
 
 use super::replay::{is_fresh, parse_name, replay};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::Frames;
 use crate::planted::{self, Bug};
 use crate::rewrite::rewrite_in_chunks;
@@ -35,7 +35,7 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
     };
     let damage = match read_from(fs, dir, &entries) {
         Ok(Some(_)) => return Ok(true),
-        Ok(None) => Error::corrupt(join(dir, NAME), 0, missing::CURRENT_AMONG_FILES),
+        Ok(None) => Error::missing(join(dir, NAME), "CURRENT is missing, but other database files exist"),
         // A single file is replaced by a rename, so it is whole or it is damaged. Slots may be torn by a
         // crash of `create`.
         Err(error) if entries.iter().any(|e| e.name == NAME) => return Err(error),
@@ -89,7 +89,7 @@ pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<(Current, u16)> {
     let entries = fs.list(dir).at("list", dir)?;
     match read_from(fs, dir, &entries)? {
         Some(current) => Ok(current),
-        None => Err(Error::corrupt(join(dir, NAME), 0, missing::CURRENT)),
+        None => Err(Error::missing(join(dir, NAME), "CURRENT is missing")),
     }
 }
 

@@ -76,7 +76,7 @@ pub struct Manifest<V: Vfs> {
     /// Length after the last rewrite: a state that is longer than the threshold is not rewritten each time.
     base_len: u64,
     /// The text of the error that poisoned the manifest, if any.
-    dead: Option<String>,
+    dead: Option<Error>,
 }
 
 impl<V: Vfs> Manifest<V> {
@@ -431,8 +431,8 @@ impl<V: Vfs> Manifest<V> {
     }
 
     /// The error that poisoned the manifest, if any.
-    pub fn dead(&self) -> Option<&str> {
-        self.dead.as_deref()
+    pub fn dead(&self) -> Option<&Error> {
+        self.dead.as_ref()
     }
 
     /// Rewrites the file if most of it is history, which every open has to replay.
@@ -455,16 +455,16 @@ impl<V: Vfs> Manifest<V> {
 
     fn check_alive(&self) -> Result<()> {
         if let Some(cause) = &self.dead {
-            return Err(Error::ReadOnly(cause.clone()));
+            return Err(cause.clone().into_read_only());
         }
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened read-only".to_string()));
+            return Err(Error::read_only("it was opened read-only"));
         }
         Ok(())
     }
 
     fn poison<T>(&mut self, error: Error) -> Result<T> {
-        self.dead = Some(error.to_string());
+        self.dead = Some(error.clone());
         Err(error)
     }
 

@@ -19,7 +19,7 @@ use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, list_segments, segment_path};
 use super::sealed::{Reader, SealedFiles};
 use super::value::StoredValue;
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
 use crate::read::budget::{Loader, ReadTier};
@@ -500,7 +500,7 @@ impl<V: Vfs> ValueLog<V> {
     /// As [`ValueLog::remove_segment`], but returns the path for the caller to delete.
     pub(crate) fn forget_segment(&self, bucket: u16, segment: u32) -> Result<String> {
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened read-only".to_string()));
+            return Err(Error::read_only("it was opened read-only"));
         }
         match self.buckets.get(usize::from(bucket)) {
             Some(state) => {
@@ -527,10 +527,10 @@ impl<V: Vfs> ValueLog<V> {
 
     pub(super) fn check_alive(&self) -> Result<()> {
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened read-only".to_string()));
+            return Err(Error::read_only("it was opened read-only"));
         }
         if self.has_failed() {
-            return Err(Error::ReadOnly("a sync of the value log failed".to_string()));
+            return Err(Error::read_only("a sync of the value log failed"));
         }
         Ok(())
     }
@@ -571,9 +571,12 @@ impl<V: Vfs> Source<V> {
 fn check_manifest_segments(dir: &str, state: &ManifestState, found: &[(u16, u32, u64)]) -> Result<()> {
     for ((bucket, segment), named) in &state.vlog_segments {
         let corrupt = |at, what: &'static str| Error::corrupt(segment_path(dir, *bucket, *segment), at, what);
-        let at = found
-            .binary_search_by_key(&(*bucket, *segment), |(b, s, _)| (*b, *s))
-            .map_err(|_| corrupt(0, missing::LISTED_VLOG_SEGMENT))?;
+        let at = found.binary_search_by_key(&(*bucket, *segment), |(b, s, _)| (*b, *s)).map_err(|_| {
+            Error::missing(
+                segment_path(dir, *bucket, *segment),
+                "a value-log segment that the manifest lists is missing",
+            )
+        })?;
         let size = found.get(at).map_or(0, |(_, _, size)| *size);
         if size < named.size || (named.sealed && size > named.size) {
             return Err(corrupt(size, "the length does not match the manifest"));

@@ -7,7 +7,7 @@ use alloc::string::String;
 use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
 use super::files::segment_path;
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::read::budget::{FileId, Loader};
 use crate::sync::{Arc, ArcCell, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, can_overlap_reads};
@@ -96,7 +96,7 @@ impl<V: Vfs> SealedFiles<V> {
                 used: AtomicU64::new(0),
             }),
             Err(error) if error.kind == IoErrorKind::NotFound => {
-                Err(Error::corrupt(path, 0, missing::REFERENCED_VLOG_SEGMENT))
+                Err(Error::missing(path, "a value-log segment that a pointer references is missing"))
             }
             Err(error) => Err(Error::io(IoOp::Open.name(), path, error)),
         }

@@ -11,7 +11,7 @@ use nokv_formats::walfs::{
 };
 
 use super::origin::{Origin, WALFS_SEGMENT};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{FrameLocation, Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
@@ -45,15 +45,22 @@ pub(crate) struct Damage {
     pub what: &'static str,
     /// Valid records after it in this segment.
     pub behind: u64,
+    /// The file of the segment is missing.
+    pub is_missing: bool,
 }
 
 impl Damage {
+    const fn at(offset: u64, what: &'static str, behind: u64) -> Self {
+        Self { offset, what, behind, is_missing: false }
+    }
+
     pub fn error(&self, path: &str, behind: u64) -> Error {
-        Error::corrupt(
-            path,
-            self.offset,
-            alloc::format!("expected {}; {behind} intact records follow", self.what),
-        )
+        Error::Corrupt {
+            file: path.into(),
+            offset: self.offset,
+            what: alloc::format!("expected {}; {behind} intact records follow", self.what).into(),
+            is_missing: self.is_missing,
+        }
     }
 }
 
@@ -231,7 +238,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         head.get(44..).and_then(|b| b.first_chunk()).map_or(0, |b| u64::from_le_bytes(*b));
     surveyed.origin = Origin::of(&mut frames)?;
     if surveyed.origin == Origin::Foreign {
-        surveyed.damage = Some(Damage { offset: surveyed.end, what: WALFS_SEGMENT, behind: 0 });
+        surveyed.damage = Some(Damage::at(surveyed.end, WALFS_SEGMENT, 0));
         return Ok(surveyed);
     }
 
@@ -260,8 +267,8 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
 
     let behind = frames.count_from(surveyed.end.saturating_add(8), is_old)?;
     surveyed.damage = match stop {
-        ParsedFrame::Damage(what) => Some(Damage { offset: surveyed.end, what, behind }),
-        _ if behind > 0 => Some(Damage { offset: surveyed.end, what: "a record, not zeros", behind }),
+        ParsedFrame::Damage(what) => Some(Damage::at(surveyed.end, what, behind)),
+        _ if behind > 0 => Some(Damage::at(surveyed.end, "a record, not zeros", behind)),
         _ => header_end_mismatch(&surveyed),
     };
     Ok(surveyed)
@@ -297,7 +304,7 @@ fn header_end_mismatch(s: &Surveyed) -> Option<Damage> {
         header.write_offset > s.end
     };
     let what = "records up to the header's write offset";
-    wrong.then_some(Damage { offset: s.end, what, behind: 0 })
+    wrong.then_some(Damage::at(s.end, what, 0))
 }
 
 /// Detects the lost tail of an unsealed segment from a gap in the log indexes.
@@ -306,11 +313,7 @@ fn lost_tail(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
     let next_first = next?.info().first_log_index;
     let follows = first.saturating_add(s.entries);
     let is_lost = !s.is_sealed() && first != 0 && next_first != 0 && next_first != follows;
-    is_lost.then_some(Damage {
-        offset: s.end,
-        what: "records up to the start of the next segment",
-        behind: 0,
-    })
+    is_lost.then_some(Damage::at(s.end, "records up to the start of the next segment", 0))
 }
 
 /// Where a log's records end.
@@ -335,8 +338,8 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
         let later = segments.iter().skip(i + 1).fold(0u64, |sum, s| sum.saturating_add(s.entries));
         if previous.is_some_and(|p| p.checked_add(1) != Some(s.number)) {
             let segment = previous.unwrap_or(0).saturating_add(1);
-            let what = missing::INNER_SEGMENT;
-            let damage = Damage { offset: 0, what, behind: 0 };
+            let what = "a segment: its file is missing";
+            let damage = Damage { is_missing: true, ..Damage::at(0, what, 0) };
             return Verdict::Corrupt { segment, damage, behind: later.saturating_add(s.entries) };
         }
 

@@ -160,7 +160,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             });
         }
         match self.inner.engine.failure() {
-            Some(cause) => Err(Error::ReadOnly(cause.to_string())),
+            Some(cause) => Err(cause.into_read_only()),
             None => self.inner.engine.transient_error().map_or(Ok(()), Err),
         }
     }

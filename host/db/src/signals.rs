@@ -209,7 +209,7 @@ impl Signals for HostSignals {
     fn watchdog_passed(&self, decision: &Decision, took: Duration) {
         let had_warned = self.has_watchdog_warned.swap(decision.warn, Ordering::Relaxed);
         if decision.warn && !had_warned {
-            tracing::warn!(target: "nokv_db::watchdog", reason = decision.reason, "the log holds many raft records");
+            tracing::warn!(reason = decision.reason, "the log holds many raft records");
         }
         if decision.remove_below.is_some() {
             self.notify(|| Event::step("log watchdog", took, &Ok(())));

@@ -41,7 +41,7 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
             return Err(Error::Closed);
         }
         match self.engine.failure() {
-            Some(cause) => Err(Error::ReadOnly(cause.to_string())),
+            Some(cause) => Err(cause.into_read_only()),
             None => Ok(()),
         }
     }

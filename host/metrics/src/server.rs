@@ -32,8 +32,6 @@ use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::verdict::Verdict;
 use super::{MetricsOptions, ServeError, address, prometheus};
 
-const LOG_TARGET: &str = "nokv::metrics::server";
-
 /// Maximum open connections.
 const CONNECTIONS_MAX: usize = 128;
 /// Maximum size of the request line and headers, in bytes.
@@ -116,7 +114,7 @@ impl MetricsServer {
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
 
-        tracing::info!(target: LOG_TARGET, %at, "metrics are served");
+        tracing::info!(%at, "metrics are served");
         Ok(Self { at, stop: Some(stop), thread: Some(thread) })
     }
 
@@ -151,7 +149,7 @@ async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, sta
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => ShutdownOnDrop(listener),
         Err(error) => {
-            tracing::error!(target: LOG_TARGET, %error, "the metrics server has stopped");
+            tracing::error!(%error, "the metrics server has stopped");
             return;
         }
     };
@@ -168,7 +166,7 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
         let (stream, from) = match listener.0.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot accept a metrics connection");
+                tracing::warn!(%error, "cannot accept a metrics connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -202,8 +200,8 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
 
             match tokio::time::timeout(CONNECTION_MAX, connection).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %error, "a metrics connection failed"),
-                Err(_) => tracing::debug!(target: LOG_TARGET, "a metrics connection took too long"),
+                Ok(Err(error)) => tracing::debug!(%error, "a metrics connection failed"),
+                Err(_) => tracing::debug!("a metrics connection took too long"),
             }
         }));
     }

@@ -2,7 +2,7 @@
 
 pub use crate::audit;
 #[cfg(feature = "grpc")]
-pub use crate::grpc::listen::{Connections, LocalConnection, serve_within};
+pub use crate::grpc::listen::{Connections, LocalConnection};
 #[cfg(feature = "grpc")]
 pub use crate::grpc::quota::{StoreLimits, UNAUTHENTICATED_MIN};
 pub use crate::listener::ShutdownOnDrop;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::conf_file::Sources;
 use super::eviction::Eviction;
 use super::rdb::Target;
 use super::store::effects::Class;
@@ -12,13 +13,8 @@ pub use nokv_redis_data::encodings::{Encodings, Small};
 
 pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
 pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
-pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
-pub(crate) const IO_THREADS: &str = "io-threads";
-pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
-/// It is in [`Config::noted`] if it was set, which a gateway tells from the default.
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
 pub(crate) const CLIENTS_LIMIT: &str = "maxmemory-clients";
-pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When writes are synced to disk: `appendfsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -138,6 +134,38 @@ pub struct TlsConfig {
     pub ca_cert: Option<PathBuf>,
     /// Whether clients need a certificate.
     pub clients: TlsClients,
+    /// `tls-client-cert-file`: the certificate chain for outgoing connections, if not `cert`.
+    pub client_cert: Option<PathBuf>,
+    /// `tls-client-key-file`.
+    pub client_key: Option<PathBuf>,
+    /// `tls-cluster`: `MIGRATE` uses TLS.
+    pub for_cluster: bool,
+    /// `tls-replication`: the link to a master and `MIGRATE` use TLS.
+    pub for_replication: bool,
+}
+
+/// The continuous backup, as the user wrote it. The program `nokv` interprets it; empty means not set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupConfig {
+    /// `nokv-backup`.
+    pub address: String,
+    /// `nokv-backup-base-interval`.
+    pub base_interval: String,
+    /// `nokv-backup-encryption-key`.
+    pub key_file: String,
+    /// `nokv-backup-retention`.
+    pub retention: String,
+}
+
+impl Default for BackupConfig {
+    fn default() -> Self {
+        Self {
+            address: String::new(),
+            base_interval: "1d".to_owned(),
+            key_file: String::new(),
+            retention: String::new(),
+        }
+    }
 }
 
 /// Replication: as a replica of another server, and as a master of others.
@@ -165,6 +193,14 @@ pub struct Replicated {
     pub replicas_min: u64,
     /// Maximum seconds since a healthy replica's last acknowledgement: `min-replicas-max-lag`.
     pub lag_seconds_max: u64,
+    /// `replica-announce-ip`; empty for the source of the connection.
+    pub announced_host: String,
+    /// `replica-announce-port`; 0 for the server's own.
+    pub announced_port: u16,
+    /// `replica-announced`.
+    pub is_announced: bool,
+    /// `replica-priority`.
+    pub priority: u32,
 }
 
 impl Replicated {
@@ -188,6 +224,10 @@ impl Default for Replicated {
             timeout_seconds: 60,
             replicas_min: 0,
             lag_seconds_max: 10,
+            announced_host: String::new(),
+            announced_port: 0,
+            is_announced: true,
+            priority: 100,
         }
     }
 }
@@ -316,8 +356,31 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change protected settings.
     pub protected_settings: DebugAccess,
-    /// Settings without a field of their own that differ from their default: name and value. One further
-    /// entry records the sources of all settings.
+    /// `io-threads`: the threads that serve clients, including the one that runs commands.
+    pub io_threads: usize,
+    /// `nokv-rdb-target`.
+    #[doc(hidden)]
+    pub rdb_target: Target,
+    /// `nokv-skip-unsupported`.
+    pub skips_unsupported: bool,
+    /// `nokv-sentinel-master`.
+    pub sentinel_master_name: String,
+    /// `maxmemory-policy` is one of the LRM policies: `eviction` has its LRU policy, and reads are no use.
+    pub evicts_by_modification: bool,
+    /// `nokv-chunk-all-databases`.
+    pub chunks_all_databases: bool,
+    /// `cluster-enabled no` was given, so a gateway looks like a standalone server.
+    pub hides_cluster: bool,
+    /// `shutdown-on-sigterm`: options of `SHUTDOWN`, separated by spaces.
+    pub shutdown_on_sigterm: String,
+    /// `shutdown-timeout`, in seconds.
+    pub shutdown_seconds: u64,
+    /// `nokv-backup` and its settings.
+    pub backup: BackupConfig,
+    /// Where each value comes from.
+    #[doc(hidden)]
+    pub sources: Sources,
+    /// The settings that are accepted only for compatibility and differ from their default: name and value.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -384,6 +447,17 @@ impl Default for Config {
             debug: DebugAccess::No,
             protected_settings: DebugAccess::No,
             announced: Announced::default(),
+            io_threads: 1,
+            rdb_target: Target::default(),
+            skips_unsupported: false,
+            sentinel_master_name: "mymaster".to_owned(),
+            evicts_by_modification: false,
+            chunks_all_databases: false,
+            hides_cluster: false,
+            shutdown_on_sigterm: "default".to_owned(),
+            shutdown_seconds: 10,
+            backup: BackupConfig::default(),
+            sources: Sources::default(),
             noted: BTreeMap::new(),
             active_expire: true,
         }
@@ -404,25 +478,7 @@ impl Config {
 
     /// Returns whether `MIGRATE` uses TLS. Redis decides that by `tls-cluster` alone.
     pub(crate) fn has_outgoing_tls(&self) -> bool {
-        self.noted.contains_key("tls-replication") || self.noted.contains_key("tls-cluster")
-    }
-
-    /// `io-threads`, which counts the connection thread.
-    pub(crate) fn io_threads(&self) -> usize {
-        self.noted.get(IO_THREADS).and_then(|count| count.parse().ok()).unwrap_or(1).max(1)
-    }
-
-    /// `nokv-rdb-target`.
-    pub(crate) fn rdb_target(&self) -> Target {
-        let name = self.noted.get(RDB_TARGET);
-        let found = name.and_then(|name| Target::NAMES.into_iter().find(|(known, _)| known == name));
-        found.map_or_else(Target::default, |(_, target)| target)
-    }
-
-    /// `nokv-skip-unsupported`.
-    #[doc(hidden)]
-    pub fn skips_unsupported(&self) -> bool {
-        self.noted.contains_key(SKIP_UNSUPPORTED)
+        self.tls.for_replication || self.tls.for_cluster
     }
 
     /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not
@@ -434,29 +490,10 @@ impl Config {
         self.derive(CLIENTS_LIMIT, |config| config.clients_bytes_max = bytes);
     }
 
-    /// `nokv-sentinel-master`.
-    pub(crate) fn sentinel_master_name(&self) -> &str {
-        self.noted.get(SENTINEL_MASTER).map_or("mymaster", String::as_str)
-    }
-
-    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm` (least recently modified). They
-    /// are stored as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would
-    /// break the public API.
-    pub(crate) fn evicts_by_modification(&self) -> bool {
-        self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
-    }
-
-    /// `nokv-chunk-all-databases`.
-    pub(crate) fn chunks_all_databases(&self) -> bool {
-        self.noted.contains_key(CHUNK_ALL_DATABASES)
-    }
-
     /// Turns `nokv-chunk-all-databases` on, unless the user has set it.
     pub(crate) fn chunk_by_default(&mut self) {
         if !self.is_chosen(CHUNK_ALL_DATABASES) {
-            self.derive(CHUNK_ALL_DATABASES, |config| {
-                config.noted.insert(CHUNK_ALL_DATABASES, "yes".to_owned());
-            });
+            self.derive(CHUNK_ALL_DATABASES, |config| config.chunks_all_databases = true);
         }
     }
 

@@ -1,7 +1,9 @@
 //! What the other packages of NoKV need from the server. It is not offered to other programs, and changes
 //! freely.
 
+pub use nokv_redis_data::commands::Settings;
 pub use nokv_redis_data::internal::is_redis_place;
+pub use nokv_redis_data::unit::{Audience, Caller, Unit};
 pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};

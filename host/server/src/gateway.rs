@@ -31,8 +31,6 @@ use crate::memory::{self, Budget, Parts, Shares};
 use crate::native_port::{Owner, Port};
 use crate::{Error, Result};
 
-const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
-
 /// The pause between two attempts to reach the cluster.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between two starts.
@@ -54,7 +52,6 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
     match (node.insecure, &node.credentials.ca) {
         (true, None) => config.is_protected = false,
         (true, Some(_)) => tracing::warn!(
-            target: LOG_TARGET,
             "--insecure lets one port of this node be weaker than another; to open the Redis gateway of a node with TLS \
              to other machines, set protected-mode = false below [redis]"
         ),
@@ -84,7 +81,7 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
         ("pidfile", config.pid_file.is_some()),
     ] {
         if is_set {
-            tracing::warn!(target: LOG_TARGET, "the Redis setting {name} has no effect in nokv serve");
+            tracing::warn!("the Redis setting {name} has no effect in nokv serve");
         }
     }
     Ok(Some(config))
@@ -224,10 +221,10 @@ impl Gateway {
         if let Some(ended) = self.running.take_if(|running| running.thread.is_finished()) {
             match ended.finish() {
                 Ok(()) => {
-                    tracing::warn!(target: LOG_TARGET, "a client has shut the Redis gateway down; starting it again")
+                    tracing::warn!("a client has shut the Redis gateway down; starting it again")
                 }
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed; starting it again");
+                    tracing::error!(error, "the Redis gateway has failed; starting it again");
                     // A node may learn of its peers only after its start.
                     let weaker = self.attach(node).err();
                     self.reporter.report(weaker.map(open_port));
@@ -240,9 +237,7 @@ impl Gateway {
                 self.next_start = Instant::now() + RESTART_INTERVAL;
                 let started = self.start(node);
                 self.running = started
-                    .inspect_err(
-                        |error| tracing::error!(target: LOG_TARGET, %error, "cannot start the Redis gateway"),
-                    )
+                    .inspect_err(|error| tracing::error!(%error, "cannot start the Redis gateway"))
                     .ok();
             }
             Some(running) if !running.has_metrics => {
@@ -279,7 +274,7 @@ impl Gateway {
     /// Sends the last replies, closes the connections and waits for the thread.
     pub(crate) fn stop(self) {
         if let Some(Err(error)) = self.running.map(Running::finish) {
-            tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed");
+            tracing::error!(error, "the Redis gateway has failed");
         }
     }
 }
@@ -306,7 +301,7 @@ fn serve(
     }
     let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
     backend.get_or_init(|| Arc::downgrade(&gateway));
-    tracing::info!(target: LOG_TARGET, "the Redis gateway is serving");
+    tracing::info!("the Redis gateway is serving");
     let served = bound.run_with(rows, Some(gateway.server_connector()), stopped);
     client.close();
     served.map_err(|error| error.to_string())
@@ -325,7 +320,7 @@ fn wait_for_cluster(client: &Client, stopped: &mut oneshot::Receiver<()>) -> boo
         match asked.map_err(|error| error.to_string()) {
             Ok(is_available) => return is_available,
             Err(error) if error != logged => {
-                tracing::warn!(target: LOG_TARGET, error, "the Redis gateway is waiting for the cluster");
+                tracing::warn!(error, "the Redis gateway is waiting for the cluster");
                 logged = error;
             }
             Err(_) => {}

@@ -10,8 +10,6 @@ use nokv_node::NodeOptions;
 use nokv_node::internal::secret::{self, Membership};
 use nokv_redis::internal::{Demand, Native, NativePort};
 
-const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
-
 const HAS_OTHERS: &str = "the Redis port would ask for credentials, but the native port gives the same data to \
     anyone: start all nodes and clients with TLS or, on one machine, with the same --token-file; or pass --insecure";
 
@@ -89,7 +87,9 @@ impl Port {
             Membership::Alone => {
                 secret::create(&self.secret).map_err(|error| failure(&error))?;
                 let file = self.secret.display();
-                tracing::warn!(target: LOG_TARGET, "the native port is closed like the Redis port: its clients need --token-file {file}");
+                tracing::warn!(
+                    "the native port is closed like the Redis port: its clients need --token-file {file}"
+                );
             }
         }
         Ok(())

@@ -8,15 +8,12 @@ use nokv_net::conditions::Reporter;
 use nokv_net::internal::{is_ca_shared, shared_ca_condition};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;
-use nokv_raftstore::server::NodeThreads;
 
 use crate::Result;
 #[cfg(feature = "redis")]
 use crate::gateway::{self, Gateway};
 use crate::memory::{Budget, Parts};
 use crate::settings::Settings;
-
-const LOG_TARGET: &str = "nokv::cli::cluster::serve";
 
 /// How long a node waits for its predecessor to release the directory lock, and how often it asks.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
@@ -40,7 +37,7 @@ impl Plan {
         budget: Budget,
     ) -> Result<Self> {
         for overridden in &settings.overridden {
-            tracing::warn!(target: LOG_TARGET, "{overridden}");
+            tracing::warn!("{overridden}");
         }
 
         let parts = Parts::default().node(options, settings.explicit);
@@ -68,14 +65,20 @@ impl Plan {
     pub fn start(
         self,
         options: &NodeOptions,
-        threads: NodeThreads,
         may_follow_another: bool,
         mut must_stop: impl FnMut() -> bool,
     ) -> std::result::Result<Option<Running>, NodeError> {
+        let options = NodeOptions {
+            memory: self.memory,
+            #[cfg(feature = "redis")]
+            evaluator: Some(std::sync::Arc::new(nokv_redis_cluster::Commands)),
+            ..options.clone()
+        };
+
         let mut is_logged = false;
         let end = Instant::now() + LOCK_TIMEOUT;
         let node = loop {
-            match Node::start_within(options.clone(), self.memory, threads) {
+            match Node::start(options.clone()) {
                 Err(NodeError::Database(DbError::Locked { .. }))
                     if may_follow_another && Instant::now() < end =>
                 {
@@ -83,7 +86,7 @@ impl Plan {
                 }
                 Err(NodeError::Database(error)) if error.is_no_space() => {
                     if !is_logged {
-                        tracing::error!(target: LOG_TARGET, %error, "the disk is full: the node will start when space is available");
+                        tracing::error!(%error, "the disk is full: the node will start when space is available");
                         is_logged = true;
                     }
                     std::thread::sleep(FULL_DISK_PAUSE);

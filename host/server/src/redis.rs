@@ -35,8 +35,6 @@ use crate::role::WithRole;
 use crate::settings::{Overridden, Settings};
 use crate::{Error, Result};
 
-const LOG_TARGET: &str = "nokv::cli::redis";
-
 /// Returns the database directory that the settings name.
 pub fn database_of(settings: &Settings) -> Option<PathBuf> {
     settings.work_dir.clone().or_else(|| database_in_dir(settings.redis.as_ref()?))
@@ -99,7 +97,7 @@ impl Plan {
     pub fn bind(self, budget: Budget, note: &mut dyn FnMut(&str)) -> Result<Listening> {
         let Self { config, storage, is_gateway, settings, .. } = self;
         for overridden in &settings.overridden {
-            tracing::warn!(target: LOG_TARGET, "{overridden}");
+            tracing::warn!("{overridden}");
         }
 
         let mut options = settings.options.unwrap_or_default();
@@ -126,7 +124,9 @@ impl Plan {
             && nokv_redis::acl::Acl::new(&config).is_ok_and(|acl| acl.has_passwords())
         {
             let next = "start them, and this gateway, with TLS or with the same --token-file";
-            tracing::warn!(target: LOG_TARGET, "this gateway has a password, but no credentials for its nodes, which may admit anyone: {next}");
+            tracing::warn!(
+                "this gateway has a password, but no credentials for its nodes, which may admit anyone: {next}"
+            );
         }
 
         let master = config.replicated.master.clone();
@@ -139,7 +139,7 @@ impl Plan {
         #[cfg(feature = "cluster")]
         if nokv_net::internal::is_ca_shared() && nokv_net::Credentials::of_process().files().token.is_none() {
             let warning = nokv_net::internal::SHARED_CA_WARNING;
-            tracing::warn!(target: LOG_TARGET, "unless the nodes require tokens, {warning}");
+            tracing::warn!("unless the nodes require tokens, {warning}");
         }
 
         if let Some(backup) = &backup {
@@ -173,14 +173,14 @@ fn check_unused_work_dir(
 fn adapt_options(options: &mut Options, is_gateway: bool) {
     if !is_gateway {
         for warning in nokv_db::internal::Host::Server.adapt(options) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
         }
         return;
     }
     // `hot_ring_enabled` lets its metrics name keys.
     let unused = OPTION_FIELDS.iter().filter(|field| field.name != "hot_ring_enabled");
     for field in unused.filter(|field| field.value(options) != field.default_value()) {
-        tracing::warn!(target: LOG_TARGET, "the option {} has no effect: a gateway has no database", field.name);
+        tracing::warn!("the option {} has no effect: a gateway has no database", field.name);
     }
 }
 
@@ -255,7 +255,7 @@ impl Server {
         backend.keep_expired_from(0);
         drop(backend);
         if self.backup.is_some_and(|backup| !backup.finish()) {
-            tracing::warn!(target: LOG_TARGET, "the backup may lack the last writes: nokv backup or the next start stores them");
+            tracing::warn!("the backup may lack the last writes: nokv backup or the next start stores them");
         }
 
         served.map_err(|error| {
@@ -315,7 +315,7 @@ fn with_storage_log<T>(db: Option<nokv_db::Db>, serve: impl FnOnce() -> T) -> T 
         if let Err(error) =
             std::thread::Builder::new().name("nokv-health".to_owned()).spawn_scoped(scope, watch)
         {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot start the thread that logs storage conditions");
+            tracing::warn!(%error, "cannot start the thread that logs storage conditions");
         }
         serve()
     })

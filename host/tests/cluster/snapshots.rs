@@ -47,7 +47,7 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     const RATE: u64 = 8 * MIB;
     let dir = tempfile::tempdir().expect("a directory");
     let sender = NodeOptions { snapshot_rate: Some(RATE), ..NodeOptions::new(1, dir.path().join("1")) };
-    let sender = Node::start_with_threads(sender, with_network(2)).expect("a node");
+    let sender = Node::start(NodeOptions { threads: with_network(2), ..sender }).expect("a node");
     let client = cluster_of(sender.address());
     let pairs: Vec<(Bytes, Bytes)> =
         (0..16).map(|n| (vec![1, n].into(), vec![n; MIB as usize].into())).collect();
@@ -92,7 +92,10 @@ fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(
     let options = ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1);
     let options = ServerOptions { snapshot_patience, ..options };
     let server =
-        Server::start(Db::open(Options::new(dir.as_path())).expect("a database"), options).expect("a store");
+        Server::start(Db::open(Options::new(dir.as_path())).expect("a database"), options, |_, _, _| {
+            Vec::new()
+        })
+        .expect("a store");
     let client = cluster_of(server.address());
     let cluster =
         client.wait(client.cluster().status(&server.address().to_string())).expect("a status").cluster;

@@ -53,7 +53,7 @@ impl<D: Device> Tree<D> {
     /// steps.
     pub(super) fn change<T>(&mut self, step: impl FnOnce(&mut Self) -> Outcome<T>) -> Result<T, Error> {
         if let Some(cause) = self.failure {
-            return Err(Error::ReadOnly(Error::from(cause).to_string()));
+            return Err(Error::from(cause).into_read_only());
         }
         self.taken = 0;
         let outcome = step(self);

@@ -126,8 +126,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Makes the idle check now. [`Engine::next_work`] hands one out every second, so a host need not call
-    /// this.
+    /// For tests: makes the idle check now. [`Engine::next_work`] hands one out every second.
+    #[doc(hidden)]
     pub fn look_when_idle(&self) {
         self.timers.postpone_idle_check();
         self.run_idle_check();

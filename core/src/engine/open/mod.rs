@@ -39,7 +39,7 @@ use crate::engine::state::{
 use crate::engine::stats::compaction::CompactionCounters;
 use crate::engine::tree::deletion::DeletedFiles;
 use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::heat::{Heat, NoHeat, NoSignals, Signals};
 use crate::index::MemIndex;
 use crate::level::Version as TableVersion;
@@ -563,7 +563,7 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
         let path = || join(&table_dir, &table_name(meta.id));
         match found.binary_search_by_key(&meta.id, |(id, _)| *id) {
             Err(_) => {
-                return Err(Error::corrupt(path(), 0, missing::TABLE));
+                return Err(Error::missing(path(), "the manifest lists this table, but it is missing"));
             }
             Ok(at) if found[at].1 != meta.file_bytes => {
                 return Err(Error::corrupt(

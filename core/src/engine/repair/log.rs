@@ -10,7 +10,7 @@ use nokv_formats::walfs::Position;
 use super::LogBounds;
 use crate::engine::writes::markers::Marker;
 use crate::engine::{RecordKind, WAL_DIR};
-use crate::error::{Error, Result, missing};
+use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 use crate::wal::{BatchLogConfig, BatchLogRecord, Cut, RecoverFrom, replay_read_only};
 
@@ -83,7 +83,7 @@ pub(super) fn read_log<V: Vfs>(
         }
         Err(error @ Error::Corrupt { .. }) => log.corruption = Some(error),
         Err(Error::Io { source, file, .. }) if source.kind == IoErrorKind::NotFound => {
-            log.corruption = Some(Error::corrupt(file, 0, missing::LOG));
+            log.corruption = Some(Error::missing(file, "the log is missing"));
         }
         Err(error) => return Err(error),
     }

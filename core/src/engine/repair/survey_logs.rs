@@ -77,7 +77,7 @@ impl<V: Vfs> Survey<'_, V> {
 
         // `what` is true if the log cannot be replayed as it is, and must become a table.
         let what = match log.corruption {
-            Some(Error::Corrupt { file, offset, what }) => {
+            Some(Error::Corrupt { file, offset, what, .. }) => {
                 let (done, gone) = match (log.end, log.batches) {
                     (Some(end), 1) => {
                         (format!("keep the log up to {end} (1 batch) as a table"), "after that position")

@@ -5,8 +5,6 @@
 //! 3. An open that has run out of space rejects writes with that error, until its remaining steps have fitted.
 //! 4. Checks take no lock while the database is healthy.
 
-use alloc::string::ToString;
-
 use nokv_formats::Seq;
 
 use crate::error::{Error, Result};
@@ -75,10 +73,10 @@ impl Health {
     pub(crate) fn check_writable(&self) -> Result<()> {
         self.check_open()?;
         if self.read_only {
-            return Err(Error::ReadOnly("it was opened read-only".to_string()));
+            return Err(Error::read_only("it was opened read-only"));
         }
         match self.failure() {
-            Some(cause) => Err(Error::ReadOnly(cause.to_string())),
+            Some(cause) => Err(cause.into_read_only()),
             None if self.is_deferred.load(Ordering::Acquire) => self.transient_error().map_or(Ok(()), Err),
             None => Ok(()),
         }

@@ -102,7 +102,7 @@ pub(super) fn check_seqs(next: Seq) -> Result<()> {
     if next <= Seq::BATCH_START_MAX {
         Ok(())
     } else {
-        Err(Error::ReadOnly("sequence numbers are exhausted".to_string()))
+        Err(Error::read_only("sequence numbers are exhausted"))
     }
 }
 

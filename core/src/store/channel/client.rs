@@ -104,7 +104,7 @@ impl Client {
     /// Applies a batch, or maintains the store if it is empty.
     fn write(&mut self, encoded: &[u8]) -> Result<bool> {
         if let Some(cause) = &self.failure {
-            return Err(Error::ReadOnly(cause.clone()));
+            return Err(Error::read_only(cause));
         }
         self.failure = Some("a write panicked".into());
         self.writes = self.writes.wrapping_add(1);

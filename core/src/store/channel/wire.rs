@@ -58,7 +58,7 @@ pub fn encode_reply(reply: Result<Vec<u8>>) -> Vec<u8> {
         }
         Err(Error::Corrupt { offset, what, .. }) => (3, offset, what.into()),
         Err(Error::Locked { file, .. }) => (4, 0, file),
-        Err(Error::ReadOnly(cause)) => (5, 0, cause),
+        Err(Error::ReadOnly(cause)) => (5, 0, cause.to_string()),
         Err(Error::OutcomeUnknown(cause)) => (6, 0, cause),
         Err(Error::Unsupported { what, .. }) => (7, 0, what),
         Err(error) if error.kind() == ErrorKind::TooLarge => (8, 0, error.to_string()),
@@ -81,7 +81,7 @@ pub fn decode_reply(mut reply: Vec<u8>) -> Result<Vec<u8>> {
         2 => Error::io("access", text, IoError { kind: IoErrorKind::Other, code: number as i32 }),
         3 => Error::corrupt("flash", number, text),
         4 => Error::Locked { file: text, pid: None },
-        5 => Error::ReadOnly(text),
+        5 => Error::read_only(&text),
         6 => Error::OutcomeUnknown(text),
         7 => Error::Unsupported { what: text, file: "flash".into() },
         8 => Error::Other { kind: ErrorKind::TooLarge, message: text },

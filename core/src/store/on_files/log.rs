@@ -92,7 +92,7 @@ impl<V: Vfs> Log<V> {
     /// Creates the next segment, durably. It counts once the manifest's floor names it.
     pub fn create_next(&self, files: &Files<V>) -> Result<Self> {
         let segment = self.end.segment.checked_add(1);
-        let segment = segment.ok_or_else(|| Error::ReadOnly("the log is out of segment numbers".into()))?;
+        let segment = segment.ok_or_else(|| Error::read_only("the log is out of segment numbers"))?;
         let mut next = Self::at(files, self.db_id, Position::start_of(segment));
         write_whole(&files.fs, &next.path, &HEADER.to_bytes())?;
         files.sync_dir(&files.path(WAL_DIR))?;
@@ -120,7 +120,7 @@ impl<V: Vfs> Log<V> {
     /// Appends `batch`, whose seqs follow `last_seq`, and syncs it.
     pub fn append(&mut self, last_seq: Seq, batch: &Batch) -> Result<()> {
         if last_seq >= Seq::BATCH_START_MAX {
-            return Err(Error::ReadOnly("sequence numbers are exhausted".into()));
+            return Err(Error::read_only("sequence numbers are exhausted"));
         }
         let frame = record(self.db_id, self.end, self.next_record, last_seq, batch);
         let file = self.file.take().ok_or(Error::Closed)?;

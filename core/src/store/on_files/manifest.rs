@@ -20,7 +20,7 @@ use super::limits::UNIT_BYTES;
 use super::log::append_synced;
 use super::table::TableFile;
 use crate::engine::{RESERVE_FILE, TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::Frames;
 use crate::limits::LEVELS;
 use crate::manifest::replay::{check_group_identity, parse_name, undecodable, walk};
@@ -163,8 +163,8 @@ impl<V: Vfs> Manifest<V> {
             .map(|found| found.map(|(current, _)| current))
         {
             Ok(None) if is_used => {
-                let what = missing::CURRENT_AMONG_FILES;
-                return Err(Error::corrupt(files.path(current::NAME), 0, what));
+                let what = "CURRENT is missing, but other database files exist";
+                return Err(Error::missing(files.path(current::NAME), what));
             }
             Err(error) if error.is_corrupt() && !is_used => None,
             found => found?,
@@ -230,8 +230,8 @@ impl<V: Vfs> Manifest<V> {
         let entries = list_or_empty(&files.fs, &files.path(TABLE_DIR))?;
         for table in self.tree.tables() {
             if !entries.iter().any(|e| e.size == table.bytes && parse_table(&e.name) == Some(table.id)) {
-                let what = missing::TABLE_OR_WRONG_LENGTH;
-                return Err(Error::corrupt(files.table_path(table.id), 0, what));
+                let what = "the manifest lists this table, but it is missing or has another length";
+                return Err(Error::missing(files.table_path(table.id), what));
             }
         }
         Ok(())

@@ -24,7 +24,7 @@ mod space;
 mod table;
 mod work;
 
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::cell::RefCell;
 
@@ -57,7 +57,7 @@ pub(super) struct FileStore<V: Vfs> {
     /// False after opening and after a step ran out of space: there may be files that nothing names.
     is_swept: bool,
     /// Why writes are refused.
-    failure: Option<String>,
+    failure: Option<Error>,
     _lock: Option<V::Lock>,
     _anchor: Anchor,
 }
@@ -152,13 +152,13 @@ impl<V: Vfs> FileStore<V> {
     /// Runs a step that writes. Any error except a full disk makes the store read-only (rule 4).
     fn change(&mut self, step: &mut dyn FnMut(&mut Self) -> Result<bool>) -> Result<bool> {
         if let Some(cause) = &self.failure {
-            return Err(Error::ReadOnly(cause.clone()));
+            return Err(cause.clone().into_read_only());
         }
         step(self).inspect_err(|error| {
             if error.is_no_space() {
                 self.is_swept = false;
             } else {
-                self.failure = Some(error.to_string());
+                self.failure = Some(error.clone());
             }
         })
     }

@@ -35,7 +35,7 @@ use nokv_formats::envelope::Envelope;
 use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, segment_file_name};
 
 use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, SeqIndex, Tally};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
@@ -113,6 +113,8 @@ struct Partial {
 struct Broken {
     at: Position,
     what: &'static str,
+    /// The file of a segment is missing there.
+    is_missing: bool,
 }
 
 /// The state of the recovery scan.
@@ -144,7 +146,7 @@ type Visit<'v> = &'v mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>;
 
 impl Walk {
     fn break_at(&mut self, at: Position, what: &'static str) {
-        self.broken.get_or_insert(Broken { at, what });
+        self.broken.get_or_insert(Broken { at, what, is_missing: false });
     }
 
     /// Decodes the envelope and checks its database id and position, regardless of the chain.
@@ -413,7 +415,7 @@ fn walk<V: Vfs>(
     let listed = match list_segments(fs, dir, SEGMENT_EXT) {
         // The caller knows that a log existed, so this is corruption.
         Err(Error::Io { source, .. }) if source.kind == IoErrorKind::NotFound => {
-            return Err(Error::corrupt(dir, 0, missing::LOG_DIRECTORY));
+            return Err(Error::missing(dir, "the directory of the log is missing"));
         }
         listed => listed?,
     };
@@ -438,7 +440,7 @@ fn walk<V: Vfs>(
 
     let path_of = |number| join(dir, &segment_file_name(number, SEGMENT_EXT));
     if live.first().is_none_or(|f| f.number != from.floor_segment) {
-        return Err(Error::corrupt(path_of(from.floor_segment), 0, missing::FIRST_SEGMENT));
+        return Err(Error::missing(path_of(from.floor_segment), "the first segment of the log is missing"));
     }
 
     let mut segments = Vec::new();
@@ -467,7 +469,8 @@ fn walk<V: Vfs>(
         let origin = Origin::of(&mut frames)?;
         origin.refuse_foreign(&found.path)?;
         if last_number.is_some_and(|n: u32| n.checked_add(1) != Some(found.number)) {
-            walk.break_at(walk.at, missing::NEXT_SEGMENT);
+            let what = "the next segment: its file is missing";
+            walk.broken.get_or_insert(Broken { at: walk.at, what, is_missing: true });
         }
         last_number = Some(found.number);
         if header.is_err() {
@@ -522,7 +525,12 @@ fn walk<V: Vfs>(
             walk.mark,
             walk.behind
         );
-        return Err(Error::corrupt(path_of(chain_end.segment), chain_end.offset, text));
+        return Err(Error::Corrupt {
+            file: path_of(chain_end.segment),
+            offset: chain_end.offset,
+            what: text.into(),
+            is_missing: walk.broken.is_some_and(|b| b.is_missing),
+        });
     }
 
     // The chain reaches the mark, so nothing after it is known to be durable: it is a torn tail.

@@ -160,7 +160,7 @@ impl<V: Vfs> Log<V> {
     pub(crate) fn tail(&self) -> Result<&Tail<V>> {
         match &self.mode {
             Mode::Writing { tail, .. } => Ok(tail),
-            Mode::Reading { .. } => Err(Error::ReadOnly("the log was opened read-only".into())),
+            Mode::Reading { .. } => Err(Error::read_only("the log was opened read-only")),
         }
     }
 

@@ -9,7 +9,7 @@
 use alloc::vec::Vec;
 
 use super::log::{Log, Mode};
-use crate::error::{Error, IoContext, Result, missing};
+use crate::error::{Error, IoContext, Result};
 use crate::vfs::Vfs;
 use crate::wal::survey::SegmentInfo;
 
@@ -160,7 +160,7 @@ impl<V: Vfs> Log<V> {
         let segments = self.segments();
         let gone: Vec<u32> = segments.iter().take_while(|i| missing(i)).map(|i| i.number).collect();
         if let Some(hole) = segments.iter().skip(gone.len()).find(|info| missing(info)) {
-            return Err(Error::corrupt(self.segment_path(hole.number), 0, missing::SEGMENT));
+            return Err(Error::missing(self.segment_path(hole.number), "the file of a segment is missing"));
         }
         if let Some(last) = gone.last() {
             self.release_below(last.saturating_add(1))?;

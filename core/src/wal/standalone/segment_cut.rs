@@ -10,7 +10,7 @@ use nokv_formats::walfs::{FLAG_ACTIVE, FRAME_HEAD_BYTES, Position, index_file_na
 
 use super::open::open_surveyed;
 use super::segment_file::{SegmentFile, State, lock_path};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 use crate::wal::survey::{SegmentInfo, list_segments, survey_segment};
 use crate::wal::tail::{Rotated, remove_segment};
@@ -96,7 +96,7 @@ impl<V: Vfs> SegmentFile<V> {
         self.fs.sync_dir(&self.config.dir).at(IoOp::SyncLogDir.name(), &self.config.dir)?;
         let files = list_segments(&self.fs, &self.config.dir, &self.config.ext)?;
         let file = files.into_iter().find(|f| f.number == self.number);
-        let file = file.ok_or_else(|| Error::corrupt(&self.path, 0, missing::SEGMENT))?;
+        let file = file.ok_or_else(|| Error::missing(&self.path, "the file of a segment is missing"))?;
         let surveyed = survey_segment(&self.fs, &file, false)?;
         if surveyed.end != info.end || surveyed.damage.is_some() {
             return Err(Error::corrupt(

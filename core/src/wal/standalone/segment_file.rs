@@ -409,7 +409,7 @@ impl<V: Vfs> SegmentFile<V> {
 
     pub(super) fn writable(&self) -> Result<()> {
         if self.read_only {
-            return Err(Error::ReadOnly("the segment was opened read-only".into()));
+            return Err(Error::read_only("the segment was opened read-only"));
         }
         Ok(())
     }

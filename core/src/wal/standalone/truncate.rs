@@ -29,7 +29,7 @@ use nokv_formats::walfs::{Found, SegmentHeader};
 
 use super::log::Log;
 use super::open::{fresh, open_surveyed};
-use crate::error::{Error, IoContext, IoOp, Result, missing};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs, join};
@@ -283,7 +283,7 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
         Truncation::Cut { end, .. } => {
             let file = found.pop().filter(|f| f.number == end.segment).ok_or_else(|| {
                 let path = join(&config.dir, TRUNCATION_FILE_NAME);
-                Error::corrupt(path, 0, missing::segment(end.segment))
+                Error::missing(path, alloc::format!("segment {} is missing", end.segment))
             })?;
             let index = join(&config.dir, &index_file_name(end.segment, &config.ext));
             match fs.unlink(&index) {

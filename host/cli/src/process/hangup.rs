@@ -12,8 +12,6 @@ use super::log;
 use crate::args::Command;
 use crate::store::{Failure, Result};
 
-const LOG_TARGET: &str = "nokv::cli::hangup";
-
 /// Returns whether the command runs until it is told to stop.
 pub(crate) fn is_server(command: &Command) -> bool {
     match command {
@@ -43,9 +41,9 @@ fn handle_signal() -> io::Result<()> {
             #[cfg(any(feature = "cluster", feature = "tls"))]
             nokv_net::internal::reloaded::check_now();
             match log::reopen() {
-                Ok(()) => tracing::info!(target: LOG_TARGET, "received {name}; the server keeps running"),
+                Ok(()) => tracing::info!("received {name}; the server keeps running"),
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "cannot reopen the log file; logging to standard error")
+                    tracing::error!(%error, "cannot reopen the log file; logging to standard error")
                 }
             }
         }
@@ -96,7 +94,7 @@ impl<'a> Output<'a> {
 
     fn attempt(&mut self, step: impl FnOnce(&mut dyn Write) -> io::Result<()>) {
         if let Some(Err(error)) = self.0.as_mut().map(|out| step(*out)) {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot write to standard output");
+            tracing::warn!(%error, "cannot write to standard output");
             self.0 = None;
         }
     }

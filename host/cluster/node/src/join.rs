@@ -26,8 +26,6 @@ use tokio::sync::oneshot;
 
 use super::{NodeError, NodeOptions};
 
-const LOG_TARGET: &str = "nokv::cluster::join";
-
 /// How long to wait for a seed address to answer, and then for admission. The cluster may still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The deadline of a request to the leader of the control region.
@@ -97,7 +95,7 @@ impl Joining {
                 Ok(())
             };
             if let Err(error) = client.wait(until_stopped) {
-                tracing::error!(target: LOG_TARGET, %error, "cannot join a cluster");
+                tracing::error!(%error, "cannot join a cluster");
             }
             client.close();
         };
@@ -157,7 +155,7 @@ impl Joiner<'_> {
             };
 
             if why != logged {
-                tracing::warn!(target: LOG_TARGET, "{why}");
+                tracing::warn!("{why}");
                 logged = why;
             }
 
@@ -254,7 +252,7 @@ impl Joiner<'_> {
 
         // The store list is unavailable without a quorum, which this node may be needed for.
         let overview = cluster.overview().await.unwrap_or_else(|error| {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
+            tracing::warn!(%error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
             Default::default()
         });
         for store in overview.stores {

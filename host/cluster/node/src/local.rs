@@ -25,7 +25,6 @@ use nokv_net::internal::ShutdownOnDrop;
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
-
 /// A node that exits within this time after its start is restarted only after a backoff.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
 /// The initial restart backoff. It doubles while the node keeps failing.
@@ -167,35 +166,14 @@ pub fn node_count(dir: &Path, nodes: Option<u64>) -> io::Result<u64> {
 
 impl Local {
     /// Starts `nodes` processes of `program`, with their data under `dir`. If `nodes` is `None`, an existing
-    /// cluster keeps its size and a new one gets three nodes. `config` is an options file that is passed to
-    /// every node.
+    /// cluster keeps its size and a new one gets three nodes. Every node gets the options files `configs`
+    /// and the budget `memory`. With `metrics`, each serves its metrics on a free loopback port.
     ///
     /// # Errors
     /// Returns [`io::ErrorKind::InvalidInput`] if `nodes` is even for a new cluster or differs from the size
     /// of the existing one, or if a cluster already runs in `dir`. Other errors come from creating files and
     /// processes.
-    pub fn start(dir: &Path, nodes: Option<u64>, program: &Path, config: Option<&Path>) -> io::Result<Self> {
-        Self::start_with(dir, nodes, program, config, false)
-    }
-
-    /// Like [`Local::start`]. If `metrics` is true, each node also serves its metrics on a free loopback
-    /// port.
-    ///
-    /// # Errors
-    /// The same as for [`Local::start`].
-    pub fn start_with(
-        dir: &Path,
-        nodes: Option<u64>,
-        program: &Path,
-        config: Option<&Path>,
-        metrics: bool,
-    ) -> io::Result<Self> {
-        Self::start_within(dir, nodes, program, config.as_slice(), metrics, None)
-    }
-
-    /// Like [`Local::start_with`], with several options files, and `memory` as the budget of each node.
-    #[doc(hidden)]
-    pub fn start_within(
+    pub fn start(
         dir: &Path,
         nodes: Option<u64>,
         program: &Path,

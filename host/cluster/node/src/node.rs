@@ -12,6 +12,7 @@ use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Options};
 use nokv_net::{Authenticator, CredentialFiles, Credentials, TokenFile};
 use nokv_proto::v1::StoreInfo;
+use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_raftstore::internal::AutomaticSplits;
 use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits::SNAPSHOT_RATE;
@@ -21,8 +22,6 @@ use nokv_raftstore::server::{NodeThreads, Server, ServerOptions, SnapshotCounter
 use super::join::{Joining, Seeds};
 use super::own_store::OwnStore;
 use super::{resolver, secret, tokens};
-
-const LOG_TARGET: &str = "nokv::cluster::node";
 
 /// The configuration of a [`Node`].
 ///
@@ -96,6 +95,14 @@ pub struct NodeOptions {
     /// Discards the records that are used to detect a rolled-back disk. Use this only for a single start of
     /// all nodes from disk copies of different ages. Each copy then replaces its original.
     pub trust_disks: bool,
+    /// The numbers of threads.
+    pub threads: NodeThreads,
+    /// The limits for the memory that the other options do not cover.
+    #[doc(hidden)]
+    pub memory: RaftMemory,
+    /// Runs requests at the leaders of regions. `nokv::cluster::redis::Commands` runs Redis commands there;
+    /// without it, gateways run each one as a transaction, which takes more round trips.
+    pub evaluator: Option<Arc<dyn Evaluator>>,
 }
 
 impl NodeOptions {
@@ -125,6 +132,9 @@ impl NodeOptions {
             max_clients: None,
             client_bytes: None,
             trust_disks: false,
+            threads: NodeThreads::default(),
+            memory: RaftMemory::default(),
+            evaluator: None,
         }
     }
 
@@ -216,25 +226,6 @@ impl Node {
     /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket
     /// cannot be opened, or joining fails.
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
-        Self::start_with_threads(options, NodeThreads::default())
-    }
-
-    /// Like [`Node::start`], with explicit thread counts.
-    ///
-    /// # Errors
-    /// See [`Node::start`].
-    pub fn start_with_threads(options: NodeOptions, threads: NodeThreads) -> Result<Self, NodeError> {
-        Self::start_within(options, RaftMemory::default(), threads)
-    }
-
-    /// Like [`Node::start_with_threads`], with explicit limits for the memory that [`NodeOptions`] does not
-    /// cover.
-    #[doc(hidden)]
-    pub fn start_within(
-        options: NodeOptions,
-        memory: RaftMemory,
-        threads: NodeThreads,
-    ) -> Result<Self, NodeError> {
         let gate = options.gate()?;
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
@@ -269,7 +260,7 @@ impl Node {
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
             tracing::warn!(
-                target: LOG_TARGET, "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
+                "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
             );
         }
 
@@ -281,8 +272,13 @@ impl Node {
             snapshot_rate: options.snapshot_rate.unwrap_or(SNAPSHOT_RATE),
             others: options.others.into_iter().chain(hints).collect(),
             zone: options.zone,
-            #[cfg(feature = "redis")]
-            evaluator: Some(std::sync::Arc::new(nokv_redis_cluster::Commands)),
+            evaluator: options.evaluator,
+            memory: options.memory,
+            threads: options.threads,
+            automatic_splits: AutomaticSplits {
+                size: options.split_bytes.is_none(),
+                load: options.split_load.is_none(),
+            },
             no_data: options.no_data,
             ..ServerOptions::new(options.id, options.listen, seed)
         };
@@ -298,18 +294,15 @@ impl Node {
             ..server
         };
 
-        let automatic =
-            AutomaticSplits { size: options.split_bytes.is_none(), load: options.split_load.is_none() };
-        let server =
-            Server::start_on(db.clone(), server, memory, threads, automatic, |runtime, address, calls| {
-                let local = OwnStore::shared(calls, address);
-                let wire =
-                    || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
-                let own = self_address(address);
-                let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
-                runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
-                super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
-            })?;
+        let server = Server::start(db.clone(), server, |runtime, address, calls| {
+            let local = OwnStore::shared(calls, address);
+            let wire =
+                || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
+            let own = self_address(address);
+            let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
+            runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
+            super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
+        })?;
 
         let own = self_address(server.address());
         let joining = match to_join {
@@ -422,7 +415,7 @@ pub const MEM_TABLE_BYTES_MIN: usize = nokv_db::internal::NODE_MEM_TABLE_BYTES_M
 /// Overrides the engine options that a Raft store depends on, and logs each change.
 pub fn database(mut options: Options) -> Options {
     for warning in nokv_db::internal::Host::Node.adapt(&mut options) {
-        tracing::warn!(target: LOG_TARGET, "{warning}");
+        tracing::warn!("{warning}");
     }
     options
 }

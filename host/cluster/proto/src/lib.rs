@@ -28,15 +28,6 @@ pub mod v1 {
     include!("generated/nokv.v1.rs");
 }
 
-// The generator does not derive these for a message with nested lists, but they are part of the released API.
-impl Eq for v1::RedisCommand {}
-
-impl std::hash::Hash for v1::RedisCommand {
-    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        (&self.args, &self.ready).hash(state);
-    }
-}
-
 /// The protocol of the Go original, served for compatibility with its clients.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod pb {
@@ -49,12 +40,3 @@ pub const RESTORE_MARK: &[u8] = b"\xffrestore";
 /// The bytes of `Commit::secondaries` that a store keeps. Each key counts with two more bytes.
 #[doc(hidden)]
 pub const SECONDARIES_BYTES_MAX: usize = 96 << 10;
-
-// Released with these traits, which prost does not derive for a message that leads to a list of messages.
-impl Eq for v1::KeyTotals {}
-
-impl std::hash::Hash for v1::KeyTotals {
-    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        (&self.totals, self.is_snapshot, self.tombstones).hash(state);
-    }
-}

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-
 /// Maximum encoded size of a command, in bytes. A larger one is rejected with `too_large`.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// Maximum size in bytes of the rows that one command writes, excluding their values.

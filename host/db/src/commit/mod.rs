@@ -224,7 +224,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut state = self.state.lock();
         state.is_abandoned = true;
         for request in state.waiting.drain(..) {
-            request.mailbox.send(Reply::Outcome(Err(Error::ReadOnly(PANICKED.into()))));
+            request.mailbox.send(Reply::Outcome(Err(Error::read_only(PANICKED))));
         }
     }
 
@@ -393,7 +393,7 @@ impl<I: MemIndex> CommitQueue<I> {
         {
             let mut state = self.state.lock();
             if state.is_abandoned {
-                return Err(Error::ReadOnly(PANICKED.into()));
+                return Err(Error::read_only(PANICKED));
             }
             // Without a leader, nobody would take the request from the queue.
             if !state.has_leader {

@@ -27,28 +27,6 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 /// The first byte of a TLS handshake.
 const TLS_HELLO: u8 = 0x16;
 
-/// Serves `services` to the callers that `authenticator` accepts, until the runtime shuts down.
-pub async fn serve(
-    listener: TcpListener,
-    authenticator: Authenticator,
-    services: Vec<Box<dyn Service>>,
-    limits: ConnectionLimits,
-) {
-    serve_within(listener, authenticator, services, limits, StoreLimits::default()).await;
-}
-
-/// Like [`serve`], with explicit limits for the connections from other stores.
-#[doc(hidden)]
-pub async fn serve_within(
-    listener: TcpListener,
-    authenticator: Authenticator,
-    services: Vec<Box<dyn Service>>,
-    limits: ConnectionLimits,
-    stores: StoreLimits,
-) {
-    Connections::new(limits, stores).accept(&listener, authenticator, services).await;
-}
-
 /// The connections of one store, which share its limits.
 #[derive(Clone)]
 pub struct Connections {

@@ -35,7 +35,6 @@ mod tls;
 pub use authenticator::{Authenticator, TokenFile, TokenHash, Tokens, hash_token};
 pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
-pub use listen::serve;
 pub use quota::{Account, ConnectionLimits, MemoryCharge};
 pub use rights::{Caller, Grant, Level, Right};
 

@@ -10,7 +10,7 @@ use super::commands::{Commands, Next, unreadable};
 use super::extent::{Boundary, Extent};
 use super::logged::Filter;
 use crate::budget::REQUEST_BYTES;
-use crate::config::{Config, LOADED, SKIP_UNSUPPORTED};
+use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
 use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check_with, is_magic};
 use crate::rdb::load::{Expired, Loaded, load};
@@ -90,7 +90,9 @@ impl<'p> Replay<'p> {
             renamed: config.renamed.clone(),
             hll_sparse_bytes_max: config.hll_sparse_bytes_max,
             stream_node_entries: config.stream_node_entries,
-            noted: config.noted.clone(),
+            skips_unsupported: config.skips_unsupported,
+            chunks_all_databases: config.chunks_all_databases,
+            rdb_target: config.rdb_target,
             slow_micros: -1,
             latency_tracking: false,
             ..Config::default()
@@ -113,9 +115,7 @@ impl<'p> Replay<'p> {
 
     /// The settings for a load outside a server. With `skips`, unsupported types are left out.
     pub fn import_config(skips: bool) -> Config {
-        let mut config = Config::default();
-        config.noted.extend(skips.then(|| (SKIP_UNSUPPORTED, "yes".to_owned())));
-        config
+        Config { skips_unsupported: skips, ..Config::default() }
     }
 
     /// Applies `files` in order.
@@ -173,7 +173,7 @@ impl<'p> Replay<'p> {
 
         if has_dump {
             // The loader leaves out the keys of unsupported types, so they are refused or listed first.
-            let skips = self.server.state.config.skips_unsupported();
+            let skips = self.server.state.config.skips_unsupported;
             check_with(&mut input, &mut |record| {
                 check_stop(self.progress).and_then(|()| check_supported(record, skips))
             })?;

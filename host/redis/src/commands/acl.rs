@@ -240,7 +240,10 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("selectors"), Reply::Array(selectors.collect())),
     ];
     fields.extend(
-        call.state.remote.clone().map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
+        call.state
+            .remote
+            .clone()
+            .map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
     );
     Ok(Reply::Map(fields))
 }

@@ -103,8 +103,8 @@ impl State {
             stream_node_entries: self.config.stream_node_entries,
             small: self.config.small,
             eviction: self.config.eviction,
-            rdb_target: self.config.rdb_target(),
-            chunks_all_databases: self.config.chunks_all_databases(),
+            rdb_target: self.config.rdb_target,
+            chunks_all_databases: self.config.chunks_all_databases,
         }
     }
 

@@ -148,7 +148,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         done.push(setting.name);
     }
 
-    if config.chunks_all_databases() {
+    if config.chunks_all_databases {
         call.keys.check_chunking()?;
     }
     if config.clients_max > call.state.config.clients_max {

@@ -62,7 +62,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("executable:{}", *PROGRAM));
     let file = state.config.file.as_deref().map_or_else(String::new, |file| file.display().to_string());
     line(out, format_args!("config_file:{file}"));
-    line(out, format_args!("io_threads_active:{}", u8::from(state.config.io_threads() > 1)));
+    line(out, format_args!("io_threads_active:{}", u8::from(state.config.io_threads > 1)));
 
     if let Some(port) = state.listeners.port() {
         let at: String = state.config.bind.iter().map(|address| format!(",bind={address}")).collect();

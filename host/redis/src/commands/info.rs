@@ -182,7 +182,8 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_commands_processed:{}", counters.commands));
     if !state.is_standalone() {
         line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
-        for (reason, count) in state.remote.clone().iter().flat_map(|remote| remote.statistics().slow_routes) {
+        for (reason, count) in state.remote.clone().iter().flat_map(|remote| remote.statistics().slow_routes)
+        {
             line(out, format_args!("commands_in_gateway_{reason}:{count}"));
         }
     }
@@ -278,14 +279,10 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
         // Sentinel must never promote a gateway, because a cluster cannot have replicas. Nor a server without
         // a whole copy, whose master would then lose its data to it.
-        let priority = if state.is_standalone() && state.has_whole_copy() {
-            state.config.text_of("replica-priority")
-        } else {
-            "0".to_owned()
-        };
+        let priority = if state.is_standalone() && state.has_whole_copy() { settings.priority } else { 0 };
         line(out, format_args!("slave_priority:{priority}"));
         line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_gateway())));
-        line(out, format_args!("replica_announced:{}", u8::from(state.config.is_on("replica-announced"))));
+        line(out, format_args!("replica_announced:{}", u8::from(settings.is_announced)));
     }
 
     let replicas = state.replicas_shown();

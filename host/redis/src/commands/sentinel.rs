@@ -124,7 +124,7 @@ pub(crate) struct Sentinel {
 }
 
 fn is_our_name(call: &Call<'_>) -> bool {
-    call.args[2] == call.state.config.sentinel_master_name().as_bytes()
+    call.args[2] == call.state.config.sentinel_master_name.as_bytes()
 }
 
 /// This server and the other gateways.
@@ -209,7 +209,7 @@ fn master_state(call: &mut Call<'_>) -> Option<Reply> {
         ("num-other-sentinels", &others),
         ("quorum", "1"),
     ];
-    Some(instance(call.state.config.sentinel_master_name(), &master, "master", &more))
+    Some(instance(&call.state.config.sentinel_master_name, &master, "master", &more))
 }
 
 fn masters(call: &mut Call<'_>) -> Answer<Reply> {
@@ -295,8 +295,7 @@ impl State {
         let (new_host, new_port) = new;
         for (host, port) in old.iter().filter_map(address).filter(|old| !present.contains(old)).chain(deposed)
         {
-            let message =
-                format!("{} {host} {port} {new_host} {new_port}", self.config.sentinel_master_name());
+            let message = format!("{} {host} {port} {new_host} {new_port}", self.config.sentinel_master_name);
             self.sentinel.switches.push((SWITCH_DELAY_TICKS, message));
         }
     }

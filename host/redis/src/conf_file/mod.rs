@@ -32,7 +32,7 @@ pub use replace::replace;
 pub use rewrite::{quoted, rewritten};
 pub(crate) use rewrite::{record, with_role};
 pub(crate) use sources::Source;
-use sources::Sources;
+pub use sources::Sources;
 pub(crate) use users::{next_password, user_lines};
 
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110
@@ -193,7 +193,6 @@ struct Reader<'c> {
     config: &'c mut Config,
     /// The source of the outermost text.
     source: Source,
-    sources: Sources,
     /// Validates users during parsing, so that an invalid rule is reported with its line.
     acl: Acl,
     /// The include stack, with the current file last.
@@ -211,11 +210,9 @@ struct Reader<'c> {
 impl<'c> Reader<'c> {
     fn new(config: &'c mut Config, source: Source) -> Result<Self, ConfError> {
         let acl = Acl::of_lines(config).map_err(ConfError::whole)?;
-        let sources = Sources::of(config);
         Ok(Self {
             config,
             source,
-            sources,
             acl,
             files: Vec::new(),
             included: 0,
@@ -229,9 +226,8 @@ impl<'c> Reader<'c> {
     /// Starts the file that `CONFIG REWRITE` changes, unless another one follows.
     fn of_file(config: &'c mut Config, path: &Path) -> Result<Self, ConfError> {
         config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
-        let mut reader = Self::new(config, Source::File)?;
-        reader.sources.start_next_file();
-        Ok(reader)
+        config.sources.start_next_file();
+        Self::new(config, Source::File)
     }
 
     fn text(&mut self, bytes: &[u8]) {
@@ -259,7 +255,6 @@ impl<'c> Reader<'c> {
     }
 
     fn finish(self) -> Result<Vec<Directive>, ConfError> {
-        self.sources.store(self.config);
         let mut wrong = self.wrong.into_iter();
         let Some(first) = wrong.next() else { return Ok(self.directives.unwrap_or_default()) };
         Err(ConfError { others: wrong.collect(), ..first })
@@ -272,7 +267,7 @@ impl<'c> Reader<'c> {
             && let Some(file) = self.files.last()
         {
             let source = if is_included { Source::OtherFile } else { self.source };
-            self.sources.record_user(&String::from_utf8_lossy(name), source, file);
+            self.config.sources.record_user(&String::from_utf8_lossy(name), source, file);
         }
         self.config.users.push(words);
         self.config.has_included_users |= is_included;
@@ -340,7 +335,7 @@ impl<'c> Reader<'c> {
         }
         let is_included = self.source == Source::File && self.files.len() > 1;
         let source = if is_included { Source::OtherFile } else { self.source };
-        self.sources.record(setting, source, self.config);
+        self.config.record_source(setting, source);
         Ok(())
     }
 }

@@ -96,7 +96,7 @@ fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
         for setting in settings::all() {
             assert_eq!(setting.get(&restarted), setting.get(&chosen), "seed {seed}: {}", setting.name);
         }
-        assert_eq!(Sources::of(&restarted).current("maxmemory-clients"), Source::Default, "seed {seed}");
+        assert_eq!(restarted.sources.current("maxmemory-clients"), Source::Default, "seed {seed}");
         assert_eq!(users_of(&restarted), users_of(&chosen), "seed {seed}");
         derive_all(&mut restarted);
         assert_eq!(rewritten_with_users(&text, &restarted), text, "seed {seed}");

@@ -26,7 +26,7 @@ type UserLine = Vec<Vec<u8>>;
 struct Changes<'c> {
     config: &'c Config,
     default: Config,
-    sources: Sources,
+    sources: &'c Sources,
     /// What the file's own lines say now.
     in_text: Sources,
     /// The settings were not read from this text, or the file is gone. Then every chosen value is stored.
@@ -46,8 +46,8 @@ impl<'c> Changes<'c> {
         Self {
             config,
             default: Config::default(),
-            sources: Sources::of(config),
-            in_text: Sources::of(&of_text),
+            sources: &config.sources,
+            in_text: of_text.sources,
             stores_all: config.file.is_none() || lines.iter().all(|line| line.trim_ascii().is_empty()),
         }
     }

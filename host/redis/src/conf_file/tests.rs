@@ -16,7 +16,7 @@ fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
                 nokv-rdb-target valkey\nuser a on alldbs +@all -@array -@search -vadd -ts.add -client|capa (alldbs +@json)";
     read(text, &mut config).expect("harmless lines");
     assert_eq!((config.replicated.password.as_deref(), config.slow_micros), (Some("secret"), 7));
-    assert_eq!((config.rdb_target(), &config.tls.cert), (crate::rdb::Target::Valkey, &None));
+    assert_eq!((config.rdb_target, &config.tls.cert), (crate::rdb::Target::Valkey, &None));
     for (line, why) in [
         ("tls-auth-clients-user CN", "default user"),
         ("tls-protocols TLSv1.3", "TLSv1.2"),
@@ -227,7 +227,7 @@ fn settings_without_effect_are_accepted_and_reported() {
     let shown = |name: &str| settings::find(name).expect("a setting").get(&config);
     assert_eq!((shown("save"), shown("lazyfree-lazy-expire")), ("900 1 300 10".into(), "yes".into()));
     assert_eq!((shown("hash-max-listpack-entries"), shown("replica-priority")), ("20".into(), "5".into()));
-    assert_eq!(config.noted.keys().filter(|name| settings::find(name).is_some()).count(), 2);
+    assert_eq!(Vec::from_iter(config.noted.keys()), [&"lazyfree-lazy-expire"]);
     let text = rewritten(text.as_bytes(), &config, &[]);
     let mut again = Config::default();
     assert_eq!(read(&text, &mut again), Ok(()));

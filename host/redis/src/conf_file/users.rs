@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::sources::{Source, Sources};
+use super::sources::Source;
 use super::words;
 use crate::acl::{Acl, Conflict, DEFAULT, User};
 use crate::config::Config;
@@ -18,7 +18,7 @@ pub(crate) fn user_lines(
     running: &Acl,
     users: &[Rc<User>],
 ) -> Result<Vec<Vec<Vec<u8>>>, String> {
-    let sources = Sources::of(config);
+    let sources = &config.sources;
     let password = next_password(config);
     if let Some(file) = &config.acl_file
         && password != running.start_password
@@ -64,7 +64,7 @@ pub(super) fn users_of_lines(config: &Config) -> Result<Acl, String> {
 
 /// The `requirepass` of a start with the same flags, once the file has that of `config`.
 pub(crate) fn next_password(config: &Config) -> Option<String> {
-    let sources = Sources::of(config);
+    let sources = &config.sources;
     let flag = sources.line("requirepass", Source::Flag).and_then(|line| words(line.as_bytes()).ok()?);
     match flag {
         Some((_, values)) => String::from_utf8(values.concat()).ok().filter(|password| !password.is_empty()),

@@ -18,4 +18,3 @@ pub use nokv_redis_data::rdb::{Element, TYPE_OF_STREAMS, Target, Writer, payload
 
 use nokv_redis_data::rdb::crc::crc64_on;
 use nokv_redis_data::rdb::*;
-

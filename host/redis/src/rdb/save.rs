@@ -157,7 +157,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let path = dir.join(&state.config.dump_file);
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
-    source.target = state.config.rdb_target();
+    source.target = state.config.rdb_target;
 
     // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
     // server.

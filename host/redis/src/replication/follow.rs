@@ -184,7 +184,7 @@ pub async fn handshake(
         state.replication.link.state = LinkState::Connecting;
         state.replication.link.down_since.get_or_insert_with(Instant::now);
         let of = &state.config.replicated;
-        let tls = state.config.is_on("tls-replication").then(|| TlsClient::new(&state.config));
+        let tls = state.config.tls.for_replication.then(|| TlsClient::new(&state.config));
         (tls, Duration::from_secs(of.timeout_seconds), of.user.clone(), of.password.clone())
     };
 

@@ -166,7 +166,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String
         let state = &mut shared.server.borrow_mut().state;
         // The loaded data has no known replication position, which rules out a partial resync.
         state.replication.is_anchored = false;
-        (state.is_replica(), state.config.skips_unsupported())
+        (state.is_replica(), state.config.skips_unsupported)
     };
     let path = dir.join(&name);
     let is_copy = name == SYNC_FILE;
@@ -247,7 +247,7 @@ impl Server {
     fn finish_loading(&mut self, keys: Keyspace) -> Answer<()> {
         let mut old = std::mem::replace(&mut self.keys, keys);
         self.keys.counts().expired_fields = old.counts().expired_fields;
-        self.keys.uses().ignore_reads(self.state.config.evicts_by_modification());
+        self.keys.uses().ignore_reads(self.state.config.evicts_by_modification);
         eviction::follow(&mut self.keys, &self.state.config.eviction)?;
         let backend = self.keys.txn().backend().clone();
         self.state.scripts.libraries.restore(&*backend)?;

@@ -34,8 +34,6 @@ mod feed;
 pub mod follow;
 mod handover;
 #[cfg(test)]
-mod stream_tests;
-#[cfg(test)]
 mod idempotence_tests;
 pub(crate) mod kept;
 pub mod load;
@@ -53,6 +51,8 @@ mod room;
 mod sentinels;
 mod spill;
 pub(crate) mod stored_role;
+#[cfg(test)]
+mod stream_tests;
 pub(crate) mod temporary;
 pub(crate) mod unconfirmed;
 pub mod unsupported;
@@ -133,8 +133,7 @@ pub struct Replication {
     pub changed: Rc<Notify>,
 }
 
-/// What decides between a partial and a full resync, and how often each has happened. It stands beside
-/// [`Replication`], whose list of fields is released API.
+/// What decides between a partial and a full resync, and how often each has happened.
 #[derive(Default)]
 pub(crate) struct Resync {
     pub(crate) failover: Option<failover::Failover>,

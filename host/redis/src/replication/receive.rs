@@ -60,7 +60,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     let out = FrameEncoder::with_frame_info(frame, BufWriter::with_capacity(CHUNK_BYTES, out));
     let out = receive(shared, wire, &dir, out).await?;
 
-    let skips = shared.server.borrow().state.config.skips_unsupported();
+    let skips = shared.server.borrow().state.config.skips_unsupported;
     let path = arriving.path().to_owned();
     let checked = tokio::task::spawn_blocking(move || {
         let admitted = finish(out).map_err(|error| not_stored(&path, &error))?;

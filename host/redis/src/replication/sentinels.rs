@@ -45,12 +45,12 @@ impl Replication {
 impl State {
     /// The address for the master's list of replicas. An empty host stands for the source of the connection.
     pub(super) fn announced_address(&self) -> (String, u16) {
-        let port = match self.config.text_of("replica-announce-port").parse::<u16>() {
-            Ok(port @ 1..) => port,
-            _ if self.config.tls.port != 0 && self.config.is_on("tls-replication") => self.config.tls.port,
+        let port = match self.config.replicated.announced_port {
+            port @ 1.. => port,
+            _ if self.config.tls.port != 0 && self.config.tls.for_replication => self.config.tls.port,
             _ => self.tcp_port,
         };
-        (self.config.text_of("replica-announce-ip"), port)
+        (self.config.replicated.announced_host.clone(), port)
     }
 
     /// Refuses Sentinel's order to make a cluster a replica. This happens before the command is queued, so

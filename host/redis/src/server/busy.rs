@@ -37,11 +37,6 @@ pub struct Busy {
     started: Instant,
 }
 
-// This impl is part of the released API. It is sound because a panic in a command stops the server, so
-// nothing observes a broken `Execution`.
-impl std::panic::UnwindSafe for Busy {}
-impl std::panic::RefUnwindSafe for Busy {}
-
 impl std::fmt::Debug for Busy {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Busy").field("client", &self.client).field("args", &self.args).finish_non_exhaustive()

@@ -367,7 +367,7 @@ impl Bound {
         super::memory::oom::follow_role(&state.config);
         eviction::configure(&mut keys, &state.config, connector.is_some())?;
         state.sync = Some(syncer.handle());
-        let io_threads = state.config.io_threads() - 1;
+        let io_threads = state.config.io_threads - 1;
         let kept = self.descriptors_kept.saturating_add(io_threads * DESCRIPTORS);
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
@@ -650,7 +650,7 @@ fn open_keyspace(backend: &Arc<dyn Backend>, config: &mut Config) -> Result<Keys
         keys.allow_packing()?;
     }
 
-    if config.chunks_all_databases() {
+    if config.chunks_all_databases {
         keys.check_chunking()?;
     } else if keys.chunks_by_default()? {
         config.chunk_by_default();

@@ -76,7 +76,7 @@ impl State {
     }
 
     fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
-        let seconds = self.config.text_of("shutdown-timeout").parse::<u64>().unwrap_or(0);
+        let seconds = self.config.shutdown_seconds;
         self.pause_writes();
         let stopping = self.stopping.get_or_insert_default();
         stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
@@ -87,7 +87,7 @@ impl State {
     }
 
     pub(super) fn stop_for_signal(&mut self) {
-        let options = self.config.text_of("shutdown-on-sigterm");
+        let options = self.config.shutdown_on_sigterm.clone();
         let has = |name: &'static str| options.split(' ').any(|word| word == name);
         if has("safe") || has("failover") {
             tracing::warn!("shutdown-on-sigterm: safe and failover apply only to a Valkey cluster");

@@ -50,9 +50,6 @@ const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the defau
     no.\r\n";
 
 /// Server-wide state, owned by the connection thread.
-///
-/// The 36 documented public fields are released API, so they cannot be grouped or renamed. New state belongs
-/// in a private part with its own contract, in the module that uses it.
 pub struct State {
     /// The commands.
     pub table: &'static Table,

@@ -1,6 +1,6 @@
 //! The settings of encodings, eviction and keyspace events.
 
-use super::values::{count, keep_as_text, memory, number, one_of, parse_bool, yes_or_no};
+use super::values::{count, memory, number, one_of, parse_bool, show_bool};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{CHUNK_ALL_DATABASES, OPTIMIZED_FORMAT};
 use crate::eviction::Policy;
@@ -12,7 +12,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Always `16`; a lower number is accepted with a warning",
         |_| "16".into(),
         |c, v| {
-            keep_as_text(c, "databases", (number(v, 1, 16)? < 16).then_some(v));
+            match number(v, 1, 16)? {
+                16 => c.noted.remove("databases"),
+                _ => c.noted.insert("databases", v.to_owned()),
+            };
             Ok(())
         },
     ),
@@ -102,12 +105,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Which keys go when there is more data than `maxmemory`: `allkeys-lru`, `allkeys-lfu`, `allkeys-random`, \
          `volatile-lru`, `volatile-lfu`, `volatile-random`, `volatile-ttl`, `allkeys-lrm`, `volatile-lrm` \
          or `noeviction`",
-        |c| c.eviction.policy.name().replace("lru", if c.evicts_by_modification() { "lrm" } else { "lru" }),
+        |c| c.eviction.policy.name().replace("lru", if c.evicts_by_modification { "lrm" } else { "lru" }),
         |c, v| {
             let by_modification =
                 [("volatile-lrm", Policy::VolatileLru), ("allkeys-lrm", Policy::AllKeysLru)];
             c.eviction.policy = one_of(v, &[Policy::NAMES, &by_modification].concat())?;
-            keep_as_text(c, "maxmemory-policy", one_of(v, &by_modification).is_ok().then_some(v));
+            c.evicts_by_modification = one_of(v, &by_modification).is_ok();
             Ok(())
         },
     ),
@@ -120,14 +123,13 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    shared(
+    field!(
+        shared,
         CHUNK_ALL_DATABASES,
         "Whether large strings of database 0 are split into chunks too; needs the optimized format; not a setting of Redis",
-        |c| yes_or_no(c.chunks_all_databases()),
-        |c, v| {
-            keep_as_text(c, CHUNK_ALL_DATABASES, parse_bool(v)?.then_some("yes"));
-            Ok(())
-        },
+        chunks_all_databases,
+        parse_bool,
+        show_bool
     ),
     at_start(
         OPTIMIZED_FORMAT,
@@ -136,7 +138,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         |c| c.optimizes_format().map_or("auto", |is_on| if is_on { "yes" } else { "no" }).into(),
         |c, v| {
             let value = one_of(v, &[("auto", None), ("yes", Some("yes")), ("no", Some("no"))])?;
-            keep_as_text(c, OPTIMIZED_FORMAT, value);
+            match value {
+                Some(value) => c.noted.insert(OPTIMIZED_FORMAT, value.to_owned()),
+                None => c.noted.remove(OPTIMIZED_FORMAT),
+            };
             Ok(())
         },
     ),

@@ -10,23 +10,13 @@ use self::noted::{NOTED, Takes};
 pub use self::values::{memory, sync_name};
 use crate::config::Config;
 
-/// A setting without a field in [`Config`]. `$takes` validates it, and [`Config::text_of`] reads it.
-macro_rules! as_text {
-    ($kind:ident, $name:literal, $default:literal, $takes:expr, $help:literal) => {
-        $kind(
-            $name,
-            $help,
-            |c| c.noted.get($name).map_or($default, String::as_str).to_owned(),
-            |c, v| {
-                let value = $takes.read(v)?;
-                $crate::settings::values::keep_as_text(
-                    c,
-                    $name,
-                    Some(value.as_str()).filter(|v| *v != $default),
-                );
-                Ok(())
-            },
-        )
+/// A setting that is one field of [`Config`]. `$parse` reads its value, and `$show` prints it.
+macro_rules! field {
+    ($kind:ident, $name:expr, $help:expr, $($field:ident).+, $parse:expr, $show:expr) => {
+        $kind($name, $help, |c| $show(&c.$($field).+), |c, v| {
+            c.$($field).+ = $parse(v)?;
+            Ok(())
+        })
     };
 }
 
@@ -93,10 +83,7 @@ impl Setting {
         match &self.how {
             How::Field { set, .. } => set(config, value),
             How::Noted { default, takes } => {
-                let value = match self.name {
-                    noted::TLS_PROTOCOLS => noted::tls_protocols(value)?,
-                    _ => takes.read(value)?,
-                };
+                let value = takes.read(value)?;
                 if value == *default {
                     config.noted.remove(self.name);
                 } else {

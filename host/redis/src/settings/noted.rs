@@ -24,6 +24,8 @@ pub enum Takes {
     Numbers(usize, i64, i64),
     /// A process title template with Redis' `{variables}`.
     Title,
+    /// A list of TLS versions.
+    TlsVersions,
     /// The only supported value, and the reason.
     Only(&'static str, &'static str),
 }
@@ -62,6 +64,7 @@ impl Takes {
                 let wrong = "template format is invalid or contains unknown variables";
                 is_known.then(|| text.to_owned()).ok_or_else(|| wrong.to_owned())
             }
+            Self::TlsVersions => tls_protocols(text),
             Self::Only(value, why) => {
                 values::only(text, value).map_err(|what| format!("{what}: {why}"))?;
                 Ok((*value).to_owned())
@@ -70,12 +73,8 @@ impl Takes {
     }
 }
 
-/// The setting that [`tls_protocols`] validates. [`Takes`] is released as an exhaustive enum, so it cannot
-/// get a variant.
-pub(super) const TLS_PROTOCOLS: &str = "tls-protocols";
-
 /// Validates a list of TLS versions, which must include the oldest that this server accepts.
-pub(super) fn tls_protocols(text: &str) -> Result<String, String> {
+fn tls_protocols(text: &str) -> Result<String, String> {
     let words = text.split_whitespace().map(|word| one(word, &["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"]));
     let words = words.collect::<Result<Vec<_>, _>>()?;
     if !words.is_empty() && !words.contains(&"TLSv1.2") {
@@ -303,7 +302,7 @@ pub const NOTED: &[Setting] = &[
     at_start("tls-dh-params-file", "", Text),
     at_start("tls-key-file-pass", "", Only("", "the key must be in a file without a password")),
     noted("tls-prefer-server-ciphers", "no", Truth),
-    at_start(TLS_PROTOCOLS, "", Text),
+    at_start("tls-protocols", "", Takes::TlsVersions),
     noted("tls-session-cache-size", "20480", Number(0, INT)),
     noted("tls-session-cache-timeout", "300", Number(0, INT)),
     noted("tls-session-caching", "yes", Truth),

@@ -1,11 +1,9 @@
 //! The settings of files, durability, logs and diagnostics.
 
 use super::noted::{SIGNALS, Takes};
-use super::values::{
-    LONG, keep_as_text, number, one_of, optional, parse_bool, path, shown, sync_name, yes_or_no,
-};
+use super::values::{LONG, number, one_of, optional, parse_bool, path, shown, sync_name, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
-use crate::config::{IO_THREADS, LogLevel, RDB_TARGET, Supervised, SyncPolicy};
+use crate::config::{LogLevel, Supervised, SyncPolicy};
 use crate::rdb::Target;
 use std::path::Path;
 
@@ -35,15 +33,13 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    at_start(
-        IO_THREADS,
+    field!(
+        at_start,
+        "io-threads",
         "Threads that serve clients, including the one that runs commands",
-        |c| c.io_threads().to_string(),
-        |c, v| {
-            let count = number(v, 1, 256)?;
-            keep_as_text(c, IO_THREADS, (count > 1).then(|| count.to_string()).as_deref());
-            Ok(())
-        },
+        io_threads,
+        |v| number(v, 1, 256).map(|count| count as usize),
+        usize::to_string
     ),
     at_start(
         "daemonize",
@@ -155,15 +151,13 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    shared(
-        RDB_TARGET,
+    field!(
+        shared,
+        "nokv-rdb-target",
         "The server that must load dumps and `DUMP` payloads: `redis` or `valkey`; not a setting of Redis",
-        |c| c.rdb_target().name().into(),
-        |c, v| {
-            let target = one_of(v, &Target::NAMES)?;
-            keep_as_text(c, RDB_TARGET, (target != Target::default()).then(|| target.name()));
-            Ok(())
-        },
+        rdb_target,
+        |v| one_of(v, &Target::NAMES),
+        |target: &Target| target.name().to_owned()
     ),
     at_start(
         "pidfile",
@@ -202,20 +196,22 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         is_list: true,
-        ..as_text!(
+        ..field!(
             live,
             "shutdown-on-sigterm",
-            "default",
-            Takes::Some(SIGNALS),
-            "Options of SHUTDOWN that apply to SIGTERM and SIGINT: `save`, `now`, `force`"
+            "Options of SHUTDOWN that apply to SIGTERM and SIGINT: `save`, `now`, `force`",
+            shutdown_on_sigterm,
+            |v| Takes::Some(SIGNALS).read(v),
+            String::clone
         )
     },
-    as_text!(
+    field!(
         live,
         "shutdown-timeout",
-        "10",
-        Takes::Number(0, i64::from(i32::MAX)),
-        "Seconds for which a shutdown waits for replicas to catch up"
+        "Seconds for which a shutdown waits for replicas to catch up",
+        shutdown_seconds,
+        |v| number(v, 0, i64::from(i32::MAX)).map(|seconds| seconds as u64),
+        u64::to_string
     ),
     also(
         "commandlog-execution-slower-than",

@@ -1,9 +1,8 @@
 //! The settings of replication, and of what Cluster and Sentinel clients are told.
 
-use super::noted::Takes;
-use super::values::{keep_as_text, memory, number, only, parse_bool, yes_or_no};
+use super::values::{memory, number, only, parse_bool, show_bool, text, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
-use crate::config::{CLUSTER_ENABLED, SENTINEL_MASTER, SKIP_UNSUPPORTED};
+use crate::config::CLUSTER_ENABLED;
 
 pub(super) const SETTINGS: &[Setting] = &[
     live(
@@ -37,7 +36,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         CLUSTER_ENABLED,
         "Only `no`. If it is set, a gateway looks like a standalone server",
         |_| "no".into(),
-        |c, v| only(v, "no").map(|()| keep_as_text(c, CLUSTER_ENABLED, Some("no"))),
+        |c, v| only(v, "no").map(|()| c.hides_cluster = true),
     ),
     also(
         "primaryauth",
@@ -88,25 +87,24 @@ pub(super) const SETTINGS: &[Setting] = &[
         ),
     ),
     shared(
-        SENTINEL_MASTER,
+        "nokv-sentinel-master",
         "The name of the master that clients configured for Sentinel ask for; not a setting of Redis",
-        |c| c.sentinel_master_name().to_owned(),
+        |c| c.sentinel_master_name.clone(),
         |c, v| {
             if v.is_empty() || !v.bytes().all(|byte| byte.is_ascii_graphic()) {
                 return Err("the name must be one word".to_owned());
             }
-            keep_as_text(c, SENTINEL_MASTER, Some(v));
+            v.clone_into(&mut c.sentinel_master_name);
             Ok(())
         },
     ),
-    shared(
-        SKIP_UNSUPPORTED,
+    field!(
+        shared,
+        "nokv-skip-unsupported",
         "`yes`: keys of unsupported types in `dump.rdb` or from a master are skipped and logged; not a setting of Redis",
-        |c| yes_or_no(c.skips_unsupported()),
-        |c, v| {
-            keep_as_text(c, SKIP_UNSUPPORTED, parse_bool(v)?.then_some("yes"));
-            Ok(())
-        },
+        skips_unsupported,
+        parse_bool,
+        show_bool
     ),
     live(
         "repl-backlog-size",
@@ -149,39 +147,43 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     also(
         "slave-announce-ip",
-        as_text!(
+        field!(
             live,
             "replica-announce-ip",
-            "",
-            Takes::Text,
-            "The host under which the master lists this replica"
+            "The host under which the master lists this replica",
+            replicated.announced_host,
+            text,
+            String::clone
         ),
     ),
     also(
         "slave-announce-port",
-        as_text!(
+        field!(
             live,
             "replica-announce-port",
-            "0",
-            Takes::Number(0, 65_535),
-            "The port under which the master lists this replica; 0 for its own"
+            "The port under which the master lists this replica; 0 for its own",
+            replicated.announced_port,
+            |v| number(v, 0, 65_535).map(|port| port as u16),
+            u16::to_string
         ),
     ),
-    as_text!(
+    field!(
         live,
         "replica-announced",
-        "yes",
-        Takes::Truth,
-        "Whether Sentinel lists this replica to clients"
+        "Whether Sentinel lists this replica to clients",
+        replicated.is_announced,
+        parse_bool,
+        show_bool
     ),
     also(
         "slave-priority",
-        as_text!(
+        field!(
             live,
             "replica-priority",
-            "100",
-            Takes::Number(0, i64::from(i32::MAX)),
-            "Sentinel promotes the replica with the lowest number, and never one with 0; a gateway reports 0"
+            "Sentinel promotes the replica with the lowest number, and never one with 0; a gateway reports 0",
+            replicated.priority,
+            |v| number(v, 0, i64::from(i32::MAX)).map(|priority| priority as u32),
+            u32::to_string
         ),
     ),
     also(

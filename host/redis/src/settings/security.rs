@@ -1,7 +1,9 @@
 //! The settings of users, passwords, TLS and protected commands.
 
-use super::noted::Takes;
-use super::values::{access, access_name, number, one_of, optional, parse_bool, shown, yes_or_no};
+use super::values::{
+    access, access_name, number, one_of, optional, optional_path, parse_bool, show_bool, show_path, shown,
+    yes_or_no,
+};
 use super::{Setting, at_start, live, shared};
 use crate::config::TlsClients;
 
@@ -103,16 +105,31 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    as_text!(
+    field!(
         at_start,
         "tls-client-cert-file",
-        "",
-        Takes::Text,
-        "Certificate chain for outgoing connections, if not that of the server"
+        "Certificate chain for outgoing connections, if not that of the server",
+        tls.client_cert,
+        optional_path,
+        show_path
     ),
-    as_text!(at_start, "tls-client-key-file", "", Takes::Text, "Private key of `tls-client-cert-file`"),
-    as_text!(live, "tls-cluster", "no", Takes::Truth, "Whether MIGRATE uses TLS"),
-    as_text!(live, "tls-replication", "no", Takes::Truth, "Whether the link to a master and MIGRATE use TLS"),
+    field!(
+        at_start,
+        "tls-client-key-file",
+        "Private key of `tls-client-cert-file`",
+        tls.client_key,
+        optional_path,
+        show_path
+    ),
+    field!(live, "tls-cluster", "Whether MIGRATE uses TLS", tls.for_cluster, parse_bool, show_bool),
+    field!(
+        live,
+        "tls-replication",
+        "Whether the link to a master and MIGRATE use TLS",
+        tls.for_replication,
+        parse_bool,
+        show_bool
+    ),
     at_start(
         "tls-key-file",
         "Private key of the server, PEM",

@@ -12,12 +12,20 @@ pub const fn sync_name(policy: SyncPolicy) -> &'static str {
     }
 }
 
-/// Stores a setting that has no field in [`Config`]; `None` is its default.
-pub(super) fn keep_as_text(config: &mut Config, name: &'static str, value: Option<&str>) {
-    match value {
-        Some(value) => config.noted.insert(name, value.to_owned()),
-        None => config.noted.remove(name),
-    };
+pub(super) fn text(value: &str) -> Result<String, String> {
+    Ok(value.to_owned())
+}
+
+pub(super) fn optional_path(value: &str) -> Result<Option<PathBuf>, String> {
+    Ok(optional(value))
+}
+
+pub(super) fn show_path(path: &Option<PathBuf>) -> String {
+    shown(path.as_deref())
+}
+
+pub(super) fn show_bool(value: &bool) -> String {
+    yes_or_no(*value)
 }
 
 pub(super) fn shown(path: Option<&Path>) -> String {

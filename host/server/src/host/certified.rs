@@ -13,7 +13,6 @@ use nokv_net::internal::x509;
 use nokv_net::pem::PemFile;
 use nokv_redis::Config;
 
-const LOG_TARGET: &str = "nokv::cli::redis::host";
 /// The DNS name that identifies a node to its cluster. It is not a host name.
 const STORE_NAME: &str = "nokv-store";
 
@@ -30,9 +29,7 @@ pub(super) fn replacement(
     }
     let path = config.tls.cert.as_deref()?;
     let names = x509::hosts_in(PemFile("tls-cert-file", path))
-        .inspect_err(
-            |error| tracing::warn!(target: LOG_TARGET, %error, "cannot read the names in the certificate"),
-        )
+        .inspect_err(|error| tracing::warn!(%error, "cannot read the names in the certificate"))
         .ok()?;
     let host = host.map_or_else(|| bound.to_string(), str::to_owned);
     // Binding succeeds only for an address of this machine.
@@ -40,7 +37,9 @@ pub(super) fn replacement(
     let resolves_here = |name: &str| super::resolve(&format!("{name}:0")).iter().any(|at| is_own(at.ip()));
     let name = pick(&names, bound, &host, node, resolves_here);
     if name.is_none() && !covers(&names, &host) {
-        tracing::warn!(target: LOG_TARGET, "the certificate does not cover {host}: set cluster-announce-ip for Sentinel and Cluster clients");
+        tracing::warn!(
+            "the certificate does not cover {host}: set cluster-announce-ip for Sentinel and Cluster clients"
+        );
     }
     name
 }

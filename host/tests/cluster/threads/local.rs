@@ -15,7 +15,8 @@ use crate::fixture::{init, wait_until, with_network};
 fn start(options: NodeOptions, decoy: &TcpListener, network_threads: usize) -> (Node, Client, String) {
     let address = decoy.local_addr().expect("an address").to_string();
     let options = NodeOptions { address: address.clone(), ..options };
-    let node = Node::start_with_threads(options, with_network(network_threads)).expect("a node");
+    let node =
+        Node::start(NodeOptions { threads: with_network(network_threads), ..options }).expect("a node");
     let wire = |runtime| Wire::new(runtime).with_local(node.local_store());
     let client = Client::with_wire(&[&address], patient(), wire).expect("a client");
     init(&client, &[&address], Vec::new());

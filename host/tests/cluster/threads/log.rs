@@ -6,7 +6,6 @@ use std::sync::{Arc, RwLock};
 use futures_util::future::join_all;
 use nokv::Options;
 use nokv_client::{Bytes, put};
-use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::server::{Server, ServerOptions};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
@@ -22,8 +21,7 @@ fn start(fs: FaultFs<MemFs>, raft_workers: usize) -> Server {
     options.raft.election_ticks = 2_000;
     let mut threads = with_network(0);
     threads.raft_workers = raft_workers;
-    Server::start_on(db, options, RaftMemory::default(), threads, Default::default(), |_, _, _| Vec::new())
-        .expect("a store")
+    Server::start(db, ServerOptions { threads, ..options }, |_, _, _| Vec::new()).expect("a store")
 }
 
 #[test]

@@ -14,7 +14,6 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Request};
 use nokv_raftstore::limits::{CLIENT_BYTES, CLIENT_BYTES_MIN, CLIENT_BYTES_PER_READ, READS_AT_ONCE};
-use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::server::{Server, ServerOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
@@ -32,14 +31,7 @@ fn start(fs: FaultFs<MemFs>, network_threads: usize, client_bytes: usize) -> (Te
     let options =
         ServerOptions { split_load: 0, client_bytes, ..ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1) };
     let threads = with_network(network_threads);
-    let server = Server::start_on(
-        db.clone(),
-        options,
-        RaftMemory::default(),
-        threads,
-        Default::default(),
-        |_, _, _| Vec::new(),
-    );
+    let server = Server::start(db.clone(), ServerOptions { threads, ..options }, |_, _, _| Vec::new());
     (db, server.expect("a store"))
 }
 

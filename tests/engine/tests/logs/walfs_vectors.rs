@@ -222,7 +222,7 @@ fn a_flipped_bit_is_reported_with_the_records_after_it() {
     let dir = copy("flipped-bit");
     let before = snapshot(dir.path());
     let damage = |e: &Error| match e {
-        Error::Corrupt { file, offset, what } => {
+        Error::Corrupt { file, offset, what, .. } => {
             assert!(file.ends_with("000000001.wal"), "{file}");
             assert_eq!(*offset, 184);
             assert!(what.contains("4 intact records follow"), "{what}");

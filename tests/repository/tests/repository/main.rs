@@ -1,10 +1,10 @@
 //! Repository checks: its layout, and documents that must agree with the code.
 #![allow(missing_docs)]
 
-mod sources;
 mod figures;
 mod links;
 mod parity;
+mod sources;
 mod stacks;
 mod unsafe_page;
 mod workspace;

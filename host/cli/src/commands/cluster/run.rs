@@ -22,8 +22,6 @@ use crate::session::Session;
 use crate::store::db::{Files, locate, refuse_backup};
 use crate::store::{Backend, Exit, Failure, Result};
 
-const LOG_TARGET: &str = "nokv::cli::cluster::run";
-
 /// How often a node checks for shutdown, and `nokv cluster` checks its child processes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long nodes may take to respond after starting. Replaying a large WAL can be slow.
@@ -167,7 +165,7 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
         }
     }
 
-    events.iter().for_each(|line| tracing::warn!(target: LOG_TARGET, "{line}"));
+    events.iter().for_each(|line| tracing::warn!("{line}"));
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
 
@@ -217,9 +215,8 @@ impl<B: Backend> Session<'_, B> {
             ));
         }
         let configs: Vec<&Path> = self.config_paths.iter().map(AsRef::<Path>::as_ref).collect();
-        let mut local =
-            Local::start_within(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
-                .map_err(system)?;
+        let mut local = Local::start(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
+            .map_err(system)?;
         #[cfg(feature = "redis")]
         let (at, bound) = (unstarted.listener.address(), unstarted.server()?);
 
@@ -293,12 +290,12 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
     while !end.load(Ordering::Acquire) {
         match local.watch() {
             Ok(events) => {
-                events.iter().for_each(|line| tracing::warn!(target: LOG_TARGET, "{line}"));
+                events.iter().for_each(|line| tracing::warn!("{line}"));
                 result = Ok(());
             }
             // For example a full disk. The other nodes keep running.
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot restart a node");
+                tracing::error!(%error, "cannot restart a node");
                 result = Err(error);
             }
         }

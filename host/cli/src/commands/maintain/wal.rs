@@ -32,7 +32,7 @@ fn log_failure(dir: &str, error: &Error) -> Failure {
             let who = pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"));
             Failure::new(format!("{who} has the log open"), file.clone(), "wait until it ends, or stop it")
         }
-        Error::Corrupt { file, offset, what } => {
+        Error::Corrupt { file, offset, what, .. } => {
             let place = format!("{file} byte {offset}");
             let next = "keep a copy of the directory; nokv wal verify shows all damage";
             Failure::new(format!("the log is damaged ({what})"), place, next).with_exit(Exit::Negative)

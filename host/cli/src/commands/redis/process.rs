@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 
 use crate::store::{Failure, Result};
 
-const LOG_TARGET: &str = "nokv::cli::redis::process";
-
 /// The environment variable that marks the daemonized child process.
 const VARIABLE: &str = "NOKV_IN_BACKGROUND";
 
@@ -73,7 +71,7 @@ pub(super) fn notify_ready() {
     #[cfg(unix)]
     {
         if let Err(error) = notify_systemd("READY=1") {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot notify systemd that the server is ready");
+            tracing::warn!(%error, "cannot notify systemd that the server is ready");
         }
         if is_background() {
             leave_terminal();
@@ -118,7 +116,7 @@ impl PidFile {
         match fs::write(path, format!("{}\n", std::process::id())) {
             Ok(()) => Some(Self(path.to_owned())),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "cannot write the pidfile");
+                tracing::warn!(file = %path.display(), %error, "cannot write the pidfile");
                 None
             }
         }

@@ -4,7 +4,6 @@
 
 use std::path::Path;
 
-use nokv_core::error::internal::{is_missing_file, is_read_only_after_corruption};
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_core::wal::Cut;
 use nokv_db::{Error, OpenReport};
@@ -202,9 +201,8 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             };
             Failure::new(format!("cannot {op} ({source})"), file.clone(), beside(next))
         }
-        Error::Corrupt { file, offset, what } => {
-            // A missing file has no offset.
-            let (said, place) = if is_missing_file(error) {
+        Error::Corrupt { file, offset, what, is_missing } => {
+            let (said, place) = if *is_missing {
                 (format!("the database is damaged ({what})"), file.clone())
             } else {
                 (format!("the file is damaged ({what})"), format!("{file} byte {offset}"))
@@ -219,7 +217,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             let what = format!("{} has the database open", holder(*pid));
             Failure::new(what, file.clone(), lock_holder_advice(file, *pid))
         }
-        Error::ReadOnly(_) if is_read_only_after_corruption(error) => {
+        Error::ReadOnly(cause) if cause.is_corrupt() => {
             Failure::new(error.to_string(), dir, beside(damage_advice(dir)))
         }
         Error::ReadOnly(_) => {
@@ -258,7 +256,7 @@ pub(super) fn notes_of(dir: &str, report: &OpenReport, read_only: bool) -> Vec<S
 
 pub(super) fn finding(dir: &str, error: &Error) -> Finding {
     match error {
-        Error::Corrupt { file, offset, what } => {
+        Error::Corrupt { file, offset, what, .. } => {
             Finding { file: file.clone(), offset: *offset, what: what.to_string() }
         }
         Error::Unsupported { what, file } => Finding {

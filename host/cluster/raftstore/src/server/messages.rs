@@ -5,7 +5,6 @@ use nokv_net::{Call, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
 use nokv_proto::{Bytes, Message, weight};
 
-
 /// Bytes of memory charged for each gRPC message, in addition to its encoded bytes and repeated fields.
 pub(super) const OVERHEAD_BYTES: usize = 1024;
 

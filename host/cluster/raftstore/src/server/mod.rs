@@ -141,6 +141,12 @@ pub struct ServerOptions {
     pub clients: usize,
     /// Memory limit for client requests and responses, in bytes; at least [`limits::CLIENT_BYTES_MIN`].
     pub client_bytes: usize,
+    /// The memory limits of Raft.
+    pub memory: RaftMemory,
+    /// The numbers of threads.
+    pub threads: NodeThreads,
+    /// Which split thresholds the cluster may adapt.
+    pub automatic_splits: AutomaticSplits,
 }
 
 impl ServerOptions {
@@ -168,6 +174,9 @@ impl ServerOptions {
             split_load: limits::SPLIT_LOAD,
             clients: limits::CLIENTS,
             client_bytes: limits::CLIENT_BYTES,
+            memory: RaftMemory::default(),
+            threads: NodeThreads::default(),
+            automatic_splits: AutomaticSplits::default(),
         }
     }
 
@@ -220,65 +229,17 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the store that `db` holds, and serves it.
+    /// Opens the store that `db` holds, and serves it. `more` builds further gRPC services for the same port,
+    /// from the handle of the network's runtime, the bound address and the result of [`Server::local`].
     ///
     /// # Errors
     /// [`StartError`] if the address cannot be bound, a thread cannot be started, or [`Store::open`] fails.
     pub fn start<V: Vfs, I: MemIndex>(
         db: Db<V, I>,
         options: ServerOptions,
-    ) -> std::result::Result<Self, StartError> {
-        Self::start_with(db, options, |_, _| Vec::new())
-    }
-
-    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the
-    /// handle of the network's runtime, on which they run, and the bound address.
-    ///
-    /// # Errors
-    /// See [`Server::start`].
-    pub fn start_with<V: Vfs, I: MemIndex>(
-        db: Db<V, I>,
-        options: ServerOptions,
-        more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
-    ) -> std::result::Result<Self, StartError> {
-        Self::start_within(db, options, RaftMemory::default(), more)
-    }
-
-    /// Like [`Server::start_with`], with explicit memory limits.
-    ///
-    /// # Errors
-    /// See [`Server::start`].
-    #[doc(hidden)]
-    pub fn start_within<V: Vfs, I: MemIndex>(
-        db: Db<V, I>,
-        options: ServerOptions,
-        memory: RaftMemory,
-        more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
-    ) -> std::result::Result<Self, StartError> {
-        Self::start_on(
-            db,
-            options,
-            memory,
-            NodeThreads::default(),
-            AutomaticSplits::default(),
-            |network, address, _| more(network, address),
-        )
-    }
-
-    /// Like [`Server::start_within`], with thread counts and automatic split thresholds. `more` also gets the
-    /// result of [`Server::local`].
-    ///
-    /// # Errors
-    /// See [`Server::start`].
-    #[doc(hidden)]
-    pub fn start_on<V: Vfs, I: MemIndex>(
-        db: Db<V, I>,
-        options: ServerOptions,
-        memory: RaftMemory,
-        threads: NodeThreads,
-        automatic: AutomaticSplits,
         more: impl FnOnce(Handle, SocketAddr, &LocalCalls) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
+        let ServerOptions { memory, threads, automatic_splits, .. } = options;
         let listen = |source| StartError::Listen { address: options.listen, source };
         let client_bytes = options.client_bytes.max(limits::CLIENT_BYTES_MIN);
         let runtimes = Runtimes::start(threads, client_bytes).map_err(StartError::Threads)?;
@@ -291,7 +252,7 @@ impl Server {
         let mut store = Store::open(db.clone(), options.store(advertised.clone()))?;
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
-        store.set_automatic_splits(automatic);
+        store.set_automatic_splits(automatic_splits);
 
         let (mut inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         inputs.reads = store.read_watch().clone();

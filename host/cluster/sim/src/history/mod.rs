@@ -11,4 +11,3 @@ mod register;
 pub use nokv_testkit::serializable;
 
 pub use register::{Op, OpKind, is_linearizable};
-

@@ -14,8 +14,6 @@ use super::{Frontend, Task};
 use crate::late_regions::{DueKey, Step, region_timeout_ms};
 use crate::services::Target;
 
-const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
-
 const REQUEST_KEYS: usize = 256;
 /// Longer keys are left to transactions, so that a request stays small.
 const KEY_BYTES_MAX: usize = 1024;
@@ -157,7 +155,7 @@ impl Task {
                         unsent.push(progress.rest);
                     }
                     Some(Ok(Err(error))) => {
-                        tracing::debug!(target: LOG_TARGET, region, %error, "a leader did not delete expired keys");
+                        tracing::debug!(region, %error, "a leader did not delete expired keys");
                         let has_timed_out = self.is_timeout(&error, sent_ms);
                         return Err(if has_timed_out { Failure::Silent } else { Failure::Refused });
                     }

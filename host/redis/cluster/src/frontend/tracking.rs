@@ -21,8 +21,8 @@ use nokv_redis::fail::Answer;
 use nokv_redis::internal::Pending;
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::state::State;
 use nokv_redis::server::clients::tracking::Changed;
+use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Effects;
 use nokv_redis_data::unit::SpaceKey;
 
@@ -30,8 +30,6 @@ use super::route::OWNER_WAIT_MS;
 use super::signals::Signal;
 use super::{Frontend, Task};
 use crate::services::{KeyChanges, KeyFeed};
-
-const LOG_TARGET: &str = "nokv_redis::cluster::tracking";
 
 /// The pause between two polls of the feed: twice the duration of the last one, within these bounds.
 const PAUSE_MS_MIN: u64 = 20;
@@ -212,10 +210,10 @@ impl Frontend {
             // A cache may have been filled again through a connection that does not track.
             None if was_blind => {}
             Some(_) => {
-                tracing::info!(target: LOG_TARGET, "the change feed works again: clients may cache keys")
+                tracing::info!("the change feed works again: clients may cache keys")
             }
             None => {
-                tracing::warn!(target: LOG_TARGET, "the change feed is unavailable or slow: flushing the caches of clients")
+                tracing::warn!("the change feed is unavailable or slow: flushing the caches of clients")
             }
         }
         drop(log);
@@ -237,7 +235,7 @@ impl Task {
                     .await;
                 continue;
             }
-            tracing::debug!(target: LOG_TARGET, result = ?polled, "a poll of the change feed failed");
+            tracing::debug!(result = ?polled, "a poll of the change feed failed");
             feed = None;
             self.set_feed_state(&mut self.server().state, None);
             self.router.sleep(RETRY_MS).await;

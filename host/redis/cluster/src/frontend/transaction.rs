@@ -27,8 +27,8 @@ use nokv_redis::internal::{
 };
 use nokv_redis::server::busy::Busy;
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
 use nokv_redis::server::clients::watching::Rewatched;
+use nokv_redis::server::exec::Server;
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use nokv_client::{Cluster, ClusterOptions, Net};
 use nokv_db::core::formats::redis::Kind;
 use nokv_raftstore::group::coprocessor::Evaluator;
-use nokv_redis::cluster::{Batch, Report};
-use nokv_redis::internal::leader_runner;
+use nokv_redis::internal::{Audience, Caller, Settings, Stop, Unit, UnitBatch, UnitReport, leader_runner};
 use nokv_redis::resp::reply::Protocol;
 use nokv_redis::store::changes::Put;
 use nokv_redis::store::effects::Class;
@@ -90,23 +89,27 @@ impl Bench {
     }
 
     /// Runs commands in one request. Also returns whether the first command that is not done was postponed.
-    fn batch(&mut self, writes: bool, commands: &[String]) -> (Report, bool) {
-        let words = |command: &String| command.split(' ').map(Vec::from).collect();
-        let batch = Batch {
-            commands: commands.iter().map(words).collect(),
+    fn batch(&mut self, writes: bool, commands: &[String]) -> (UnitReport, bool) {
+        let unit =
+            |command: &String| Unit { args: command.split(' ').map(Vec::from).collect(), ..Unit::default() };
+        let caller = Caller {
             db: 0,
-            space: 0,
-            protocol: Protocol::default(),
+            spaces: std::array::from_fn(|space| space as u8),
+            protocol: Protocol::V2,
+            settings: Settings::for_leader(512 << 20, 3000, 100),
             events: Class::default(),
-            hll_sparse_bytes_max: 3000,
-            stream_node_entries: 100,
+            user: None,
+            code: Vec::new(),
+            audience: Audience::default(),
         };
+        let units = commands.iter().map(unit).collect();
+        let batch = UnitBatch { caller, units, writes: true, reports_writes: false, reply_bytes_max: 0 };
         self.request(writes, move |region, start| {
             let time = (region.unix_ms().expect("a time"), start + 2..start + 1002);
             let mut runner = leader_runner();
             let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
-            let report = runner.run_units(&batch.clone().into(), &mut keys, time, || region.has_budget());
-            (report.into(), region.is_postponed())
+            let report = runner.run_units(&batch, &mut keys, time, || region.has_budget());
+            (report, region.is_postponed())
         })
     }
 
@@ -119,7 +122,11 @@ impl Bench {
             let text = |reply: &Vec<u8>| String::from_utf8_lossy(reply).trim_end().replace("\r\n", " ");
             replies.extend(report.replies.iter().map(text));
             requests += 1;
-            assert!(!report.is_declined || is_postponed, "{:.40} fell back", commands[replies.len()]);
+            assert!(
+                matches!(report.stop, Stop::Resend) || is_postponed,
+                "{:.40} fell back",
+                commands[replies.len()]
+            );
             assert!(requests < 100);
         }
         (replies, requests)
@@ -339,7 +346,8 @@ fn a_lock_stops_reads_scans_and_ranks_until_it_is_gone() {
     let mut declined = [0; 3];
     while bench.clients.is_busy() && declined.contains(&0) {
         for (command, count) in commands.iter().zip(&mut declined) {
-            *count += u32::from(bench.batch(false, std::slice::from_ref(command)).0.is_declined);
+            *count +=
+                u32::from(!matches!(bench.batch(false, std::slice::from_ref(command)).0.stop, Stop::Resend));
         }
     }
     assert!(!declined.contains(&0), "{declined:?}");

@@ -134,7 +134,7 @@ impl Libraries {
             for text in texts {
                 if let Err(fail) = self.load(text, true) {
                     let name = flags::of_library(text).map(|(name, _)| name).unwrap_or_default();
-                    tracing::warn!(target: "nokv_redis::scripts::libraries", library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
+                    tracing::warn!(library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
                 }
             }
         }

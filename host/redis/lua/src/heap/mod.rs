@@ -124,9 +124,6 @@ pub struct Heap {
     pub(crate) json: crate::library::JsonSettings,
 }
 
-// Part of the public API. The only `Cell` is the step counter, which a panic cannot leave inconsistent.
-impl std::panic::RefUnwindSafe for Heap {}
-
 /// A value that stays although no program reaches it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kept(usize);

@@ -8,9 +8,6 @@ use super::{Checked, FileReader, Key, Outcome, Record, Trouble};
 use crate::fail::{Answer, Fail};
 use crate::rdb::rules;
 
-/// The log target, which names the public module.
-const LOG_TARGET: &str = "nokv_redis::rdb::file";
-
 /// Validates a whole file, including that its supported keys can be stored.
 ///
 /// # Errors
@@ -54,7 +51,7 @@ fn check_records(input: &mut dyn Read, accept: &mut dyn FnMut(&Record) -> Answer
 pub fn check_supported(record: &Record, skips: bool) -> Answer<()> {
     let Record::Key(key) = record else { return Ok(()) };
     match key.unsupported() {
-        Some(what) if skips => tracing::warn!(target: LOG_TARGET, "skipped: {what}"),
+        Some(what) if skips => tracing::warn!("skipped: {what}"),
         Some(what) => return Err(refusal(&what)),
         None => {}
     }

@@ -255,7 +255,7 @@ impl Master {
             return dropped.map_err(|fail| self.reject(server, &shown(args), &fail));
         }
 
-        let skips = server.state.config.skips_unsupported();
+        let skips = server.state.config.skips_unsupported;
         if skips && let Some(replacement) = self.skipper.replacement(args) {
             return self.run(server, &replacement, bytes);
         }

@@ -24,7 +24,7 @@ const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: 
 
 impl State {
     fn ignores_backup(&self) -> bool {
-        self.health.backup.is_none() && self.config.noted.contains_key("nokv-backup")
+        self.health.backup.is_none() && !self.config.backup.address.is_empty()
     }
 
     /// The lines of `INFO persistence` about the continuous backup.

@@ -32,9 +32,8 @@ pub(crate) struct TlsClient {
 
 impl TlsClient {
     pub(crate) fn new(config: &Config) -> Self {
-        let named = |name: &'static str| (name, config.noted.get(name).map(PathBuf::from));
-        let mut cert = named("tls-client-cert-file");
-        let mut key = named("tls-client-key-file");
+        let mut cert = ("tls-client-cert-file", config.tls.client_cert.clone());
+        let mut key = ("tls-client-key-file", config.tls.client_key.clone());
         if cert.1.is_none() && key.1.is_none() {
             cert = ("tls-cert-file", config.tls.cert.clone());
             key = ("tls-key-file", config.tls.key.clone());

@@ -129,7 +129,7 @@ impl State {
 
     /// Whether Redis Cluster clients are served as such.
     pub(crate) fn shows_cluster(&self) -> bool {
-        !self.is_standalone() && !self.config.noted.contains_key(crate::config::CLUSTER_ENABLED)
+        !self.is_standalone() && !self.config.hides_cluster
     }
 }
 

@@ -13,7 +13,7 @@ use nokv_archive::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error as DbError, StdFs};
-use nokv_redis::Config;
+use nokv_redis::config::{BackupConfig, Config};
 
 use self::status::Status;
 use self::worker::Worker;
@@ -24,9 +24,10 @@ use crate::{Error, Result};
 pub(crate) mod status;
 mod worker;
 
-const LOG_TARGET: &str = "nokv_cli::commands::redis::backup";
 /// The name of the setting that holds the backup's address.
 const ADDRESS: &str = "nokv-backup";
+const BASE_INTERVAL: &str = "nokv-backup-base-interval";
+const RETENTION: &str = "nokv-backup-retention";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the start waits for a refusal: at a new destination, and at one that has had a base of this
 /// database.
@@ -78,37 +79,38 @@ fn expand_home(path: String) -> String {
 impl Settings {
     /// Reads the backup's settings from `config`. Returns `None` if the server has no backup.
     pub(crate) fn of(config: &Config, is_gateway: bool) -> Result<Option<Self>> {
-        let text = |name| {
-            nokv_redis::settings::find(name)
-                .map(|setting| setting.get(config))
-                .filter(|text| !text.is_empty())
-        };
-        let Some(address) = text(ADDRESS).map(expand_home) else {
+        let backup = &config.backup;
+        if backup.address.is_empty() {
             // An empty address turns off a backup whose other settings remain.
-            let other =
-                config.noted.keys().find(|name| name.starts_with(ADDRESS) && !config.is_chosen(ADDRESS));
-            return other.map_or(Ok(None), |name| {
-                Err(Error::new("there is no backup", *name, "set nokv-backup too"))
-            });
-        };
+            let others = [
+                (BASE_INTERVAL, backup.base_interval != BackupConfig::default().base_interval),
+                ("nokv-backup-encryption-key", !backup.key_file.is_empty()),
+                (RETENTION, !backup.retention.is_empty()),
+            ];
+            return match others.into_iter().find(|(_, is_set)| *is_set) {
+                Some((name, _)) if !config.is_chosen(ADDRESS) => {
+                    Err(Error::new("there is no backup", name, "set nokv-backup too"))
+                }
+                _ => Ok(None),
+            };
+        }
         if is_gateway {
             return Err(Error::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
         }
 
-        let ms = |name| {
-            text(name)
-                .map(|text| period(&text).map(millis_of).map_err(|why| Error::new(why, name, "")))
-                .transpose()
+        let ms = |name: &str, text: &str| match text {
+            "" => Ok(None),
+            _ => period(text).map(|period| Some(millis_of(period))).map_err(|why| Error::new(why, name, "")),
         };
         let policy = Policy {
-            base_interval_ms: ms("nokv-backup-base-interval")?.unwrap_or(u64::MAX),
-            retention_ms: ms("nokv-backup-retention")?,
+            base_interval_ms: ms(BASE_INTERVAL, &backup.base_interval)?.unwrap_or(u64::MAX),
+            retention_ms: ms(RETENTION, &backup.retention)?,
         };
 
         Ok(Some(Self {
-            address,
-            given_address: text(ADDRESS).unwrap_or_default(),
-            key_file: text("nokv-backup-encryption-key").map(expand_home).map(PathBuf::from),
+            address: expand_home(backup.address.clone()),
+            given_address: backup.address.clone(),
+            key_file: (!backup.key_file.is_empty()).then(|| expand_home(backup.key_file.clone()).into()),
             policy,
             is_replica: config.starts_as_replica(),
         }))
@@ -156,7 +158,7 @@ impl Settings {
                     Err(_) if !is_new || Path::new(&address).ancestors().any(Path::is_file) => Ok(()),
                     Err(error) if kind_of(&error) != Some(IoErrorKind::Other) => Err(clear.fail(&error)),
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, error = clear.fail(&error).what, "the backup's destination fails");
+                        tracing::warn!(error = clear.fail(&error).what, "the backup's destination fails");
                         std::thread::sleep(START_WAITS.0);
                         continue;
                     }

@@ -11,7 +11,7 @@ use nokv_db::{Db, StdFs};
 use nokv_location::Location;
 
 use super::status::Status;
-use super::{LOG_TARGET, SAMPLE_INTERVAL, Settings, kind_of, pause};
+use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
 use crate::Error;
 use crate::backup::BackupTarget;
 
@@ -135,7 +135,7 @@ impl Worker {
         match origin.record(self.db.engine().fs(), self.db.engine().dir(), "") {
             Ok(()) => self.origin = origin,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot record who has the backup's address")
+                tracing::warn!(%error, "cannot record who has the backup's address")
             }
         }
     }

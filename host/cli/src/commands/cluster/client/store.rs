@@ -28,8 +28,6 @@ use crate::store::{
     WalRecord, Walk, of_cluster,
 };
 
-const LOG_TARGET: &str = "nokv::cli::cluster::store";
-
 /// How long an operation retries while the cluster is unavailable, for example during a leader election.
 const DEADLINE_MS: u64 = 30_000;
 /// How long a command waits while every address refuses connections. A crashed node restarts within seconds.
@@ -284,7 +282,7 @@ impl ClusterStore {
             if cause.next_step() != NextStep::TryAgain && !matches!(cause, ClusterError::NoCluster(_)) {
                 return Err(self.fail(cause.clone()));
             }
-            tracing::warn!(target: LOG_TARGET, %error, "waiting for the cluster before starting the server");
+            tracing::warn!(%error, "waiting for the cluster before starting the server");
             std::thread::sleep(RETRY_INTERVAL);
         }
     }

@@ -13,8 +13,6 @@ use nokv_node::NodeOptions;
 use super::launch;
 use crate::store::{Failure, Result};
 
-const LOG_TARGET: &str = "nokv::cli::cluster::advertise";
-
 /// The questions that are put to the operating system.
 trait Network {
     /// Returns no address if the lookup fails.
@@ -29,9 +27,7 @@ struct System;
 impl Network for System {
     fn resolve(&self, address: &str) -> Vec<SocketAddr> {
         let all = address.to_socket_addrs();
-        let all = all.inspect_err(
-            |error| tracing::warn!(target: LOG_TARGET, address, %error, "cannot resolve an address"),
-        );
+        let all = all.inspect_err(|error| tracing::warn!(address, %error, "cannot resolve an address"));
         all.into_iter().flatten().collect()
     }
 

@@ -18,8 +18,6 @@ use nokv_db::{CfId, RegionMeta};
 use nokv_proto::Bytes;
 use nokv_proto::v1::StoreInfo;
 
-const LOG_TARGET: &str = "nokv::cli::cluster::bootstrap";
-
 /// Interval between polls of the other nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between warnings about nodes that do not respond.
@@ -80,7 +78,7 @@ impl Bootstrapper {
             Err(error) => {
                 if self.warned_at.elapsed() >= REPORT_INTERVAL {
                     self.warned_at = Instant::now();
-                    tracing::warn!(target: LOG_TARGET, %error, "waiting for all nodes to respond before bootstrapping the cluster");
+                    tracing::warn!(%error, "waiting for all nodes to respond before bootstrapping the cluster");
                 }
                 Ok(())
             }
@@ -133,7 +131,7 @@ async fn transfer_leader(cluster: Cluster<Wire>, key: Bytes, store: u64) {
     };
     while let Err(error) = attempt().await {
         if matches!(error, ClusterError::Invalid(_)) || cluster.net().now_ms() > until_ms {
-            return tracing::warn!(target: LOG_TARGET, store, %error, "cannot transfer a region to the leader named in the topology");
+            return tracing::warn!(store, %error, "cannot transfer a region to the leader named in the topology");
         }
         cluster.net().sleep(POLL_INTERVAL.as_millis() as u64).await;
     }

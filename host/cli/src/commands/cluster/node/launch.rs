@@ -23,8 +23,6 @@ use crate::commands::monitor::regions;
 use crate::store::db::{failure, open_read_only, replicas, text_of};
 use crate::store::{Failure, Result};
 
-const LOG_TARGET: &str = "nokv::cli::cluster::launch";
-
 const ADDRESS: &str = "127.0.0.1:20160";
 const PD_ADDRESS: &str = "127.0.0.1:2379";
 const PD_DIR: &str = "nokv-pd";
@@ -234,7 +232,7 @@ impl Launch {
             match store_of(id, &self.seeds) {
                 Some(store) => drop(addresses.insert(store, address)),
                 None => {
-                    tracing::warn!(target: LOG_TARGET, "--peer {id}={address} is ignored: no region has such a replica")
+                    tracing::warn!("--peer {id}={address} is ignored: no region has such a replica")
                 }
             }
         }
@@ -245,7 +243,6 @@ impl Launch {
             _ if !self.is_new || self.seeds.is_empty() => {}
             (None, _) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "no region starts at the empty key: bootstrap the cluster with nokv cluster init"
                 )
             }

@@ -11,7 +11,6 @@ use nokv_db::{Error, Options, StdFs};
 use nokv_node::internal::secret;
 use nokv_node::{NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
-use nokv_raftstore::server::NodeThreads;
 use nokv_server::memory::Budget;
 use nokv_server::node::Plan;
 use nokv_server::settings::{Settings, resolve};
@@ -27,8 +26,6 @@ use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
 use crate::session::Session;
 use crate::store::db::{NODE_DAMAGE_ADVICE, failure, locate, not_a_database};
 use crate::store::{Backend, Failure, Result};
-
-const LOG_TARGET: &str = "nokv::cli::cluster::serve";
 
 /// The longest wait for one request during the start.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(25);
@@ -137,7 +134,7 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
 /// Copies the error that ends a node to its log file, because nobody may be reading standard error.
 fn logged(result: Result<()>, args: &NodeArgs) -> Result<()> {
     if let (Err(failure), Some(_)) = (&result, &args.log_file) {
-        tracing::error!(target: LOG_TARGET, "{failure}");
+        tracing::error!("{failure}");
     }
     result
 }
@@ -200,12 +197,12 @@ impl<B: Backend> Session<'_, B> {
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
         let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
-        let mut threads = NodeThreads::default();
+        let threads = &mut launch.options.threads;
         threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
         threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
 
         refuse_other_contents(&dir)?;
-        let started = plan.start(&launch.options, threads, args.end_with_stdin, &mut must_stop);
+        let started = plan.start(&launch.options, args.end_with_stdin, &mut must_stop);
         let Some(mut running) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
 
         let node = &running.node;

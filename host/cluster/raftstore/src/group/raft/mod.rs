@@ -44,7 +44,6 @@ pub(crate) use terms::Terms;
 pub(crate) use work::LogProgress;
 pub use work::{AfterPersist, Work};
 
-
 /// The Raft state that a member must persist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HardState {

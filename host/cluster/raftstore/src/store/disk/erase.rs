@@ -19,9 +19,6 @@ use crate::region::overlap;
 use crate::snapshot;
 use crate::store::{Outbox, Reclaim, Store};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::erase";
-
 /// The ticks between two attempts of a step that has to wait.
 const WAIT_TICKS: u64 = 4;
 
@@ -52,7 +49,7 @@ impl EraseJob {
             std::mem::replace(shared, State { progress, ..State::default() })
         };
         if let Err(error) = state.advance(db) {
-            tracing::warn!(target: LOG_TARGET, %error, "the erasure of deleted data has failed");
+            tracing::warn!(%error, "the erasure of deleted data has failed");
             state.progress.error = error.to_string();
         }
         *self.state() = state;
@@ -137,7 +134,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))
         });
         if !lags {
-            tracing::info!(target: LOG_TARGET, up_to = erase.up_to, "erasing deleted data from this node's files");
+            tracing::info!(up_to = erase.up_to, "erasing deleted data from this node's files");
             let job = EraseJob::default();
             let up_to = erase.up_to;
             self.erasing = Some(Erasing { up_to, job, began_tick: None, next_tick: 0, first_log_segment: 0 });

@@ -25,9 +25,6 @@ use crate::group::{GC_PAGE_DELETES, Now};
 use crate::region::upper;
 use crate::store::{Outbox, Store};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::reclaim";
-
 /// A removed replica smaller than this many bytes is left to the engine's regular compactions.
 const REMOVED_BYTES_MIN: u64 = 1 << 20;
 /// The number of regions whose GC scans run or wait to be proposed at once.
@@ -132,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
             // The next cleanup repeats it. If the failure is fatal, the engine refuses the next log batch.
             Task::Log(before) => {
                 if let Err(error) = release_log(db, before) {
-                    tracing::warn!(target: LOG_TARGET, %error, "failed to delete old segments of the log");
+                    tracing::warn!(%error, "failed to delete old segments of the log");
                 }
             }
             Task::Removed(range) => {
@@ -140,13 +137,13 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
                 if db.engine().approximate_size(CfId::DEFAULT, start, end) >= REMOVED_BYTES_MIN
                     && let Err(error) = db.reclaim_range(CfId::DEFAULT, start, end, db.published_seq())
                 {
-                    tracing::warn!(target: LOG_TARGET, region = range.id, %error, "failed to reclaim the space of a removed replica");
+                    tracing::warn!(region = range.id, %error, "failed to reclaim the space of a removed replica");
                 }
             }
             Task::Collected { target, others, is_short } => {
                 let up_to = db.published_seq();
                 if let Err(error) = compact(db, &target.range, up_to, is_short) {
-                    tracing::warn!(target: LOG_TARGET, region = target.range.id, %error, "failed to reclaim the space of old versions");
+                    tracing::warn!(region = target.range.id, %error, "failed to reclaim the space of old versions");
                     // Large amounts are tried again, but not for ever.
                     target.count.fetch_sub(target.bytes.div_ceil(2), Ordering::Relaxed);
                     return;

@@ -17,9 +17,6 @@ use super::health::LeaderFitness;
 use crate::group::{Group, Now};
 use crate::store::Store;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::watchdog";
-
 /// After this many election timeouts, a store falls silent even if regions need it.
 const TIMEOUTS_MAX: u64 = 25;
 
@@ -57,7 +54,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                         && self.groups.values().all(|group| self.can_spare(group)) =>
             {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     store = self.options.id,
                     "the disk hangs: the node is paused until its log is written"
                 );

@@ -17,9 +17,6 @@ use crate::group::control;
 use crate::rows;
 use crate::store::Store;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::cluster_version";
-
 /// The highest cluster version that this build supports.
 pub const CLUSTER_VERSION: u32 = nokv_proto::features::NEWEST_VERSION;
 
@@ -64,7 +61,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if level > CLUSTER_VERSION || self.try_write(&batch)?.is_none() {
             return Ok(false);
         }
-        tracing::info!(target: LOG_TARGET, level, "raised the cluster version");
+        tracing::info!(level, "raised the cluster version");
         self.set_cluster_version(level);
         self.flush_at_next_tick();
         Ok(true)

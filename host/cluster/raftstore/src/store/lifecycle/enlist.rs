@@ -19,9 +19,6 @@ use nokv_proto::v1::{Enlist, FounderVote};
 use crate::rows;
 use crate::store::Store;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::enlist";
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the store id; 0 until one has been assigned.
     pub const fn id(&self) -> u64 {
@@ -51,7 +48,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if self.options.id == 0 && enlist.id != 0 {
             self.set_id(enlist.id)?;
-            tracing::info!(target: LOG_TARGET, store = enlist.id, "this node was assigned a node id");
+            tracing::info!(store = enlist.id, "this node was assigned a node id");
         }
         if self.identity.is_none() && (enlist.id == 0 || enlist.id == self.options.id) {
             let peers = enlist.peers.iter().filter(|peer| peer.id != 0 && !peer.address.is_empty());

@@ -27,9 +27,6 @@ use crate::store::Store;
 use crate::store::raft_log::sync_counters;
 use crate::store::reporting::heartbeat::{HEARTBEAT_TICKS, SILENT_TICKS};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::copies";
-
 /// If a member is still heard this many ticks after a newcomer with its id appeared, both run at the same
 /// time. A delayed heartbeat of a process that has ended does not last that long.
 const CONCURRENT_TICKS: u64 = 3 * SILENT_TICKS;
@@ -66,7 +63,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.identity.is_none() && rows::founder_vote(&self.db)? != FounderVote::default() {
             if batch.beat.is_some() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     cluster = batch.cluster,
                     "ignoring a cluster that knows another node with this address and node id"
                 );
@@ -79,7 +75,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 && batch.beat.is_some()
             {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     store = from.id,
                     address = from.address.as_str(),
                     "ignoring a node that knows another copy of this node: stop the nodes that run on copies"
@@ -141,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let address = from.address.as_str();
         if self.log.sync_counters.is_stale(store, batch.from_mark) {
             if batch.beat.is_some() {
-                tracing::warn!(target: LOG_TARGET, store, address, "ignoring a node whose disk has lost synced writes");
+                tracing::warn!(store, address, "ignoring a node whose disk has lost synced writes");
             }
             // At the recorded address, the next heartbeat tells it.
             if !is_in_place && self.contacts.copies.untold.len() < PROCESSES_MAX {
@@ -155,7 +150,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if is_newcomer && !self.may_replace(store, life) {
             if batch.beat.is_some() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     store,
                     address,
                     "ignoring a node at a new address: it may still run at its old one"

@@ -14,9 +14,6 @@ use nokv_db::{MemIndex, Vfs};
 use crate::store::Store;
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::failover";
-
 /// For this many ticks after a first failure, the store is sent a batch at each tick, to provoke the second.
 const PROBE_TICKS: u64 = 4;
 /// A link counts as repaired after this many ticks without a failure. Each store heartbeat tests it.
@@ -86,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS)
             && let regions @ 1.. = std::mem::take(&mut self.contacts.suspects.unlogged_failovers)
         {
-            tracing::warn!(target: LOG_TARGET, regions, "a leader fell silent: this node stood for election");
+            tracing::warn!(regions, "a leader fell silent: this node stood for election");
         }
         for (store, (verdict, failed_tick)) in &self.contacts.suspects.stores {
             if *verdict != Verdict::Down && self.ticks <= failed_tick + PROBE_TICKS {
@@ -103,7 +100,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         orphans.extend(led.map(|(region, group)| (*region, group.raft().term())));
         if let regions @ 1.. = orphans.len() - before {
             tracing::warn!(
-                target: LOG_TARGET,
                 store,
                 regions,
                 "the node of a leader has stopped or is unreachable: starting elections"

@@ -24,9 +24,6 @@ use crate::region::overlap;
 use crate::store::{Outbox, Store};
 use crate::{rows, snapshot};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::peers";
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(in crate::store) fn receive(
         &mut self,
@@ -53,7 +50,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if !is_ours || !self.joins(&batch)? {
             tracing::warn!(
-                target: LOG_TARGET,
                 cluster = batch.cluster,
                 store = batch.to_store,
                 "rejected Raft messages addressed to another node or cluster"
@@ -72,7 +68,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         store = from.id,
                         "ignoring a node that does not support the cluster version: upgrade it"
                     );
@@ -81,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
 
             if !self.knows(&from, batch.from_disk)? {
-                tracing::warn!(target: LOG_TARGET, store = from.id, "ignoring a node whose disk id has changed");
+                tracing::warn!(store = from.id, "ignoring a node whose disk id has changed");
                 return Ok(());
             }
 
@@ -331,7 +326,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             || self.absent.was_removed(range.id, peer.id)
             || !self.is_free(range.id, &range, |_| false)
         {
-            tracing::debug!(target: LOG_TARGET, region = range.id, "dropped a message for a removed or overlapping replica");
+            tracing::debug!(region = range.id, "dropped a message for a removed or overlapping replica");
             return Ok(false);
         }
         let region = Region { version: 0, members_version: 0, peers: Vec::new(), ..range };

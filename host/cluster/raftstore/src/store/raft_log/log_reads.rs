@@ -17,9 +17,6 @@ use crate::group::raft::Fetch;
 use crate::group::{ColdRead, ColdReadId};
 use crate::store::Store;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::log_reads";
-
 /// The maximum number of a store's appends that are being read from the disk or are unacknowledged.
 pub(crate) const FETCHES_MAX: usize = 12;
 /// The maximum size of such an append in bytes, unless it is a single entry.
@@ -141,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.log.reads.sending.insert(region);
             }
             Outcome::Failed(up_to, error) => {
-                tracing::error!(target: LOG_TARGET, region, up_to, %error, "failed to read the Raft log: lagging replicas get a snapshot");
+                tracing::error!(region, up_to, %error, "failed to read the Raft log: lagging replicas get a snapshot");
                 group.raft_mut().release_log(up_to);
             }
         }

@@ -21,9 +21,6 @@ use crate::store::reporting::heartbeat::LOST_TICKS;
 use crate::store::{Outbox, Reclaim, Store};
 use crate::{rows, snapshot};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::removal";
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Adds the metadata of this store's replica of a newly split region to the split's write batch. Returns
     /// `None` if the region has no peer on this store, or if that replica already exists or was removed.
@@ -91,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         rows::remove_peer(&mut batch, RemovedPeer { region, peer })?;
         let Some(seq) = self.try_write(&batch)? else { return Ok(()) };
 
-        tracing::info!(target: LOG_TARGET, region, peer, "a replica was removed");
+        tracing::info!(region, peer, "a replica was removed");
         out.reclaims.push(Reclaim::of_removed(self.db.clone(), group.region().clone()));
         self.release_requests(region, out);
         self.tombstone(region, seq);

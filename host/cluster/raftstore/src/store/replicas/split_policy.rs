@@ -13,9 +13,6 @@ use crate::group::control;
 use crate::limits::LARGE_SPLIT_BYTES;
 use crate::store::Store;
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::split_policy";
-
 /// Which split thresholds in a store's options are defaults that the cluster may adapt.
 #[doc(hidden)]
 #[derive(Debug, Default, Clone, Copy)]
@@ -76,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             && std::mem::replace(&mut self.settings.raised_split_bytes, bytes) != bytes
             && self.automatic_splits().size
         {
-            tracing::info!(target: LOG_TARGET, bytes = self.automatic_split_bytes(), "changed the default split size");
+            tracing::info!(bytes = self.automatic_split_bytes(), "changed the default split size");
             self.reports.forget_sizes();
             self.reports.send_soon();
         }

@@ -17,9 +17,6 @@ use crate::store::raft_log::log::Record;
 use crate::store::shared::Shared;
 use crate::store::{Outbox, Store};
 
-/// The log target of this module. Log filters rely on this name.
-const LOG_TARGET: &str = "nokv_raftstore::store::apply";
-
 /// The bytes reserved in an engine batch for a replica's applied state.
 const APPLIED_ROW_BYTES: usize = 128;
 
@@ -250,7 +247,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
 
             if let Some(right) = merged {
-                tracing::info!(target: LOG_TARGET, region, right, "two regions were merged");
+                tracing::info!(region, right, "two regions were merged");
                 self.release_requests(right, out);
                 self.tombstone(right, seq);
             }

@@ -26,8 +26,6 @@ use crate::frontend::Task;
 use crate::frontend::inbound::role::new_lease;
 use crate::services::{Loader, Releases};
 
-const LOG_TARGET: &str = "nokv_redis::cluster::inbound::follower";
-
 /// The task that competes for the writer's lease, and follows the master while it holds the lease. See the
 /// module.
 pub(in crate::frontend) struct Follower {
@@ -168,7 +166,7 @@ impl Follower {
                 Ended::Link(error) => (pause.after(link.state, copied), error),
             };
             if link.failure.as_ref() != Some(&error) {
-                tracing::warn!(target: LOG_TARGET, error = logged, "this gateway has stopped following the cluster's master");
+                tracing::warn!(error = logged, "this gateway has stopped following the cluster's master");
             }
             link.state = LinkState::Down;
             link.failure = Some(error.clone());
@@ -178,7 +176,7 @@ impl Follower {
         let release =
             self.blocking(None, move |loader| rows::release(loader, &lease, Some(&error), needs_full_sync));
         if let Err(fail) = release.await {
-            tracing::warn!(target: LOG_TARGET, error = %fail.line(), "cannot give up the lease of the follower; it will expire");
+            tracing::warn!(error = %fail.line(), "cannot give up the lease of the follower; it will expire");
         }
         wait
     }
@@ -203,7 +201,7 @@ impl Follower {
             }
             // An outage does not end the lease: only another gateway's claim does.
             if let Err(fail) = renewed.and(self.task.load_newer_state().await) {
-                tracing::debug!(target: LOG_TARGET, error = %fail.line(), "cannot renew the lease of the follower");
+                tracing::debug!(error = %fail.line(), "cannot renew the lease of the follower");
             }
         }
     }
@@ -237,7 +235,7 @@ impl Follower {
         let file = snapshot::unnamed_file(&dir).map_err(|error| not_stored(&dir, &error))?;
         let file = receive(&self.task.host.shared, wire, &dir, BulkFile::new(file)).await?.file;
 
-        let skips = self.task.server().state.config.skips_unsupported();
+        let skips = self.task.server().state.config.skips_unsupported;
         let retry = retry.clone();
         let position = Followed { offset, db: 0, history };
         let load = self.blocking(Some(lease), move |loader| {
@@ -291,7 +289,7 @@ impl Follower {
             link.down_since = None;
             link.failure = None;
         }
-        tracing::info!(target: LOG_TARGET, offset = position.offset, "this gateway follows the cluster's master");
+        tracing::info!(offset = position.offset, "this gateway follows the cluster's master");
 
         let up_since = Instant::now();
         let mut heard = Instant::now();
@@ -312,7 +310,7 @@ impl Follower {
             loop {
                 read_ready(wire);
                 if units.is_empty() {
-                    decoder.skips = self.task.server().state.config.skips_unsupported();
+                    decoder.skips = self.task.server().state.config.skips_unsupported;
                     units = decoder
                         .next_batch(&mut wire.input)
                         .map_err(|error| rejected(error, position.offset))?;
@@ -376,7 +374,7 @@ impl Follower {
                 history,
                 settings: state.data_settings(),
                 listened: state.listened(),
-                skips: state.config.skips_unsupported(),
+                skips: state.config.skips_unsupported,
             }
         };
 

@@ -21,8 +21,6 @@ use crate::frontend::shared::GUARD;
 use crate::frontend::signals;
 use crate::services::{Loader, Releases, Router};
 
-const LOG_TARGET: &str = "nokv_redis::cluster::inbound::import";
-
 /// An import fails if the cluster stores nothing for this long.
 const OUTAGE_MS: u64 = 300_000;
 
@@ -150,7 +148,7 @@ fn renew(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease, is_
         if step.is_multiple_of(POLL_MS / RELEASES_POLL_MS)
             && let Err(fail) = rows::renew(loader.clone(), lease, &Status::default())
         {
-            tracing::debug!(target: LOG_TARGET, error = %fail.line(), "cannot renew the lease of the import");
+            tracing::debug!(error = %fail.line(), "cannot renew the lease of the import");
         }
     }
 }

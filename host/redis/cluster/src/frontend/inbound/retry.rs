@@ -11,8 +11,6 @@ use parking_lot::Mutex;
 use super::rows::{self, Lease, POLL_MS};
 use crate::services::Router;
 
-const LOG_TARGET: &str = "nokv_redis::cluster::inbound::retry";
-
 /// Returns whether a step may succeed when it is repeated.
 pub(super) fn is_transient(fail: &Fail) -> bool {
     match fail {
@@ -69,7 +67,7 @@ impl Retry {
             self.check()?;
             let is_first = self.cause.lock().replace(fail.line().into_owned()).is_none();
             if is_first {
-                tracing::warn!(target: LOG_TARGET, error = %fail.line(), "incoming data is waiting for the cluster");
+                tracing::warn!(error = %fail.line(), "incoming data is waiting for the cluster");
             }
             if !(self.wait)(is_first) {
                 return Err(fail);

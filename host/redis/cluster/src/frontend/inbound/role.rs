@@ -17,8 +17,6 @@ use super::rows::{self, Lease, ROLE, Role, Rows};
 use crate::frontend::Task;
 use crate::services::Releases;
 
-const LOG_TARGET: &str = "nokv_redis::cluster::inbound::role";
-
 /// How long `REPLICAOF` or an import waits to learn the members' releases. A stopped gateway also stays
 /// listed for a few seconds.
 pub(super) const RELEASES_WAIT_MS: u64 = 8000;
@@ -81,7 +79,7 @@ impl Follower {
             Ok(loader.get(Table::System, &known)?.is_some())
         });
         if is_applied.await? {
-            tracing::info!(target: LOG_TARGET, "the setting replicaof was applied to this cluster before, and is ignored");
+            tracing::info!("the setting replicaof was applied to this cluster before, and is ignored");
             return Ok(());
         }
 

@@ -20,8 +20,6 @@ use super::rows::{announce_position, committed};
 use crate::admission::{check_element, check_key};
 use crate::services::Loader;
 
-const LOG_TARGET: &str = "nokv_redis::cluster::inbound::snapshot";
-
 const BUFFER_BYTES: usize = 256 << 10;
 /// The read-ahead limit in keys, and below in bytes. It covers one batch of the load.
 const AHEAD_KEYS: usize = 2048;
@@ -203,7 +201,7 @@ pub(super) fn replace_all(
     store(loader, open(), || Ok(open()), 0, Expired::Kept, &mut loaded, retry).map_err(failed)?;
     let position = Followed { db: loaded.stream_db, ..position };
     retry.run(|| announce_position(loader, Some(&position)))?;
-    tracing::info!(target: LOG_TARGET, keys = loaded.keys, "the master's snapshot is stored in the cluster");
+    tracing::info!(keys = loaded.keys, "the master's snapshot is stored in the cluster");
     Ok(position)
 }
 

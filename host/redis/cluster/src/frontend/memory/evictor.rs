@@ -21,8 +21,6 @@ use crate::frontend::Task;
 use crate::frontend::signals::Signal;
 use crate::services::KeyFeed;
 
-const LOG_TARGET: &str = "nokv_redis::cluster::memory::evictor";
-
 /// A new evictor waits this long for an objection of the other gateways.
 const ELECTION_MS: u64 = 200;
 /// The pause between two measurements, unless a gateway asks for the size.
@@ -119,7 +117,7 @@ impl Task {
                 Ok(false) => drop(self.router.within(PAUSE_MS, evictor.wake.notified()).await),
                 Err(fail) => {
                     if !has_warned {
-                        tracing::warn!(target: LOG_TARGET, error = %fail.line(), "maxmemory is not enforced for now");
+                        tracing::warn!(error = %fail.line(), "maxmemory is not enforced for now");
                     }
                     self.router.sleep(RETRY_MS).await;
                 }

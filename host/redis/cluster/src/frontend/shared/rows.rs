@@ -32,8 +32,6 @@ use nokv_redis::store::backend::Cursor;
 
 use super::owners::{ALWAYS, Ownership};
 
-const LOG_TARGET: &str = "nokv_redis::cluster::shared::rows";
-
 pub(super) const PREFIX: &[u8] = b"shared/";
 /// The first key after all that start with [`PREFIX`].
 pub(super) const END: &[u8] = b"shared0";
@@ -251,7 +249,7 @@ impl Own {
         let own = self.user(name).map(|(user, _)| user);
         let in_cluster = || {
             let user = decode_user(name, stored.get(&user_key(name))?).unwrap_or_else(|error| {
-                tracing::warn!(target: LOG_TARGET, user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
+                tracing::warn!(user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
                 User::nothing(name)
             });
             Some(user)
@@ -273,7 +271,10 @@ impl Own {
         for own in &self.users {
             let restricted = ownership(stored, &own.name).restrict(User::clone(own));
             if restricted.as_ref() != Some(own) {
-                tracing::warn!(target: LOG_TARGET, user = own.name, "a command has deleted this user, switched it off or revoked a password that this gateway's files still name: that holds until ACL SETUSER or ACL LOAD undoes it");
+                tracing::warn!(
+                    user = own.name,
+                    "a command has deleted this user, switched it off or revoked a password that this gateway's files still name: that holds until ACL SETUSER or ACL LOAD undoes it"
+                );
             }
         }
     }
@@ -313,7 +314,7 @@ impl Own {
             let value = row
                 .map_or_else(|| setting.get(&self.config), |row| String::from_utf8_lossy(row).into_owned());
             if let Err(error) = setting.set(config, &value) {
-                tracing::warn!(target: LOG_TARGET, setting = setting.name, %error, "a stored setting is not valid at this gateway");
+                tracing::warn!(setting = setting.name, %error, "a stored setting is not valid at this gateway");
             }
         }
     }

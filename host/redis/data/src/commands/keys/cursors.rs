@@ -23,8 +23,6 @@ use crate::fail::Answer;
 use crate::store::backend::Cursor;
 use crate::store::keyspace::{Keyspace, part_of};
 
-const LOG_TARGET: &str = "nokv_redis_data::cluster::cursors";
-
 /// How long the cluster keeps a cursor's position.
 const KEPT_MS: u64 = 3_600_000;
 /// Maximum names that one call searches.
@@ -67,7 +65,7 @@ impl Call<'_> {
         // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
         if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)
         {
-            tracing::debug!(target: LOG_TARGET, %error, "other servers will have to search for a cursor");
+            tracing::debug!(%error, "other servers will have to search for a cursor");
         }
         Ok(cursor)
     }

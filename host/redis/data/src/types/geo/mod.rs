@@ -11,7 +11,6 @@ pub use cell::{Cell, hash_text};
 pub(crate) use polygon::Polygon;
 pub use search::{Area, Shape};
 
-
 /// The mean radius of the earth, in meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 const LONGITUDE_MAX: f64 = 180.0;

@@ -242,14 +242,14 @@ pub(crate) fn configure(keys: &mut Keyspace, config: &Config, is_gateway: bool) 
         return Ok(());
     }
     check(&**keys.txn().backend(), &config.eviction)?;
-    keys.uses().ignore_reads(config.evicts_by_modification());
+    keys.uses().ignore_reads(config.evicts_by_modification);
     follow(keys, &config.eviction)
 }
 
 /// Configures a gateway's LRU/LFU access tracking for its eviction policy.
 #[doc(hidden)]
 pub fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
-    keys.uses().ignore_reads(config.evicts_by_modification());
+    keys.uses().ignore_reads(config.evicts_by_modification);
     keys.uses().note(config.eviction.noted(), now_ms);
 }
 
