@@ -117,18 +117,15 @@ impl<V: Vfs> Backups<V> {
         Ok(name.map_or(last_timestamp_of(unix_ms), by))
     }
 
-    /// Visits the changes between the backup of `point` and its timestamp, in commit order. Returns whether
-    /// they may include co-located Redis rows.
-    pub(super) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<bool> {
+    /// Visits the changes between the backup of `point` and its timestamp, in commit order.
+    pub(super) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<()> {
         let Backup { cluster, timestamp, .. } = point.backup;
         let mut end = None;
-        let mut colocated = false;
         read_ahead(
             point.segments.iter(),
             |name| self.segment(*name),
             |_, segment| -> Result<()> {
                 let segment = segment?;
-                colocated |= segment.colocated;
                 end = Some(self.visit_segment(segment, cluster, end.take(), &mut |change| {
                     if change.commit > timestamp && change.commit <= point.at {
                         visit(change)
@@ -139,7 +136,7 @@ impl<V: Vfs> Backups<V> {
                 Ok(())
             },
         )?;
-        Ok(colocated)
+        Ok(())
     }
 
     /// Visits the changes of `segment` that lie after `end`, the position at which the earlier segments end.

@@ -23,7 +23,6 @@ use nokv_db::Error;
 
 use super::archive::runs;
 use super::segment::{Name, Segment};
-use super::separate::has_fence;
 use super::take::is_damage;
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, write_file};
 
@@ -241,7 +240,6 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         let segment = &mut self.segment;
         let cluster = client.cluster();
         // The fence precedes the first co-located row, so its latest state covers all changes read so far.
-        segment.colocated = segment.colocated || has_fence(client, 0)?;
         write_file(&backups.fs, &backups.changes_dir(), &segment.name.file(), &segment.encode())?;
         // ORDER: the cluster may collect changes only once they are durable here.
         self.pin = cluster.pin_snapshot(segment.to.timestamp());

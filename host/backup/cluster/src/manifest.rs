@@ -18,12 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file};
 
-const FORMAT: u64 = 1;
-/// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases
-/// must not restore it.
-pub(super) const FORMAT_COLOCATED: u64 = 2;
-/// As [`FORMAT_COLOCATED`], for a backup that may also hold packed Redis collections or chunked strings.
-pub(super) const FORMAT_PACKED: u64 = 3;
+/// The format that is written. Format 1 has no co-located Redis rows, and 2 no packed collections or chunked
+/// strings. One reader serves all.
+const FORMAT: u64 = 3;
 /// Added to the format of a backup whose tables form several layers. Earlier releases must not restore it.
 const LAYERED: u64 = 10;
 /// The maximum size of a manifest: enough to list the tables of a 100 TiB backup.
@@ -103,8 +100,7 @@ impl Backup {
             return Err(damaged("the checksum of a backup's manifest"));
         }
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        let known = [FORMAT, FORMAT_COLOCATED, FORMAT_PACKED];
-        if !known.iter().any(|format| json["format"] == *format || json["format"] == *format + LAYERED) {
+        if !(1..=FORMAT).any(|format| json["format"] == format || json["format"] == format + LAYERED) {
             let what = format!("backup format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }

@@ -26,7 +26,7 @@ use nokv_proto::v1::{Init, Request, StoreIdentity};
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};
-use nokv_redis_cluster::internal::{check_row, required_version};
+use nokv_redis_cluster::internal::check_row;
 
 use super::families::{is_server_metadata, space_of};
 use super::join_chunks::Joiner;
@@ -98,8 +98,6 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
         let new = join(&tries, &(last_try(fs, &tries)? + 1).to_string());
         let options = Options { work_dir: new.into(), create_if_missing: true, ..options.clone() };
         let target = Db::open_on(fs.clone(), nokv_node::internal::database(options))?;
-        // The node may be started at an earlier cluster version.
-        target.engine().allow_value_compression(false);
         build(&source, &target, progress)?;
         drop(target);
         source.close()?;
@@ -133,7 +131,7 @@ fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<(
     let options =
         ServerOptions::new(PROMOTED_STORE, ([127, 0, 0, 1], 0).into(), random()).store(String::new());
     let mut store = Store::open(db.clone(), options)?;
-    // The supported cluster version is unknown too: the node may be started with `--level`.
+    // The supported cluster version is unknown too: the node may be started with `--cluster-version`.
     let stores = vec![StoreInfo { level: 0, ..store.info() }];
     let init = Command::Init(Init { cluster: random(), stores, ..Init::default() });
     let call = Event::Call(0, Request { command: Some(init), ..Request::default() });
@@ -148,7 +146,6 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     let mut batch = WriteBatch::new();
     let mut row = Vec::new();
     let mut keys = 0;
-    let mut version: u32 = 0;
     let mut joiner = Joiner::new(source)?;
     let mut families = source.cfs();
     families.sort_by_key(|(_, cf)| *cf);
@@ -172,7 +169,6 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
                 && !is_role(&cluster_key)
                 && let Some(entry) = joiner.convert(&name, cf, key, entry)?
             {
-                version = version.max(required_version(&cluster_key, entry.meta.into(), &entry.value));
                 row.clear();
                 let expires_at = entry.expires_at.unwrap_or_default();
                 cluster::Version::Value { value: &entry.value, expires_at }.encode(&mut row);
@@ -188,11 +184,6 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
         }
     }
 
-    // The cluster starts at the version that its data needs, so that no `--level` admits a release that
-    // cannot read it.
-    if let Some(identity) = rows::identity(db)?.filter(|identity| identity.form < version) {
-        rows::put_identity(&mut batch, &StoreIdentity { form: version, ..identity })?;
-    }
     if !batch.is_empty() {
         db.apply(batch)?;
     }

@@ -22,12 +22,11 @@ use nokv_client::{
     put,
 };
 use nokv_core::vfs::Vfs;
-use nokv_redis_cluster::internal::{SharedRow, required_version};
+use nokv_redis_cluster::internal::SharedRow;
 
 use super::archive::Point;
 use super::catalog::is_missing;
 use super::families::is_server_metadata;
-use super::manifest::FORMAT_COLOCATED;
 use super::role::{is_role, is_syncing};
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
@@ -84,9 +83,6 @@ pub enum Wanted {
 /// What the verification of a restore point has found in its files.
 struct Verified {
     users: Users,
-    /// The cluster version that the rows need.
-    version: u32,
-    is_colocated: bool,
     /// The number of stored changes to apply on top of the backup.
     changes: u64,
     /// Why the state is known to lack data.
@@ -332,9 +328,8 @@ impl<V: Vfs> Backups<V> {
             }
         };
 
-        let mut version = self.verify_rows(backup, verified, &mut note)?;
-        let has_colocated_changes = self.replay(point, |change| {
-            version = version.max(required_version(&change.key, change.meta, &change.value));
+        self.verify_rows(backup, verified, &mut note)?;
+        self.replay(point, |change| {
             let Change { value, deleted, .. } = change;
             note(&change.key, &Value { value, deleted, ..Value::default() });
             changes += 1;
@@ -351,8 +346,6 @@ impl<V: Vfs> Backups<V> {
         Ok(Verified {
             loss,
             users,
-            version,
-            is_colocated: backup.format >= FORMAT_COLOCATED || has_colocated_changes,
             changes,
         })
     }
@@ -369,7 +362,7 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<(Point, u64)> {
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
-        let (point, Verified { users, version, is_colocated, changes, loss }) =
+        let (point, Verified { users, changes, loss }) =
             self.find_point(wanted, &mark, verified)?;
         if let Some(loss) = loss.filter(|_| !self.accepts_loss) {
             return Err(BackupError::Incomplete(loss));
@@ -377,12 +370,7 @@ impl<V: Vfs> Backups<V> {
         let backup = &point.backup;
         let restoring = SYSTEM.key(SharedRow::RESTORING)?;
 
-        if version > 0 {
-            client.wait(client.cluster().await_version(version)).map_err(with_version_cap)?;
-        }
-        if is_colocated {
-            client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
-        }
+        client.wait(client.cluster().allow_attached())?;
 
         let guard = users.is_shared.then(guard).transpose()?;
         let (run, shift) = claim(client, &point, users)?;
@@ -440,11 +428,3 @@ impl<V: Vfs> Backups<V> {
     }
 }
 
-/// Adds the second cause to the error for a cluster version that is too low: a node may cap the version.
-fn with_version_cap(error: ClusterError) -> ClusterError {
-    if nokv_client::internal::is_cluster_version_too_low(&error) {
-        ClusterError::Invalid(format!("{error}, and restart any that have --cluster-version without it"))
-    } else {
-        error
-    }
-}

@@ -12,13 +12,10 @@ use nokv_client::{Bytes, Change, ClockOffset, Position, unix_ms};
 use nokv_core::formats::cluster::Version;
 use nokv_core::formats::crc::crc32c;
 use nokv_db::{Error, Result};
-use nokv_redis_cluster::rows::is_optimized;
 use serde::{Deserialize, Serialize};
 
-const FORMAT: u64 = 1;
-/// The format of a segment with packed Redis collections or chunked strings. Earlier releases must not
-/// restore it.
-const FORMAT_PACKED: u64 = 2;
+/// The format that is written. Format 1 has no packed Redis collections or chunked strings.
+const FORMAT: u64 = 2;
 
 /// The fields of a segment's file name. With them, a directory listing is enough to find a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +60,7 @@ struct Header {
     cluster: u64,
     from: String,
     to: String,
+    /// Always true now: the changes may include co-located Redis rows.
     colocated: bool,
 }
 
@@ -72,16 +70,13 @@ pub(super) struct Segment {
     pub(super) cluster: u64,
     pub(super) from: Position,
     pub(super) to: Position,
-    /// Whether the changes may include co-located Redis rows, or values that refer to them.
-    pub(super) colocated: bool,
-    format: u64,
     changes: Vec<u8>,
 }
 
 impl Segment {
     pub(super) fn empty(number: u64, cluster: u64, from: Position, offset: ClockOffset) -> Self {
         let name = Name::new(number, &from, offset);
-        Self { name, cluster, to: from.clone(), from, colocated: false, format: FORMAT, changes: Vec::new() }
+        Self { name, cluster, to: from.clone(), from, changes: Vec::new() }
     }
 
     /// The size of the changes.
@@ -90,9 +85,6 @@ impl Segment {
     }
 
     pub(super) fn push(&mut self, change: &Change) {
-        if is_optimized(&change.key, change.meta, &change.value) {
-            self.format = FORMAT_PACKED;
-        }
         let mut row = Vec::new();
         if change.deleted {
             Version::Deleted.encode(&mut row);
@@ -119,10 +111,10 @@ impl Segment {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let &Self { name, cluster, colocated, format, .. } = self;
+        let &Self { name, cluster, .. } = self;
         let from = self.from.to_string();
         let to = self.to.to_string();
-        let header = Header { format, name, cluster, from, to, colocated };
+        let header = Header { format: FORMAT, name, cluster, from, to, colocated: true };
         let mut bytes = serde_json::to_vec(&header).expect("numbers and strings are JSON");
         bytes.push(b'\n');
         bytes.extend_from_slice(&self.changes);
@@ -138,15 +130,15 @@ impl Segment {
         let json = lines.next().unwrap_or_default();
         let changes = lines.next().unwrap_or_default().to_vec();
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        if json["format"] != FORMAT && json["format"] != FORMAT_PACKED {
+        if json["format"] != 1 && json["format"] != FORMAT {
             let what = format!("change feed format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }
         let header = serde_json::from_value(json).ok().filter(|header: &Header| header.name == name);
-        let Header { format, cluster, from, to, colocated, .. } =
+        let Header { cluster, from, to, .. } =
             header.ok_or_else(|| damaged("a header that matches the file's name"))?;
         let position = |text: String| text.parse::<Position>().map_err(|_| damaged("a change feed position"));
-        Ok(Self { name, cluster, from: position(from)?, to: position(to)?, colocated, format, changes })
+        Ok(Self { name, cluster, from: position(from)?, to: position(to)?, changes })
     }
 }
 

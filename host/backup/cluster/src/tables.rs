@@ -16,10 +16,8 @@ use nokv_core::table::is_available;
 use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{CfId, Compression, Error, TableWriter, Version};
-use nokv_redis_cluster::internal::required_version;
-use nokv_redis_cluster::rows::is_optimized;
 
-use super::manifest::{FORMAT_PACKED, table_name};
+use super::manifest::table_name;
 use super::{Backup, Backups, Progress, Result, sync_dir};
 
 /// A table is finished once it holds this many bytes of keys and values.
@@ -64,9 +62,6 @@ impl<'a, V: Vfs> Writer<'a, V> {
             }
             None => (cluster::Version::Deleted, self.backup.timestamp, 0),
         };
-        if value.is_some_and(|value| is_optimized(key, value.meta, &value.value)) {
-            self.backup.format = FORMAT_PACKED;
-        }
 
         let mut row = Vec::new();
         what.encode(&mut row);
@@ -169,14 +164,11 @@ pub(super) struct Content<'a, V: Vfs> {
     /// Whether `keys` is checked against the manifest at the end. False for an unfinished backup, whose
     /// number of keys is unknown.
     is_counted: bool,
-    /// Whether a row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy
-    /// such rows too.
-    pub(super) has_packed: bool,
 }
 
 impl<V: Vfs> Content<'_, V> {
     pub(super) const fn empty() -> Self {
-        Self { readers: Vec::new(), keys: 0, is_counted: false, has_packed: false }
+        Self { readers: Vec::new(), keys: 0, is_counted: false }
     }
 
     pub(super) fn next(&mut self) -> nokv_db::Result<Option<(Bytes, Value)>> {
@@ -193,7 +185,6 @@ impl<V: Vfs> Content<'_, V> {
 
             if let Some(value) = value {
                 self.keys += 1;
-                self.has_packed |= is_optimized(&key, value.meta, &value.value);
                 return Ok(Some((key, value)));
             }
         }
@@ -225,11 +216,11 @@ impl<V: Vfs> Backups<V> {
         for reader in &mut readers {
             reader.advance()?;
         }
-        Ok(Content { readers, keys: 0, is_counted: true, has_packed: false })
+        Ok(Content { readers, keys: 0, is_counted: true })
     }
 
     /// Reads and verifies all rows of a backup. Returns the cluster version that they need.
-    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<u32> {
+    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<()> {
         self.verify_rows(backup, progress, |_, _| {})
     }
 
@@ -239,15 +230,13 @@ impl<V: Vfs> Backups<V> {
         backup: &Backup,
         progress: Progress<'_>,
         mut each: impl FnMut(&Bytes, &Value),
-    ) -> Result<u32> {
+    ) -> Result<()> {
         let mut content = self.content(backup)?;
-        let mut version = 0_u32;
         while let Some((key, value)) = content.next()? {
-            version = version.max(required_version(&key, value.meta, &value.value));
             each(&key, &value);
             progress(content.keys);
         }
-        Ok(version)
+        Ok(())
     }
 
     /// Opens an iterator over the tables of an unfinished backup, on top of the backups that it depends on.

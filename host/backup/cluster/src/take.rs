@@ -16,10 +16,9 @@
 use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
 use nokv_core::vfs::Vfs;
 
-use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED, LAYERS_MAX};
+use super::manifest::LAYERS_MAX;
 use super::restore::check_not_restoring;
 use super::role::check_not_syncing;
-use super::separate::has_fence;
 use super::tables::{Content, Writer};
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
 
@@ -237,12 +236,6 @@ impl<V: Vfs> Backups<V> {
 
         let mut backup = tables.finish()?;
         backup.keys = keys;
-        if before.has_packed {
-            backup.format = FORMAT_PACKED;
-        }
-        if has_fence(client, at)? {
-            backup.format = backup.format.max(FORMAT_COLOCATED);
-        }
         Ok(backup)
     }
 }

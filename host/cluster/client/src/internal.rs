@@ -5,6 +5,6 @@ pub use crate::cluster::Decision;
 pub use crate::cluster::gateway::caller::{Presence, RowMeter};
 pub use crate::cluster::gateway::spaces::RegionTotals;
 pub use crate::cluster::routing::reach::Reach;
-pub use crate::error::{is_cluster_version_too_low, is_wrong_protocol};
+pub use crate::error::is_wrong_protocol;
 #[cfg(feature = "wire")]
 pub use crate::wire::{LocalStore, Respond};

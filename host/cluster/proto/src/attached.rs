@@ -17,8 +17,6 @@
 //!    owner key.
 //! 3. [`FENCE`] is written before the first co-located row.
 
-/// The cluster version that introduced co-located rows.
-pub const LEVEL: u32 = crate::features::Feature::ColocatedRows.since();
 /// Separates the owner key from the suffix of a co-located row.
 pub const MARK: &[u8] = b"\0\x01\xf5nokv\xc0\x9e\xd3";
 /// A key that every backup and export scans. Once it exists, stores reject such scans from clients that would

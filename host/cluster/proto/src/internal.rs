@@ -2,14 +2,6 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Marks a refusal because the cluster version is too low. The protocol has no code for that, and released
-/// stores send this phrase, so it cannot change.
-pub const NEEDS_CLUSTER_VERSION: &str = "needs cluster version";
-/// That refusal for a command that needs cluster settings.
-pub const SETTINGS_NEED_UPGRADE: &str = "this command needs cluster version 5: upgrade all nodes";
-/// That refusal for a region merge.
-pub const MERGE_NEEDS_UPGRADE: &str = "merging regions needs cluster version 2: finish the upgrade";
-
 const CHUNK_BYTES: usize = 2048;
 /// Longer byte strings get an allocation of their own.
 const SHORT_BYTES_MAX: usize = 256;
@@ -51,10 +43,4 @@ mod tests {
         assert_eq!(copies[1].as_ptr_range().end, copies[2].as_ptr());
     }
 
-    #[test]
-    fn version_refusals_have_the_phrase_of_released_stores() {
-        assert_eq!(NEEDS_CLUSTER_VERSION, "needs cluster version");
-        assert!(SETTINGS_NEED_UPGRADE.contains(NEEDS_CLUSTER_VERSION));
-        assert!(MERGE_NEEDS_UPGRADE.contains(NEEDS_CLUSTER_VERSION));
-    }
 }

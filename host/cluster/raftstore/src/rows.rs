@@ -12,7 +12,7 @@ use nokv_proto::v1::{
     AppliedState, FounderVote, KnownDisk, KnownStore, PeerState, RemovedPeer, StoreIdentity,
 };
 
-/// The storage format version of a new store. A store's stored version rises with the cluster version.
+/// The lowest version that a store's disk can have. The stored version rises with the cluster version.
 pub const FORM: u32 = nokv_db::core::formats::versions::CLUSTER_CHANGE as u32;
 /// The name of the metadata column family.
 pub const FAMILY_NAME: &str = "nokv.peers";

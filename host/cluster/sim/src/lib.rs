@@ -15,7 +15,6 @@ pub mod history;
 #[doc(hidden)]
 pub mod internal;
 mod node;
-mod old_build;
 mod replicas;
 pub mod simulation;
 mod world;

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
-use nokv_proto::v1::StoreInfo;
+use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result, WriteBatch};
+use nokv_proto::v1::{StoreIdentity, StoreInfo};
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
 use nokv_raftstore::internal::{AutomaticSplits, LogBatch};
+use nokv_raftstore::rows;
 use nokv_raftstore::store::{CLUSTER_VERSION, Event, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
@@ -56,8 +57,6 @@ pub(crate) struct Node {
     /// The total time for which this machine's monotonic clock was frozen, in milliseconds, excluding a
     /// freeze in progress.
     pub(crate) lost_ms: u64,
-    /// The highest cluster version that the store's build supports.
-    pub(crate) level: u32,
     /// The utilization in percent that the store is told. `None` imitates a driver that does not measure it.
     pub(crate) utilization: Option<u32>,
     pub(crate) automatic_splits: AutomaticSplits,
@@ -114,7 +113,6 @@ impl Node {
             paused: false,
             frozen_since: None,
             lost_ms: 0,
-            level: CLUSTER_VERSION,
             utilization: None,
             automatic_splits: AutomaticSplits::default(),
             log_cache_bytes: None,
@@ -168,15 +166,22 @@ impl Node {
             zone,
             evaluator: world.evaluator.clone(),
             no_data: false,
-            level: self.level,
+            level: CLUSTER_VERSION,
             reserve_bytes: RESERVE_BYTES,
             split_load,
         };
 
-        let mut store = Store::open(db, options)?;
-        if self.level == CLUSTER_VERSION {
-            store.enable_read_pool(self.cached_rows(world));
+        if world.old_disks.contains(&options.id)
+            && let Some(identity) = rows::identity(&db)?
+        {
+            let mut batch = WriteBatch::new();
+            rows::put_identity(&mut batch, &StoreIdentity { form: world.old_version, ..identity })?;
+            db.apply(batch)?;
         }
+
+        let mut store = Store::open(db, options)?;
+        store.raise_old_version()?;
+        store.enable_read_pool(self.cached_rows(world));
         self.store = Some(store);
         self.report_load();
         self.configure_logs();
@@ -192,9 +197,8 @@ impl Node {
         }
     }
 
-    /// Older builds send entries only from memory.
     pub(crate) fn configure_logs(&mut self) {
-        let bytes = if self.level == CLUSTER_VERSION { self.log_cache_bytes } else { None };
+        let bytes = self.log_cache_bytes;
         if let Some(store) = &mut self.store {
             store.configure_logs(bytes.unwrap_or(LOG_CACHE_BYTES), bytes.is_some());
         }

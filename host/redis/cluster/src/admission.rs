@@ -5,7 +5,6 @@ use nokv_client::PAIR_BYTES_MAX;
 use nokv_db::core::formats::redis::value::StoredValue;
 use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, Kind, NAME_BYTES_MAX};
 use nokv_proto::attached;
-use nokv_proto::features::Feature;
 use nokv_redis::rdb::Element;
 
 use crate::rows::{collection_of, owner_of};
@@ -14,15 +13,6 @@ use crate::rows::{collection_of, owner_of};
 const MUTATION_BYTES: usize = 32;
 /// The bytes between the owner and the part in the key of a co-located row.
 const ELEMENT_KEY_BYTES: usize = attached::MARK.len() + 1 + COLLECTION_PREFIX_BYTES;
-
-/// The lowest cluster version that may store a row; 0 for any.
-pub fn required_version(key: &[u8], meta: u32, value: &[u8]) -> u32 {
-    match collection_of(key, meta as u8, value) {
-        Some(value) if value.is_optimized() => Feature::OptimizedFormat.since(),
-        Some(value) if value.field_expiries().is_some() => Feature::FieldExpiry.since(),
-        _ => 0,
-    }
-}
 
 /// Checks the size of a row. A chunked string counts with its length, because commands also write it whole.
 ///
@@ -109,16 +99,4 @@ mod tests {
         assert!(check_element(2, Kind::List, &Element::Single(&long)).is_ok());
     }
 
-    #[test]
-    fn a_head_requires_the_version_of_its_flags() {
-        for (kind, flags, version) in [
-            (Kind::Hash, 0, 0),
-            (Kind::Hash, Head::EXPIRING_FIELDS, 5),
-            (Kind::List, Head::STALE_ROWS, 6),
-            (chunked::KIND, Head::CHUNKED_STRING, 6),
-            (Kind::String, Head::CHUNKED_STRING, 0),
-        ] {
-            assert_eq!(required_version(b"\x01k", kind as u32, &head(flags, 1)), version, "{kind:?}");
-        }
-    }
 }

@@ -16,9 +16,7 @@ use nokv_redis_executor::batch::Stop;
 use nokv_redis_executor::leader::Runner;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
-use crate::field_expiry::MARKER;
 use crate::layout::key_of;
-use crate::packing;
 use crate::region::Region;
 use crate::units;
 
@@ -50,8 +48,6 @@ impl Evaluator for Commands {
             return None;
         }
 
-        let markers: [&[u8]; 2] = [packing::MARKER, MARKER];
-        let marker = markers.into_iter().find(|marker| program.starts_with(marker)).unwrap_or_default();
         let RedisProgram { batches, attaches, .. } = RedisProgram::decode(program.clone()).ok()?;
 
         let mut programs = Vec::new();
@@ -88,8 +84,6 @@ impl Evaluator for Commands {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
         }
-        let takes_field_expiry = program.starts_with(MARKER);
-        let takes_packed = program.starts_with(packing::MARKER);
         let program = RedisProgram::decode(program.clone()).ok()?;
         if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
             return None;
@@ -98,7 +92,7 @@ impl Evaluator for Commands {
         // Catch panics: a bug in one command must not crash this store, and then every store at which the
         // request is retried.
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_batches(&mut runner, program, takes_field_expiry, takes_packed, start, rows)
+            run_batches(&mut runner, program, start, rows)
         }))
         .ok()?;
         RUNNER.set(Some(runner));
@@ -109,20 +103,11 @@ impl Evaluator for Commands {
 fn run_batches(
     runner: &mut Runner,
     program: RedisProgram,
-    takes_field_expiry: bool,
-    takes_packed: bool,
     start: u64,
     rows: CoprocessorRows,
 ) -> Option<(CoprocessorRows, Bytes)> {
     let now = rows.unix_ms();
     let region = Region::new(rows, program.attaches);
-
-    if takes_field_expiry {
-        region.allow_field_expiry();
-    }
-    if takes_packed {
-        region.allow_packing();
-    }
 
     let mut reports = Vec::new();
     let mut number = start.checked_add(2)?;

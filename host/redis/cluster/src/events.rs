@@ -6,31 +6,25 @@
 //!    resends them to the next bus.
 //! 3. Nothing is stored on disk. Events are lost if a receiver falls far behind, or if more than
 //!    [`OUTBOX_BYTES_MAX`] are queued.
-//! 4. The bus's member list also decides when rows may be co-located: only while all stores and all running
-//!    gateways support that. A new bus may not list every gateway yet, so the first co-located row waits
-//!    until they have had time to register.
+//! 4. A gateway co-locates rows once the bus has answered it, and the fence of such rows is stored.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::{Either, select};
 use nokv_client::internal::Reach;
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_db::internal::within_budget;
-use nokv_proto::attached;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
 use nokv_redis::internal::{ClusterVersion, Later, Peer};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::field_expiry::MARKER;
 use crate::layout::Layout;
 use crate::messages::{self, BusEvent, BusUpdate};
-use crate::packing;
-use crate::services::{Bus, Releases};
+use crate::services::Bus;
 use crate::version::VersionWatch;
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
@@ -46,9 +40,6 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 const ANSWERS_MAX: usize = 16;
 /// The time that gateways have to register with the new bus after a leader change.
 const GATHER_MS: u64 = 3000;
-/// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this
-/// one.
-const FIRST_BUS_TERM: u64 = 2;
 /// How long the last sequence number of a silent sender is remembered.
 const SENDER_MS: u64 = 600_000;
 /// The backoff after a failed request, and the minimum interval between two warnings.
@@ -57,9 +48,6 @@ const PAUSE_MS: u64 = 1000;
 const DRAIN_MS: u64 = 1000;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
-/// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after
-/// its upgrade.
-const VERSION_WAIT_MS: u64 = 8000;
 
 #[derive(Default)]
 struct Outbox {
@@ -120,7 +108,8 @@ struct Shared<N: Net> {
     confirmed_info: Mutex<Bytes>,
     member_info_changed: Notify,
     reach: Mutex<Reach>,
-    releases: Mutex<Releases>,
+    /// The last request to the bus has succeeded.
+    is_joined: AtomicBool,
     version: VersionWatch,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
     answers: mpsc::Sender<BusUpdate>,
@@ -136,7 +125,7 @@ impl<N: Net> EventBus<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let id = cluster.net().random();
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
-        let (outbox, member_info, member_info_changed, releases) = Default::default();
+        let (outbox, member_info, member_info_changed, is_joined) = Default::default();
         let shared = Arc::new(Shared {
             cluster,
             id,
@@ -145,7 +134,7 @@ impl<N: Net> EventBus<N> {
             member_info,
             confirmed_info: Mutex::default(),
             member_info_changed,
-            releases,
+            is_joined,
             reach: Mutex::default(),
             version: VersionWatch::default(),
             answers,
@@ -188,31 +177,6 @@ impl<N: Net> EventBus<N> {
         }
     }
 
-    /// Asks the bus whether hashes may get field expiries. Waits while that is not yet known.
-    pub(crate) async fn confirm_field_expiry(&self) -> Result<bool, ClusterError> {
-        let Shared { cluster, layout, member_info, .. } = &*self.shared;
-        let permission = &layout.field_expiry;
-        let mut inbox = Inbox::default();
-        let deadline_ms = cluster.net().now_ms() + VERSION_WAIT_MS;
-        while !permission.is_given() {
-            let card = Some(member_info.lock().clone()).filter(|card| !card.is_empty());
-            let card = card.unwrap_or_else(|| messages::write_member_info(&Peer::default()));
-            let member = Some(self.shared.member(card));
-            let response = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
-            let has_version = Feature::FieldExpiry.is_in(response.level);
-            let now_ms = cluster.net().now_ms();
-            inbox.take(response, now_ms);
-            permission.update(has_version && inbox.older.is_empty(), inbox.has_gathered(now_ms));
-            if now_ms >= deadline_ms {
-                permission.has_timed_out.store(true, Ordering::Relaxed);
-                break;
-            }
-            if !inbox.older.is_empty() || (!has_version && permission.has_timed_out.load(Ordering::Relaxed)) {
-                break;
-            }
-        }
-        Ok(permission.is_given())
-    }
 }
 
 impl<N: Net> Bus for EventBus<N> {
@@ -239,8 +203,8 @@ impl<N: Net> Bus for EventBus<N> {
         })
     }
 
-    fn releases(&self) -> Releases {
-        *self.shared.releases.lock()
+    fn is_joined(&self) -> bool {
+        self.shared.is_joined.load(Ordering::Relaxed)
     }
 
     fn cluster_version(&self) -> Option<ClusterVersion> {
@@ -293,20 +257,9 @@ impl<N: Net> Shared<N> {
         }
     }
 
-    /// Returns whether the fence key that enables co-located rows exists. Writes that key if all gateways
-    /// have had time to register.
-    async fn allow(&self, has_gathered: bool) -> Result<bool, ClusterError> {
-        if has_gathered {
-            self.cluster.allow_attached().await.map(|()| true)
-        } else {
-            Ok(self.cluster.get(attached::FENCE.into()).await?.is_some())
-        }
-    }
-
     async fn listen(self: Arc<Self>) {
         let mut has_counted = false;
         let mut inbox = Inbox::default();
-        let mut is_allowed = false;
         let mut asks_at_ms = 0;
 
         while !self.answers.is_closed() {
@@ -321,7 +274,7 @@ impl<N: Net> Shared<N> {
             };
 
             let Ok(response) = answer else {
-                *self.releases.lock() = Releases::Unknown;
+                self.is_joined.store(false, Ordering::Relaxed);
                 let _ = self.answers.send(BusUpdate::default()).await;
                 self.cluster.net().sleep(PAUSE_MS).await;
                 continue;
@@ -337,46 +290,25 @@ impl<N: Net> Shared<N> {
 
             let reach = self.cluster.compare_reach(&response.members);
             self.reach.lock().clone_from(&reach);
-            let has_older =
-                response.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
-            let level = response.level;
+            self.version.update(&self.cluster, response.level);
             let response = inbox.take(response, now_ms);
-            self.version.update(&self.cluster, level);
 
-            let all_know = Feature::FieldExpiry.is_in(level) && inbox.older.is_empty();
-            self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
-            let all_pack = Feature::OptimizedFormat.is_in(level) && inbox.without_packing.is_empty();
-            self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
-
-            if Feature::RedisSpaces.is_in(level) && !std::mem::replace(&mut has_counted, true) {
+            if !std::mem::replace(&mut has_counted, true) {
                 // Regions keep counters from the first request on. If this one fails, the next `INFO` is the
                 // first.
                 let totals = crate::counts::totals(self.cluster.clone());
                 self.cluster.net().spawn(Box::pin(async { drop(totals.await) }));
             }
 
-            let is_known =
-                Feature::ColocatedRows.is_in(level) && inbox.members.values().all(|(_, knows)| *knows);
-            if is_known && !is_allowed && asks_at_ms <= now_ms {
+            if !self.layout.colocates() && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.
-                let allow = pin!(self.allow(inbox.has_gathered(now_ms)));
-                let pause = pin!(self.cluster.net().sleep(ALLOW_MS));
-                (is_allowed, asks_at_ms) = match select(allow, pause).await {
-                    Either::Left((Ok(has_fence), _)) => (has_fence, inbox.gathers_until_ms),
-                    _ => (false, now_ms + 2 * ALLOW_MS),
-                };
+                let allow = pin!(self.cluster.allow_attached());
+                match select(allow, pin!(self.cluster.net().sleep(ALLOW_MS))).await {
+                    Either::Left((Ok(()), _)) => self.layout.set_colocates(true),
+                    _ => asks_at_ms = now_ms + 2 * ALLOW_MS,
+                }
             }
-            self.layout.set_colocates(is_known && is_allowed);
-
-            *self.releases.lock() = if has_older {
-                Releases::OlderGateway
-            } else if !inbox.has_gathered(now_ms) {
-                Releases::Unknown
-            } else if !Feature::SharedState.is_in(level) {
-                Releases::OlderNodes
-            } else {
-                Releases::Current
-            };
+            self.is_joined.store(true, Ordering::Relaxed);
 
             if let Some(response) = response {
                 let _ = self.answers.send(BusUpdate { reach, ..response }).await;
@@ -393,22 +325,13 @@ struct Inbox {
     has_caught_up: bool,
     /// For each sender, the last sequence number and the time at which it arrived.
     senders: BTreeMap<u64, (u64, u64)>,
-    /// The member info of each gateway, and whether that gateway can read co-located rows.
-    members: BTreeMap<u64, (Peer, bool)>,
-    /// The gateways that do not know hash field expiry.
-    older: BTreeSet<u64>,
-    /// The gateways that cannot read packed collections.
-    without_packing: BTreeSet<u64>,
+    /// The member info of each gateway.
+    members: BTreeMap<u64, Peer>,
     /// The time until which gateways may still be registering with the current bus.
     gathers_until_ms: u64,
 }
 
 impl Inbox {
-    /// Returns whether the gateways of earlier terms have had time to register with the current bus.
-    const fn has_gathered(&self, now_ms: u64) -> bool {
-        self.position.board == FIRST_BUS_TERM || self.gathers_until_ms <= now_ms
-    }
-
     /// Extracts the member list and the new events from a bus response. Returns `None` while still skipping
     /// old events.
     fn take(&mut self, response: v1::Heard, now_ms: u64) -> Option<BusUpdate> {
@@ -422,17 +345,12 @@ impl Inbox {
         // register.
         if self.gathers_until_ms <= now_ms {
             self.members.clear();
-            self.older.clear();
-            self.without_packing.clear();
             self.senders.retain(|_, (_, at_ms)| *at_ms + SENDER_MS > now_ms);
         }
 
-        self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
-        self.without_packing
-            .extend(members.iter().filter(|m| !m.card.starts_with(packing::MARKER)).map(|m| m.id));
         self.members.extend(members.into_iter().filter_map(|m| {
-            let (peer, knows) = messages::read_member_info(m.card)?;
-            Some((m.id, (Peer { is_behind: m.is_behind, ..peer }, knows)))
+            let peer = messages::read_member_info(m.card)?;
+            Some((m.id, Peer { is_behind: m.is_behind, ..peer }))
         }));
 
         let mut events = Vec::new();
@@ -448,7 +366,7 @@ impl Inbox {
 
         self.has_caught_up |= !more;
         self.has_caught_up.then(|| BusUpdate {
-            peers: Some(self.members.values().map(|(peer, _)| peer.clone()).collect()),
+            peers: Some(self.members.values().cloned().collect()),
             events,
             reach: Reach::default(),
         })

@@ -464,20 +464,6 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         *self.shared.metrics.lock() = Some(metrics);
     }
 
-    fn takes_packed(&self) -> bool {
-        self.shared.layout.packing.is_given()
-    }
-
-    fn takes_field_expiry(&self) -> Result<bool> {
-        if self.shared.layout.field_expiry.is_given() {
-            return Ok(true);
-        }
-        if !self.reader.is_blocking() {
-            return Err(Error::WouldBlock);
-        }
-        Ok(self.reader.wait(self.shared.event_bus.confirm_field_expiry())?)
-    }
-
     fn has_range_deletes(&self) -> bool {
         false
     }

@@ -24,7 +24,6 @@ use nokv_redis::store::changes::{Changes, Put};
 use nokv_redis::store::field_expiry::INDEX_VALUE;
 use parking_lot::Mutex;
 
-use crate::field_expiry::Permission;
 use crate::rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
 /// The longest element or score key that still fits the engine's key limit when prefixed with the longest
@@ -89,10 +88,6 @@ const fn collection_ref(table: Table, key: &[u8]) -> Option<CollectionRef<'_>> {
 pub(crate) struct Layout {
     /// Whether new collections and expiries are co-located with their keys.
     colocates: AtomicBool,
-    /// Whether hashes may get field expiries. Kept in the layout that a gateway's transactions share.
-    pub(crate) field_expiry: Permission,
-    /// Whether collections may be packed. Also kept in the shared layout.
-    pub(crate) packing: Permission,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
     /// Whether a scan of Redis keys caches the home of its current key.

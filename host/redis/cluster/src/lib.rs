@@ -53,7 +53,6 @@ mod loader;
 mod messages;
 #[doc(hidden)]
 pub mod overwrite;
-mod packing;
 mod reader;
 mod region;
 mod router;
@@ -72,7 +71,7 @@ pub use gateway::Gateway;
 /// For the other packages of NoKV. It is not offered to other programs, and changes freely.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::admission::{check_row, required_version};
+    pub use crate::admission::check_row;
     pub use crate::frontend::SharedRow;
     pub use crate::frontend::inbound::{ROLE_ROW, is_of_role, is_partial_role};
     pub use crate::services::{Router, Target};

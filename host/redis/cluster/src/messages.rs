@@ -6,8 +6,11 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::internal::Peer;
 use nokv_redis::store::effects::{Class, Listeners};
 
-use crate::packing::MARKER;
 
+/// The protobuf fields 31 and 30 with the value `true`, which decoders skip. They begin a `RedisCard` and a
+/// `RedisProgram`, because release 0.8.0 takes a gateway without them for one that cannot read packed
+/// collections and field expiries.
+pub(crate) const MARKER: &[u8] = &[0xf8, 0x01, 0x01, 0xf0, 0x01, 0x01];
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
@@ -60,22 +63,19 @@ pub(crate) fn write_member_info(info: &Peer) -> Bytes {
     [MARKER, &info.encode_to_vec(), &number, KNOWS_ROLE].concat().into()
 }
 
-/// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.
-pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Peer, bool)> {
+/// Decodes a gateway's member info.
+pub(crate) fn read_member_info(bytes: Bytes) -> Option<Peer> {
     // The field before it, `knows_attached`, tells the tag from the bytes of a port.
     let number = bytes
         .strip_suffix(KNOWS_ROLE)
         .and_then(|rest| rest.split_last_chunk::<8>())
         .filter(|(rest, _)| rest.strip_suffix(NUMBER).is_some_and(|rest| rest.ends_with(&[0x80, 0x05, 0x01])))
         .map_or(0, |(_, number)| u64::from_le_bytes(*number));
-    let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
+    let RedisCard { run_id, host, port, tls_port, events, blocks, .. } =
         RedisCard::decode(bytes).ok()?;
     let port = port.try_into().ok()?;
     let tls_port = tls_port.try_into().ok()?;
-    Some((
-        Peer { run_id, host, port, tls_port, events: Class(events), blocks, number, is_behind: false },
-        knows_attached,
-    ))
+    Some(Peer { run_id, host, port, tls_port, events: Class(events), blocks, number, is_behind: false })
 }
 
 pub(crate) fn write_event(event: BusEvent) -> Bytes {

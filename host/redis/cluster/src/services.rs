@@ -137,8 +137,8 @@ pub trait Bus {
     /// Waits for events. The first result lists the members.
     fn receive(&self) -> Later<BusUpdate>;
 
-    /// The last known releases of the other members.
-    fn releases(&self) -> Releases;
+    /// Whether the bus has answered the last request.
+    fn is_joined(&self) -> bool;
 
     /// The last known cluster version.
     fn cluster_version(&self) -> Option<ClusterVersion>;
@@ -259,20 +259,6 @@ pub struct Fence {
     pub key: &'static [u8],
     /// Its value.
     pub value: Vec<u8>,
-}
-
-/// The releases of a cluster's nodes and running gateways, compared with this one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Releases {
-    /// The message bus is unavailable, or so new that gateways may still register.
-    #[default]
-    Unknown,
-    /// A gateway of an earlier release is running.
-    OlderGateway,
-    /// All gateways are current, but the cluster version is below 5.
-    OlderNodes,
-    /// All are current.
-    Current,
 }
 
 /// A blocking backend for one thread. The caller supplies the time, so it can read and write expired keys.

@@ -11,6 +11,7 @@
 //! 4. Two names collide with probability 1.1e-14. This matters only if the correct one is not cached, or if
 //!    both are in use.
 
+use std::ops::Range;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,12 +23,8 @@ use parking_lot::Mutex;
 
 use crate::fail::{Answer, Fail};
 
-/// The range of [`Form::Short`].
-const SHORT_MIN: u64 = 10_u64.pow(13);
-const SHORT_END: u64 = 10_u64.pow(14);
-/// The highest bit of [`Form::Long`]. The bits below it are the hash.
-const MARK: u64 = 1 << 52;
-const _: () = assert!(SHORT_END <= MARK); // no number has both forms
+/// Cursors have 14 digits, which is as many as Lua 5.1 and its `cjson` print.
+pub(crate) const CURSORS: Range<u64> = 10_u64.pow(13)..10_u64.pow(14);
 /// Maximum number of cached positions.
 const POSITIONS_MAX: usize = 1 << 16;
 /// Memory limit of the cache.
@@ -52,47 +49,26 @@ pub enum Scope {
     },
 }
 
-/// How the hash of a position is written as a number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// 14 digits, which is as many as Lua 5.1 and its `cjson` print.
-    Short,
-    /// 16 digits. Releases up to 0.3.0 issue this form, and restart a scan that has the other.
-    Long,
-}
-
-impl Form {
-    /// The form of a cursor; `None` if no scan can have produced it.
-    pub(crate) const fn of(cursor: u64) -> Option<Self> {
-        match cursor {
-            SHORT_MIN..SHORT_END => Some(Self::Short),
-            _ if cursor / MARK == 1 => Some(Self::Long),
-            _ => None,
-        }
-    }
-
-    const fn cursor(self, hash: u64) -> u64 {
-        match self {
-            Self::Short => SHORT_MIN + hash % (SHORT_END - SHORT_MIN),
-            Self::Long => MARK | (hash % MARK),
-        }
-    }
-}
-
 impl Scope {
-    /// The function from a position to its cursor.
-    pub(crate) fn cursor_of(&self, form: Form) -> impl Fn(&[u8]) -> u64 + use<> {
+    /// The function from a position to its hash.
+    fn hash_of(&self) -> impl Fn(&[u8]) -> u64 + use<> {
         let hash = |seed: u32, bytes: &[u8]| key_hash(KeyRef::new(CfId(seed), bytes));
         let scope = match self {
             Self::Keys { space } => hash(1, &[*space]),
             Self::Elements { db, key } => hash(2 + u32::from(*db), key),
         };
-        move |position| form.cursor(mix(scope ^ hash(0, position)))
+        move |position| mix(scope ^ hash(0, position))
+    }
+
+    /// The function from a position to its cursor.
+    pub(crate) fn cursor_of(&self) -> impl Fn(&[u8]) -> u64 + use<> {
+        let hash_of = self.hash_of();
+        move |position| CURSORS.start + hash_of(position) % (CURSORS.end - CURSORS.start)
     }
 
     /// A hash that identifies the scope.
     fn id(&self) -> u64 {
-        self.cursor_of(Form::Long)(&[])
+        self.hash_of()(&[])
     }
 }
 
@@ -119,12 +95,7 @@ impl Cursors {
     /// Caches the position reached by a call with cursor `from` (0 for the first call). Returns the new
     /// cursor.
     pub fn hold(&self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {
-        self.hold_as(Form::Short, &scope, from, position)
-    }
-
-    /// Caches a position like [`Cursors::hold`], for a cursor of either form.
-    pub(crate) fn hold_as(&self, form: Form, scope: &Scope, from: u64, position: Vec<u8>) -> u64 {
-        let cursor = scope.cursor_of(form)(&position);
+        let cursor = scope.cursor_of()(&position);
         let mut positions = self.0.lock();
         positions.mark_used(from);
         positions.insert(cursor, position, None);
@@ -139,7 +110,7 @@ impl Cursors {
     /// The cached position of a cursor in this scope.
     pub fn position(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
         let name = self.0.lock().by_cursor.get(&cursor)?.name.clone();
-        (scope.cursor_of(Form::of(cursor)?)(&name) == cursor).then_some(name)
+        (scope.cursor_of()(&name) == cursor).then_some(name)
     }
 
     /// The position at which a client's cursor resumes; `None` for cursor 0.
@@ -245,7 +216,7 @@ mod tests {
     fn a_cursor_may_be_used_again_and_only_in_its_scope() {
         let cursors = Cursors::default();
         let cursor = cursors.hold(KEYS, 0, b"k".to_vec());
-        assert_eq!(Form::of(cursor), Some(Form::Short));
+        assert_eq!(cursor.to_string().len(), 14);
         for _ in 0..2 {
             assert_eq!(cursors.position(&KEYS, cursor), Some(b"k".to_vec()));
             cursors.hold(KEYS, cursor, b"l".to_vec());
@@ -259,25 +230,6 @@ mod tests {
         assert_eq!(cursors.position(&elements(1, b"k"), cursor), None);
         assert_eq!(cursors.position(&elements(0, b"l"), cursor), None);
         check(&cursors);
-    }
-
-    #[test]
-    fn every_hash_gives_a_cursor_of_its_form_and_a_short_one_has_14_digits() {
-        for hash in [0, SHORT_END - SHORT_MIN - 1, SHORT_END - SHORT_MIN, MARK - 1, MARK, u64::MAX] {
-            assert_eq!(Form::Short.cursor(hash).to_string().len(), 14);
-            for form in [Form::Short, Form::Long] {
-                assert_eq!(Form::of(form.cursor(hash)), Some(form));
-            }
-        }
-        for other in [0, 7, SHORT_MIN - 1, SHORT_END, MARK - 1, 2 * MARK, u64::MAX] {
-            assert_eq!(Form::of(other), None);
-        }
-    }
-
-    #[test]
-    fn long_cursors_equal_those_that_release_0_3_0_issued() {
-        assert_eq!(KEYS.cursor_of(Form::Long)(b"ttl:hash"), 4_798_596_277_443_524);
-        assert_eq!(elements(0, b"set:large").cursor_of(Form::Long)(b"member116"), 8_093_041_840_061_970);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use nokv_proto::v1::*;
 use nokv_proto::{Bytes, Message, pb};
 
 use super::generator::{Generator, rounds};
-use super::raw::{CALLS, RAFT, Raw, SNAPSHOT, TRANSFER, framed};
+use super::raw::{CALLS, RAFT, Raw, TRANSFER, framed};
 use super::{Site, run};
 
 /// A message whose named fields come from these methods of the RNG, or from these expressions.
@@ -296,7 +296,7 @@ fn absurd_batches_and_snapshots_of_a_store_end_no_node() {
                 let bytes = SnapshotPiece { cluster, ..piece }.encode_to_vec();
                 framed(&if d.below(4) == 0 { d.spoil(&bytes) } else { bytes })
             });
-            raw.call(d.pick(&[TRANSFER, SNAPSHOT]), pieces.concat()).await;
+            raw.call(TRANSFER, pieces.concat()).await;
         }
     });
     site.check();

@@ -12,7 +12,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, RedisBatch, RedisCommand, RedisProgram, Refusal, Response, Run, Write};
 use nokv_proto::{Bytes, Message, pb};
 
-use super::raw::{CALLS, RAFT, Raw, SNAPSHOT, TRANSFER, framed, head};
+use super::raw::{CALLS, RAFT, Raw, TRANSFER, framed, head};
 use super::{MIB, Site, WITNESS, run, until};
 
 /// A field that holds these bytes. Its number is below 16.
@@ -51,7 +51,7 @@ fn messages_that_are_too_long_or_would_swell_are_refused() {
     let site = Site::start();
     run(async {
         let raw = Raw::connect(&site.address).await;
-        for path in [CALLS, RAFT, TRANSFER, SNAPSHOT, "/pb.TinyKv/KvGet", "/pb.PD/Tso"] {
+        for path in [CALLS, RAFT, TRANSFER, "/pb.TinyKv/KvGet", "/pb.PD/Tso"] {
             assert_eq!(raw.call(path, head(32 * MIB + 1)).await.0, Code::ResourceExhausted, "{path}");
             assert_eq!(raw.call(path, head(9)).await.0, Code::Internal, "{path}");
             assert_eq!(raw.call(path, vec![1; 5]).await.0, Code::Internal, "{path}");

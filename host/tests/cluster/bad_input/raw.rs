@@ -12,7 +12,6 @@ use nokv_proto::tonic::{Code, Status};
 pub const CALLS: &str = "/nokv.v1.Store/Calls";
 pub const RAFT: &str = "/nokv.v1.Store/Raft";
 pub const TRANSFER: &str = "/nokv.v1.Store/Transfer";
-pub const SNAPSHOT: &str = "/nokv.v1.Store/Snapshot";
 
 /// What announces a message of `len` bytes.
 pub fn head(len: usize) -> Vec<u8> {

@@ -64,7 +64,7 @@ impl RedisExt for Redis {
 }
 
 impl World {
-    /// A server that has heard of the cluster's level.
+    /// A server that has joined the message bus.
     pub(super) fn attaching_server(&self) -> Server {
         let server = self.server();
         let mut redis = server.connect();
@@ -218,7 +218,7 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
     let (whole, part) =
         ("[f v] :9000000000000 [37 39] 0 1 :4 +OK [p q]", "[f v] :9000000000000 [37 39] 0 nil :3 +OK []");
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (backups, target) = (Backups::new(&path("backups")), World::at_level(1, None));
+    let (backups, target) = (Backups::new(&path("backups")), World::with(1, |options| options));
     backups.take(client, &mut |_| {}).expect("a backup");
     backups.restore(&target.client, None, &mut |_| {}).expect("a restore");
     assert_eq!(target.server().connect().all(read), whole);
@@ -232,7 +232,7 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
 
 #[test]
 fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() {
-    let (world, dir) = (World::at_level(1, None), tempfile::tempdir().expect("a directory"));
+    let (world, dir) = (World::with(1, |options| options), tempfile::tempdir().expect("a directory"));
     let backups = Backups::new(&dir.path().display().to_string());
     let mut follower = backups.follow(&world.client, false, &mut |_| {}).expect("a follower");
     world.await_colocated();
@@ -245,7 +245,7 @@ fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() 
     redis.all("DEL h;ZADD z 0 c;SET later 1");
     follower.catch_up().expect("the changes");
 
-    let target = World::at_level(1, None);
+    let target = World::with(1, |options| options);
     backups.restore_at(&target.client, at, &mut |_| {}).expect("a restore");
     let read = "HGETALL h;PEXPIRETIME h;ZRANGE z 0 9 BYSCORE;DBSIZE;SELECT 3;LRANGE l 0 -1";
     assert_eq!(target.server().connect().all(read), "[f v] :9000000000000 [b a] :2 +OK [p q]");
@@ -315,50 +315,11 @@ fn missing_and_stale_expiry_index_entries_are_harmless() {
 }
 
 #[test]
-fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
-    let mut world = World::at_level(1, Some(2));
-    world.split("m");
-    world.server().connect().all("RPUSH l a b;EXPIRE l 999;SET c 1 EX 999;SADD e x;SETEX d 999 v");
-    assert!(world.rows().iter().all(|row| attached::split(row).is_none()));
-    world.restart_first();
-    world.await_colocated();
-    let server = world.attaching_server();
-    let mut redis = server.connect();
-    assert_eq!(redis.run("LRANGE l 0 -1;RPUSH l c;INCR c;DEL d e"), ("[a b] :3 :2 :2".to_owned(), 0));
-    redis.assert_at_leaders("LRANGE l 0 -1;INCR c;DEL l c", "[a b c] :3 :2");
-    until("no row is left", || world.rows().is_empty().then_some(()));
-}
-
-#[test]
-fn collections_are_packed_from_level_6() {
-    let mut world = World::at_level(1, Some(5));
-    let server = world.attaching_server();
-    assert_eq!(server.connect().all("HSET h b 1 a 2;HKEYS h"), ":2 [a b]");
-    assert_eq!(world.rows().len(), 3);
-    drop(server);
-    world.restart_first();
-    world.await_colocated();
-    let server = world.server();
-    let mut redis = server.connect();
-    until("a write packs the hash", || {
-        redis.all("HSET h b 3");
-        (world.rows() == [key("h")]).then_some(())
-    });
-    assert_eq!(redis.all("HSET h 0 4;HGETALL h"), ":1 [a 2 b 3 0 4]");
-}
-
-#[test]
-fn strings_are_chunked_from_level_6() {
-    let mut world = World::at_level(1, Some(5));
-    let server = world.attaching_server();
-    assert_eq!(server.connect().all("SELECT 1;SETRANGE s 20000 x"), "+OK :20001");
-    assert_eq!(world.rows().len(), 1);
-    drop(server);
-    world.restart_first();
-    world.await_colocated();
+fn large_strings_are_chunked() {
+    let world = World::for_redis(1);
     let server = world.packing_server();
     let mut redis = server.connect();
-    assert_eq!(redis.all("SELECT 1;SETRANGE s 2047 ab;APPEND s y"), "+OK :20001 :20002");
+    assert_eq!(redis.all("SELECT 1;SETRANGE s 20000 x;SETRANGE s 2047 ab;APPEND s y"), "+OK :20001 :20001 :20002");
     until("a head and ten chunks are left", || (world.rows().len() == 11).then_some(()));
     assert_eq!(redis.all("EXPIRE s 999;RENAME s t;PERSIST t;TYPE t"), ":1 +OK :1 +string");
     assert_eq!(redis.all("GETRANGE t 2047 2048;GETRANGE t -2 -1;BITCOUNT t"), "ab xy :15");
@@ -371,17 +332,17 @@ fn strings_are_chunked_from_level_6() {
 }
 
 #[test]
-fn copies_of_packed_collections_are_refused_where_they_cannot_be_read() {
-    assert_copies_need_level_6("HSET h b 1 a 2", "HKEYS h", "[b a]");
+fn copies_of_packed_collections_are_whole() {
+    assert_copies_are_whole("HSET h b 1 a 2", "HKEYS h", "[b a]");
 }
 
 #[test]
-fn copies_of_chunked_strings_are_refused_where_they_cannot_be_read() {
+fn copies_of_chunked_strings_are_whole() {
     let write = "SELECT 1;SETRANGE s 20479 ab;RENAME s t";
-    assert_copies_need_level_6(write, "SELECT 1;GETRANGE t -2 -1", "+OK ab");
+    assert_copies_are_whole(write, "SELECT 1;GETRANGE t -2 -1", "+OK ab");
 }
 
-fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
+fn assert_copies_are_whole(write: &str, read: &str, replies: &str) {
     let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (feed, backups) = (Backups::new(&path("feed")), Backups::new(&path("backups")));
@@ -390,47 +351,19 @@ fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
     server.connect().all(write);
     let at = follower.catch_up().expect("the changes");
-    // The second backup only inherits the key. Each then gets the format with which earlier releases write
-    // these rows.
-    for number in 1..=2 {
+    // The second backup only inherits the key.
+    for _ in 0..2 {
         backups.take(&world.client, &mut |_| {}).expect("a backup");
-        let file = path(&format!("backups/backup-00000{number}.manifest"));
-        let manifest = std::fs::read_to_string(&file).expect("a manifest");
-        assert!(manifest.contains("\"format\":3"));
-        let json = manifest.lines().next().expect("a line").replace("\"format\":3", "\"format\":2");
-        let crc = nokv::core::formats::crc::crc32c(json.as_bytes());
-        std::fs::write(&file, format!("{json}\n{crc:08x}\n")).expect("a write");
     }
 
-    let mut target = World::at_level(1, Some(5));
-    let options = ClusterOptions { deadline_ms: 3000, ..ClusterOptions::default() };
-    target.await_colocated();
-    let (before, hasty) = (target.rows(), Client::new(&target.addresses, options).expect("a client"));
-    // The refusal comes at the deadline. On a loaded machine, a request may time out first.
-    let unless_timeout = |error: BackupError| match error {
-        BackupError::Cluster(
-            ClusterError::Unreachable { .. }
-            | ClusterError::Busy(_)
-            | ClusterError::NoLeader(_)
-            | ClusterError::NoTime(_),
-        ) => None,
-        error => Some(error.to_string()),
-    };
-    let restore = || backups.restore(&hasty, None, &mut |_| {}).expect_err("a refusal");
-    let restore_at = || feed.restore_at(&hasty, at, &mut |_| {}).expect_err("a refusal");
-    for error in [
-        until("a refusal", || unless_timeout(restore())),
-        until("a refusal", || unless_timeout(restore_at())),
-    ] {
-        assert!(error.contains("needs cluster version 6") && error.contains("--cluster-version"), "{error}");
+    let targets = [World::for_redis(1), World::for_redis(1)];
+    backups.restore(&targets[0].client, None, &mut |_| {}).expect("a restore");
+    feed.restore_at(&targets[1].client, at, &mut |_| {}).expect("a restore");
+    for target in targets {
+        assert_eq!(target.server().connect().all(read), replies);
     }
-    assert_eq!(target.rows(), before);
-    target.restart_first();
-    backups.restore(&target.client, None, &mut |_| {}).expect("a restore");
-    assert_eq!(target.server().connect().all(read), replies);
 
     export(&world.client, &Span::default(), path("export").as_ref(), &mut |_| {}).expect("an export");
-    // Only a database that is marked as packed packs a new hash.
     let exported = Server::start("--workdir", &path("export"));
     assert_eq!(exported.connect().all(read), replies);
     assert_eq!(exported.connect().all("HSET new b 1 a 2;HKEYS new"), ":2 [b a]");

@@ -181,8 +181,8 @@ fn transactions_over_two_regions_get_their_turn_on_hot_keys() {
 }
 
 #[test]
-fn below_level_2_commands_are_transactions() {
-    let world = World::at_level(1, Some(1));
+fn without_an_evaluator_commands_are_transactions() {
+    let world = World::with(1, |options| NodeOptions { evaluator: None, ..options });
     let server = world.server();
     assert_eq!(server.connect().pipeline("INCR n\nINCR n\nGET n"), [":1", ":2", "2"]);
     let ran =

@@ -15,14 +15,6 @@ impl World {
     }
 }
 
-/// Clusters whose collections have their elements attached, and apart.
-fn both_layouts(test: impl Fn(&World, Server)) {
-    let attached = World::for_redis(1);
-    test(&attached, attached.attaching_server());
-    let apart = World::at_level(1, Some(2));
-    test(&apart, apart.server());
-}
-
 /// What a client of the Go original gets for "hash", and the keys of its scan.
 fn read_as_0_7(world: &World) -> (String, Vec<nokv_client::Bytes>) {
     let (region, _) = leader(&world.client, &world.addresses, &key("hash"));
@@ -43,7 +35,8 @@ fn read_as_0_7(world: &World) -> (String, Vec<nokv_client::Bytes>) {
 
 #[test]
 fn the_header_of_a_collection_is_never_shown_as_a_value() {
-    both_layouts(|world, server| {
+    let world = &World::for_redis(1);
+    let server = world.attaching_server();
         let begin = world.cli(&["cluster", "changes"]);
         let mut redis = server.connect();
         redis.all(
@@ -79,12 +72,12 @@ fn the_header_of_a_collection_is_never_shown_as_a_value() {
             changes.lines().filter_map(|line| Some(line.split_once("\tput\t")?.1)).collect();
         assert_eq!(puts, ["text\tplain", "own\tvalue"]);
         assert!(changes.contains("\tupdate\thash\n") && changes.contains("\tdelete\th\n"), "{changes}");
-    });
 }
 
 #[test]
 fn set_del_and_import_leave_no_rows_of_the_old_value() {
-    both_layouts(|world, server| {
+    let world = &World::for_redis(1);
+    let server = world.attaching_server();
         let before = world.rows();
         let mut redis = server.connect();
         redis.all(&format!(
@@ -108,7 +101,6 @@ fn set_del_and_import_leave_no_rows_of_the_old_value() {
             .into_iter()
             .filter(|row| !before.contains(row) && !nokv_proto::attached::is_hint(row));
         assert_eq!(left.collect::<Vec<_>>(), Vec::<nokv_client::Bytes>::new());
-    });
 }
 
 #[test]
@@ -147,12 +139,12 @@ fn ttl_keys_of_the_old_gateway_become_expiry_times() {
 
 #[test]
 fn the_feed_fails_after_database_0_was_swapped() {
-    both_layouts(|world, server| {
+    let world = &World::for_redis(1);
+    let server = world.attaching_server();
         let begin = world.cli(&["cluster", "changes"]);
         server.connect().all("SWAPDB 0 1;SELECT 1;SET key other");
         let since = begin.split('\t').next().expect("a position");
         let feed = nokv(&["cluster", "changes", "--since", since, "--pd-addr", &world.addresses[0]]);
         assert_eq!((feed.status.code(), &feed.stdout[..]), (Some(2), &b""[..]));
         assert!(String::from_utf8_lossy(&feed.stderr).contains("SWAPDB"));
-    });
 }

@@ -19,13 +19,6 @@ impl World {
         Self::for_tinykv_with(count, |node| node)
     }
 
-    /// One node that behaves as in a cluster with nodes of an earlier release.
-    pub fn for_tinykv_at_level_3() -> Self {
-        let world = Self::for_tinykv_with(1, |node| NodeOptions { level: Some(3), ..node });
-        world.client.wait(world.client.cluster().allow_attached()).expect("level 3");
-        world
-    }
-
     pub fn for_tinykv_with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
         let setup =
             Setup { threads: with_network(2), splits: vec![b"\x01m"[..].into()], ..Setup::new(count) };

@@ -38,17 +38,21 @@ fn a_read_below_the_history_is_out_of_range_but_version_0_finds_nothing() {
 
 #[test]
 fn a_commit_below_a_backup_is_in_the_next_one() {
-    let (world, backups) = (World::for_tinykv_at_level_3(), Backups::on(MemFs::new(), "backups"));
-    let (mut start, mut commit) = (0, 0);
+    let (world, backups) = (World::for_tinykv(1), Backups::on(MemFs::new(), "backups"));
+    let mut commit = 0;
     world.run(async |old| {
         old.write(vec![put("a", "old")], &["a"]).await;
-        (start, commit) = (old.ts().await, old.ts().await);
+        commit = old.ts().await;
     });
     backups.take(&world.client, &mut |_| {}).unwrap();
-    world.run(async |old| {
-        assert_eq!(old.prewrite_for(60_000, start, "a", vec![put("a", "late"), put("b", "late")]).await, []);
-        assert_eq!(old.commit(start, commit, &["a", "b"]).await.error, None);
-    });
+    // Below cluster version 4, a client of the Go original could leave such rows.
+    let (mut batch, mut row) = (nokv::WriteBatch::new(), Vec::new());
+    nokv::core::formats::cluster::Version::Value { value: b"late", expires_at: 0 }.encode(&mut row);
+    for name in ["a", "b"] {
+        let key = crate::fixture::key(name);
+        batch.put_versioned(nokv::CfId::DEFAULT, &key, nokv::Version(commit), &row, 0).unwrap();
+    }
+    world.nodes[0].db().apply(batch).unwrap();
     for changes in [2, 0] {
         assert_eq!(backups.take(&world.client, &mut |_| {}).unwrap().changes, changes);
     }

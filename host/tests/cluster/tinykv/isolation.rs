@@ -177,23 +177,3 @@ fn a_write_that_starts_after_its_read_conflicts_with_another_update_in_between()
     });
 }
 
-#[test]
-fn beside_nodes_of_an_earlier_release_the_timestamp_of_the_client_stands() {
-    let world = World::for_tinykv_at_level_3();
-    world.run(async |old| {
-        let start = old.ts_pair().await;
-        old.lock_both(start, "1").await;
-        for name in ["a", "z"] {
-            assert_eq!(old.commit(start, start + 1, &[name]).await.error, None);
-        }
-        assert_eq!(common_commit(&world, "1").await, start + 1);
-
-        let start = old.ts_pair().await;
-        old.lock_both(start, "2").await;
-        let reader = old.ts().await;
-        old.check(start, reader, true, "a").await;
-        let refused =
-            old.commit(start, start + 1, &["z"]).await.error.and_then(|error| error.commit_ts_expired);
-        assert_eq!(refused.map(|expired| expired.min_commit_ts), Some(reader + 1));
-    });
-}

@@ -142,22 +142,6 @@ fn keys_that_garbage_collection_expires_leave_the_counters() {
 }
 
 #[test]
-fn a_cluster_of_version_6_scans_and_gets_counters_with_its_upgrade() {
-    let mut lab = Lab::with(WorldOptions { old_builds: vec![3], old_level: 6, ..WorldOptions::default() });
-    let (_, redis) = lab.gateway();
-    for is_upgraded in [false, true] {
-        lab.for_each(&redis, "SET k# 1", 0..4200);
-        if is_upgraded {
-            lab.clients.world.upgrade(3);
-            lab.restart_all();
-        }
-        assert_eq!(lab.number(&redis, "DBSIZE"), 4200 + u64::from(!is_upgraded));
-        lab.ask(&redis, "FLUSHALL").expect("a flush");
-        assert_eq!((lab.number(&redis, "DBSIZE"), lab.has_tombstones()), (0, is_upgraded));
-    }
-}
-
-#[test]
 #[ignore = "long: .ci/run runs it"]
 fn random_keys_are_spread_over_the_regions_by_their_sizes() {
     let mut lab = Lab::with_regions(3);

@@ -4,7 +4,7 @@ use nokv::cluster::backup::Survivors;
 use nokv_client::{Net, put};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{ClearSpaces, Prewrite, Request};
+use nokv_proto::v1::{Prewrite, Request};
 use nokv_sim::WorldOptions;
 use nokv_vfs_mem::MemFs;
 
@@ -216,29 +216,3 @@ fn recovery_from_disks_names_a_region_that_lacks_a_flush() {
     }
 }
 
-#[test]
-fn the_flush_command_of_release_0_3_still_empties_a_region() {
-    let mut lab = Lab::with_regions(3);
-    let (_, redis) = lab.gateway();
-    fill(&mut lab, &redis);
-    lab.ask(&redis, "SET b2 1").expect("a write");
-    assert_eq!(lab.number(&redis, "DBSIZE"), 6);
-    let clear = Command::ClearSpaces(ClearSpaces { start: timestamp(&mut lab), spaces: 1, rows_up_to: 0 });
-    while send_to_leader(&mut lab, "b1", &clear).is_empty() {}
-    assert_eq!(["DBSIZE", "EXISTS b1 b2"].map(|command| lab.number(&redis, command)), [4, 0]);
-}
-
-#[test]
-fn a_flush_on_a_cluster_of_version_7_leaves_no_renamed_key() {
-    let options = WorldOptions { old_builds: vec![3], old_level: 7, ..WorldOptions::default() };
-    let mut lab = Lab::with(options);
-    let ((_, renamer), (slow, flusher)) = (lab.gateway(), lab.gateway());
-    lab.for_each(&renamer, "RPUSH a $", 0..300);
-    slow.set_scan_lag(300);
-    let flushed = lab.start(&flusher, &["FLUSHDB"]);
-    lab.clients.run(150);
-    slow.set_scan_lag(0);
-    lab.ask(&renamer, "RENAME a b").expect("a rename");
-    assert!(lab.wait(flushed).expect("an answer").0[0].is_ok());
-    assert_eq!((lab.number(&renamer, "DBSIZE"), tombstones(&lab)), (0, 0));
-}

@@ -82,13 +82,6 @@ fn a_restarted_store_counts_only_once_it_has_caught_up() {
 }
 
 #[test]
-fn a_restarted_store_counts_only_once_caught_up_in_a_mixed_version_cluster() {
-    for old_builds in [vec![2], vec![1, 2, 3]] {
-        rolling_restart(WorldOptions { old_builds, old_level: 4, ..WorldOptions::default() });
-    }
-}
-
-#[test]
 fn idle_regions_stay_asleep_and_busy_ones_show_their_load() {
     let mut clients = cluster(WorldOptions::default());
     let messages = clients.world.counts().messages;

@@ -303,13 +303,3 @@ fn serve_overwritten_indexes(restarts: bool) -> Outcome {
     at_most("snapshots", (lab.0.world.counts().snapshots - snapshots) as usize, 0)
 }
 
-pub fn the_retained_log_stays_short_while_a_rollback_is_possible() -> Outcome {
-    let mut lab =
-        Lab::retaining(WorldOptions { old_builds: vec![3], old_level: 6, ..WorldOptions::default() })?;
-    let away = lab.follower([CONTROL, DATA]);
-    lab.0.world.kill(away);
-    lab.fill(2 * MIB, 0)?;
-    lab.0.run(CLEANUP_MS);
-    at_most("log bytes", lab.wal_bytes(), MIB + 16 * CACHE_BYTES)?;
-    lab.returns_by_snapshot(away)
-}

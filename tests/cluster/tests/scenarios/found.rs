@@ -36,7 +36,7 @@ fn a_store_ends_51() {
             StalledDisk,
             FullDisk,
             Loss,
-            OldBuilds,
+            OldVersions,
             Backups,
         ],
     );

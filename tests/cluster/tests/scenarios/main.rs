@@ -48,7 +48,6 @@ scenarios! {
     a_failed_log_read_falls_back_to_a_snapshot
     a_crash_while_the_retained_log_is_released_loses_nothing
     a_leader_that_is_short_of_space_sends_the_data_once
-    the_retained_log_stays_short_while_a_rollback_is_possible
     a_failed_log_read_keeps_the_later_entries
     an_overwritten_entry_is_never_served
     a_wiped_disk_does_not_count_for_a_quorum
@@ -116,29 +115,25 @@ scenarios! {
     the_older_of_two_validating_transactions_wins
     readers_do_not_starve_a_validating_transaction
     a_serializable_transaction_checks_the_pages_that_it_read
-    a_serializable_commit_relies_on_nothing_that_old_stores_lack
     a_lease_lets_a_transaction_commit_on_a_busy_range
     a_lease_delays_only_younger_work_in_its_ranges
     renewing_a_lease_does_not_starve_a_write
-    old_stores_ignore_leases
     a_lease_without_ranges_is_refused
     a_deferral_binds_only_its_own_primary_key
     a_compare_only_request_leaves_the_shared_version_alone
     resolving_by_region_spares_locks_with_another_primary_key
     the_shared_version_comes_with_timestamps_and_survives_restarts
-    announcing_waits_for_the_last_upgrade
     a_read_under_a_new_version_stops_delayed_writes
     a_new_leader_learns_the_shared_version_before_it_writes
     a_reading_coprocessor_request_is_refused_by_a_new_leader
     a_retry_under_an_old_version_finds_its_outcome
-    untimed_reads_end_with_a_write_and_need_all_stores_upgraded
+    untimed_reads_end_with_a_write
     an_untimed_read_obeys_the_shared_version_and_expiry
     a_delayed_write_commits_above_what_preceded_an_untimed_read
     an_invented_version_spares_plain_clients_and_lapses
     a_deadline_binds_an_operation_but_not_its_background_work
     locks_of_a_dead_client_are_resolved_by_region
     locks_of_an_expired_transaction_are_rolled_back_by_region
-    old_stores_have_their_locks_resolved_by_key
     a_client_knows_the_status_of_its_own_commits
     locks_of_different_transactions_are_checked_concurrently
     concurrent_commits_share_timestamps_and_send_two_requests_per_region

@@ -5,7 +5,7 @@ use nokv_proto::attached;
 use nokv_proto::v1;
 
 use super::regions::RIGHT;
-use super::tap::{Tap, count, has_ended, key, left_and_right, old_left_and_right, same};
+use super::tap::{Tap, count, has_ended, key, left_and_right, same};
 use super::*;
 
 fn range() -> Span {
@@ -40,8 +40,7 @@ pub fn a_range_check_sees_the_changes_that_count() -> Outcome {
         (put(row, ""), [false, false, true]),
         (put(key("s"), ""), [false, false, false]),
     ];
-    for options in [left_and_right(), old_left_and_right()] {
-        let mut lab = Lab::with(options);
+        let mut lab = Lab::with(left_and_right());
         let cluster = lab.tapped();
         for (change, conflicts) in &changes {
             for (span, wanted) in spans.iter().zip(conflicts) {
@@ -54,7 +53,6 @@ pub fn a_range_check_sees_the_changes_that_count() -> Outcome {
                 same(&format!("{change:?} in {span:?}"), is_conflict(lab.done(txn.commit()))?, *wanted)?;
             }
         }
-    }
     Ok(())
 }
 
@@ -67,8 +65,7 @@ pub fn a_serializable_transaction_checks_the_pages_that_it_read() -> Outcome {
         (reversed.clone(), "r0", false),
         (reversed, "r4", true),
     ];
-    for options in [left_and_right(), old_left_and_right()] {
-        let mut lab = Lab::with(options);
+        let mut lab = Lab::with(left_and_right());
         let cluster = lab.tapped();
         for (span, written, wanted) in cases.clone() {
             let rows = vec![delete(key("r0")), put(key("r1"), ""), put(key("r3"), ""), delete(key("r4"))];
@@ -82,36 +79,7 @@ pub fn a_serializable_transaction_checks_the_pages_that_it_read() -> Outcome {
             lab.must(&cluster, async move |c| c.write(vec![put(key(written), "")]).await)?;
             same(written, is_conflict(lab.done(txn.commit()))?, wanted)?;
         }
-    }
     Ok(())
-}
-
-/// Stores below cluster version 4 ignore a commit deadline, and do not count a commit as a read of its
-/// checked keys. So the client reads those keys at the commit timestamp, and never sends a commit after the
-/// deadline.
-pub fn a_serializable_commit_relies_on_nothing_that_old_stores_lack() -> Outcome {
-    let mut lab = Lab::with(old_left_and_right());
-    let cluster = lab.tapped();
-    let reading = async |c: Cluster<Tap>| {
-        let mut txn = c.begin_serializable().await?;
-        txn.put(key("r2"), "".into());
-        txn.get(key("r1")).await.map(|_| txn)
-    };
-    let txn = lab.must(&cluster, reading)?;
-    let commit = lab.done(txn.commit()).map_err(|error| error.to_string())?;
-    let sent = cluster.net().take_sent();
-    let is_read = |command: &Command| matches!(command, Command::Get(get) if get.at == commit && get.keys == [key("r1")]);
-    let mut before_commit = sent.iter().take_while(|command| !matches!(command, Command::Commit(_)));
-    same("a read at the commit timestamp", before_commit.any(is_read), true)?;
-
-    let brief = |now_ms| vec![Mutation { expires_at: now_ms + 500, ..put(key("r1"), "") }];
-    lab.must(&cluster, async move |c| c.write_with(brief).await)?;
-    let txn = lab.must(&cluster, reading)?;
-    lab.0.run(600);
-    cluster.net().take_sent();
-    same("the late commit", lab.done(txn.commit()), Err(ClusterError::RolledBack))?;
-    let commits = |command: &Command| matches!(command, Command::Commit(_) | Command::Write(_));
-    same("commits sent", count(&cluster.net().take_sent(), commits), 0)
 }
 
 /// A key exists only at the timestamp at which the caller read the range, which is above the transaction's
@@ -139,8 +107,7 @@ pub fn a_validated_commit_keeps_its_deadline() -> Outcome {
 
 /// After the validation a key appears in the range, and then a reader pushes the transaction above it.
 pub fn a_pushed_transaction_validates_again() -> Outcome {
-    for options in [left_and_right(), old_left_and_right()] {
-        let mut lab = Lab::with(options);
+        let mut lab = Lab::with(left_and_right());
         let (cluster, other) = (lab.tapped(), lab.tapped());
         let txn = lab.must(&cluster, |c| checking(c, range()))?;
         cluster.net().hold(|command| matches!(command, Command::Commit(_)));
@@ -150,7 +117,6 @@ pub fn a_pushed_transaction_validates_again() -> Outcome {
         lab.must(&other, async |c| c.get(key("a")).await)?;
         cluster.net().release();
         same("a conflict", is_conflict(lab.join(&commit)?)?, true)?;
-    }
     Ok(())
 }
 
@@ -266,12 +232,6 @@ pub fn renewing_a_lease_does_not_starve_a_write() -> Outcome {
     let write = lab.start(async move { cluster.write(vec![put(key("r1"), "")]).await.is_ok() });
     lab.0.run(1_500);
     same("the write", (*write.lock().expect("no panic"), has_ended(&renewals)), (Some(true), false))
-}
-
-pub fn old_stores_ignore_leases() -> Outcome {
-    let mut lab = Lab::with(old_left_and_right());
-    let (cluster, id) = (lab.tapped(), lab.times(1));
-    lab.must(&cluster, async move |c| c.lease_ranges(&[range()], id, 1_000).await)
 }
 
 pub fn a_lease_without_ranges_is_refused() -> Outcome {

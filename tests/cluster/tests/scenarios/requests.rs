@@ -2,7 +2,7 @@
 
 use nokv_client::{Cluster, Span};
 
-use super::tap::{Tap, count, key, left_and_right, old_left_and_right, same};
+use super::tap::{Tap, count, key, left_and_right, same};
 use super::*;
 
 const fn is_secondary_commit(command: &Command) -> bool {
@@ -81,14 +81,6 @@ pub fn locks_of_an_expired_transaction_are_rolled_back_by_region() -> Outcome {
     lab.must(&cluster, async |c| c.write(mutations).await)?;
     let sent = cluster.net().take_sent();
     same("checks and rollbacks", (count(&sent, is_check), count(&sent, is_resolution)), (1, 4))
-}
-
-pub fn old_stores_have_their_locks_resolved_by_key() -> Outcome {
-    let mut lab = Lab::with(old_left_and_right());
-    lab.leave_locked("a", &rows(20))?;
-    let cluster = lab.tapped();
-    same("rows", lab.must(&cluster, count_by_scan)?, 20)?;
-    same("checks", count(&cluster.net().take_sent(), is_check), 1)
 }
 
 pub fn a_client_knows_the_status_of_its_own_commits() -> Outcome {

@@ -4,7 +4,7 @@ use nokv_client::{Cluster, ClusterError, Net, ReadFrom, Span};
 use nokv_proto::v1;
 
 use super::regions::RIGHT;
-use super::tap::{Tap, key, left_and_right, old_left_and_right, same};
+use super::tap::{Tap, key, left_and_right, same};
 use super::*;
 
 /// The ways to write `KEY`. With two phases it is a secondary key.
@@ -87,21 +87,6 @@ pub fn the_shared_version_comes_with_timestamps_and_survives_restarts() -> Outco
     })?;
     same("errors", errors, [const { Some(ClusterError::StaleState(7)) }; 5])?;
     lab.must(&other.under(7), |c| change(c, Way::TwoPhase))?;
-    lab.ends_with("0+")
-}
-
-pub fn announcing_waits_for_the_last_upgrade() -> Outcome {
-    let mut lab = Lab::with(old_left_and_right());
-    let cluster = lab.tapped();
-    for store in 1..=3 {
-        same("announced", lab.must(&cluster, async |c| c.announce(1).await)?, false)?;
-        lab.must(&cluster.under(0), |c| change(c, Way::TwoPhase))?;
-        lab.0.world.upgrade(store);
-        lab.0.world.kill(store);
-        lab.0.world.start(store);
-        lab.0.run(9_000);
-    }
-    same("announced", lab.must(&cluster, async |c| c.announce(1).await)?, true)?;
     lab.ends_with("0+")
 }
 

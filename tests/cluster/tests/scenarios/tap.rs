@@ -121,11 +121,6 @@ pub(super) fn left_and_right() -> WorldOptions {
     WorldOptions { evaluator: Some(Arc::new(Appender)), ..regions::two_regions() }
 }
 
-/// The same cluster with the last release on all stores.
-pub(super) fn old_left_and_right() -> WorldOptions {
-    WorldOptions { old_builds: vec![1, 2, 3], old_level: 4, ..left_and_right() }
-}
-
 pub(super) fn same<T: PartialEq + std::fmt::Debug>(what: &str, found: T, wanted: T) -> Outcome {
     if found == wanted { Ok(()) } else { Err(format!("{what}: {found:?}, not {wanted:?}")) }
 }

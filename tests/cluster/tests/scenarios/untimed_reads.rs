@@ -7,7 +7,7 @@ use nokv_proto::v1::Run;
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 
 use super::regions::RIGHT;
-use super::tap::{Tap, count, has_ended, key, left_and_right, old_left_and_right, same};
+use super::tap::{Tap, count, has_ended, key, left_and_right, same};
 use super::*;
 
 /// A coprocessor that replies with the value of the key that its request names, unless that has expired.
@@ -53,8 +53,7 @@ impl Lab {
     }
 }
 
-pub fn untimed_reads_end_with_a_write_and_need_all_stores_upgraded() -> Outcome {
-    same("old stores get untimed reads", Lab::with_getter(old_left_and_right()).frequent_reader()?.1, false)?;
+pub fn untimed_reads_end_with_a_write() -> Outcome {
     let mut lab = Lab::with_getter(left_and_right());
     let reader = lab.untimed_reader()?;
     lab.client(async |c| c.write(vec![put(KEY, "new")]).await.map(drop))?;

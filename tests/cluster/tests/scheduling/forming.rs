@@ -207,23 +207,18 @@ fn init_names_the_missing_majority_wherever_its_deadline_falls() {
 }
 
 #[test]
-fn init_starts_a_cluster_at_the_lowest_version_of_its_stores() {
-    for (old_builds, version) in [(vec![], nokv_proto::features::NEWEST_VERSION), (vec![3], 5), (vec![1], 5)]
-    {
-        for lists_stores in [false, true] {
-            let options =
-                WorldOptions { old_builds: old_builds.clone(), old_level: 5, ..WorldOptions::default() };
-            let mut clients = Clients::new(World::empty(options));
-            if lists_stores {
-                let (cluster, stores) = (clients.client(ClusterOptions::default()), clients.world.stores());
-                let formed = async move { cluster.init_with(stores, Vec::new(), 0).await };
-                clients.wait(60_000, formed).expect("an end").expect("a cluster");
-            } else {
-                init(&mut clients, 1).expect("a cluster");
-            }
-            assert_eq!(clients.world.store(1).expect("the founder").cluster_version(), version);
-            until(&mut clients, 30, is_one_cluster);
-            assert!(clients.world.running().all(|store| store.cluster_version() == version));
-        }
+fn a_store_raises_an_old_version_durably_when_it_starts() {
+    let options = WorldOptions { old_disks: vec![1, 2, 3], old_version: 5, ..WorldOptions::default() };
+    let mut clients = Clients::new(World::empty(options));
+    init(&mut clients, 1).expect("a cluster");
+    until(&mut clients, 30, is_one_cluster);
+    for store in 1..=3 {
+        clients.world.kill(store);
+        clients.world.start(store);
+        let store = clients.world.store(store).expect("it runs");
+        let identity = nokv_raftstore::rows::identity(store.db()).expect("a read").expect("a member");
+        assert_eq!([identity.form, store.cluster_version()], [nokv_proto::features::OLDEST_VERSION; 2]);
+        assert_eq!(store.db().engine().flushed_seq(), store.db().published_seq());
     }
+    until(&mut clients, 30, is_one_cluster);
 }

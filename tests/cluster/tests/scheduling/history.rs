@@ -1,12 +1,6 @@
 //! Old versions: the space that they take, the work of collecting them, and scans that meet them.
 
 use nokv_client::{Mutation, Page};
-use nokv_db::WriteBatch;
-use nokv_proto::v1::order::What;
-use nokv_proto::v1::{Order, Region};
-use nokv_raftstore::group::raft::{Raft, Start};
-use nokv_raftstore::group::{Group, StoreContext};
-use nokv_raftstore::store::CLUSTER_VERSION;
 
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 
@@ -231,50 +225,6 @@ fn a_scan_does_not_read_the_history_of_a_hot_key() {
     }
 }
 
-/// An earlier release lets a client wait a quarter of the GC lifetime, here 60 seconds, before it reports
-/// again.
-#[test]
-fn history_shrinks_only_after_the_clients_of_an_old_leader_have_reported() {
-    for lowers_lifetime in [false, true] {
-        let options = WorldOptions {
-            old_builds: vec![3],
-            old_level: 3,
-            history_ms: 240_000,
-            ..WorldOptions::default()
-        };
-        let mut clients = regions(1, options);
-        rewrite(&mut clients, 1, 1);
-        let at = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");
-        rewrite(&mut clients, 3, 2);
-        clients.world.set_disk(1, nokv_sim::Disk::Free(300));
-        clients.run(25_000);
-        assert_eq!(shortened_by(&mut clients), [0; 0]);
-
-        clients.world.kill(3);
-        clients.world.upgrade(3);
-        clients.world.start(3);
-        until(&mut clients, 10, |world| {
-            that(world.running().all(|store| store.cluster_version() == CLUSTER_VERSION), "old")
-        });
-        // A new leader of the control region must know of the upgrade too.
-        (1..=3).for_each(|store| clients.world.kill(store));
-        (1..=3).for_each(|store| clients.world.start(store));
-        if lowers_lifetime {
-            with(&mut clients, async |cluster| cluster.configure("gc-lifetime", Some(10_000)).await)
-                .expect("set");
-        } else {
-            clients.world.set_disk(1, nokv_sim::Disk::Free(300));
-        }
-        clients.run(55_000);
-        let pin = clients.client(ClusterOptions::default()).pin_snapshot(at);
-        clients.run(30_000);
-        let found = with(&mut clients, async move |cluster| cluster.get_many_at(at, &[key(1)]).await);
-        assert_eq!(found.expect("a read").remove(0).expect("a value").value, value(0));
-        drop(pin);
-        until(&mut clients, 30, |world| that(versions(world, 1, CfId::DEFAULT) == 1, lowers_lifetime));
-    }
-}
-
 #[test]
 fn disk_pressure_does_not_repeat_the_full_pass_for_each_expiry() {
     let mut clients = regions(1, WorldOptions { stores: 1, history_ms: 600_000, ..WorldOptions::default() });
@@ -326,50 +276,3 @@ fn garbage_collection_keeps_up_with_25_000_rewrites_a_second() {
     until(&mut clients, 3, |world| that(versions(world, 1, CfId::DEFAULT) == KEYS as usize, "old versions"));
 }
 
-#[test]
-fn a_group_without_a_store_collects_garbage_in_gc_step() {
-    let mut clients = regions(1, WorldOptions { stores: 1, ..WorldOptions::default() });
-    (0..2).for_each(|_| write(&mut clients));
-    let from = with(&mut clients, async |cluster| cluster.timestamps(2).await).expect("a timestamp") + 1;
-    // The simulation stands still from here on, and a new group takes over the rows.
-    let store = clients.world.store(1).expect("it runs");
-    let (db, old) = (store.db(), store.groups().find(|group| group.region().id == 2).expect("the region"));
-    let start = Start::of_new_group(old.peer(), &[old.peer()], 1);
-    let (applied, raft) = (start.applied, Raft::new(start).expect("a valid start"));
-    let mut group = Group::new(old.state().clone(), raft, Default::default(), applied);
-    let ctx = StoreContext {
-        now: Default::default(),
-        time_limit: from,
-        level: 3,
-        data: db,
-        evaluator: None,
-        history_ms: 1_000,
-        full: &[],
-        heard: &Default::default(),
-    };
-    let settle = |group: &mut Group| {
-        group.propose(&ctx).expect("proposed");
-        while group.work().is_some() {
-            group.stored();
-        }
-        let mut batch = WriteBatch::new();
-        while let Some(applying) = group.batch(&mut batch, 1 << 20).expect("a batch") {
-            db.apply(std::mem::take(&mut batch)).expect("written");
-            group.applied(applying.last, &ctx).expect("applied");
-        }
-    };
-    group.campaign();
-    settle(&mut group);
-    let &Region { id, version, members_version, .. } = group.region();
-    let what = Some(What::ReadableFrom(from));
-    let order = Order { region: id, version, members_version, what, outcomes_from: from, ..Order::default() };
-    group.handle_operator(&order, &ctx).expect("handled");
-    settle(&mut group);
-    assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), 2 * ROWS as usize);
-    for _ in 0..50 {
-        group.gc_step(&ctx).expect("a step");
-        settle(&mut group);
-    }
-    let left = [CfId::DEFAULT, CfId::WRITE].map(|family| versions(&clients.world, 1, family));
-    assert_eq!((group.needs_gc(), left), (false, [ROWS as usize, 0]));
-}

@@ -68,22 +68,6 @@ fn a_disk_without_room_for_a_snapshot_splits_a_large_region() {
 }
 
 #[test]
-fn an_upgrade_merges_automatic_boundaries_and_keeps_manual_ones() {
-    let mut clients =
-        automatic(WorldOptions { old_builds: vec![3], old_level: 6, ..WorldOptions::default() });
-    write(&mut clients);
-    with(&mut clients, async |cluster| cluster.split_at(key(7)).await).expect("split");
-    until_regions(&mut clients, 5..30);
-    clients.world.kill(3);
-    clients.world.upgrade(3);
-    clients.world.start(3);
-    until_regions(&mut clients, 2..3);
-    clients.run(40_000);
-    assert_eq!(places(&clients.world).len(), 3);
-    check(&mut clients);
-}
-
-#[test]
 fn load_splits_a_saturated_leader_and_merges_back_only_well_below_saturation() {
     let mut clients = automatic(WorldOptions { split_load: 40, ..WorldOptions::default() });
     clients.run(10_000);

@@ -39,17 +39,6 @@ fn leaders_gather_after_a_failover_and_stay_when_the_store_returns() {
 }
 
 #[test]
-fn leaders_stay_spread_until_the_last_store_is_upgraded() {
-    let options = WorldOptions { old_builds: vec![3], old_level: 6, ..WorldOptions::default() };
-    let mut clients = regions(REGIONS as u64, options);
-    assert_eq!(leader_after(&mut clients, 10, 15), None);
-    clients.world.kill(3);
-    clients.world.upgrade(3);
-    clients.world.start(3);
-    assert!(leader_after(&mut clients, 10, 25).is_some());
-}
-
-#[test]
 fn move_leader_is_not_undone_and_moves_no_other_leader() {
     let mut clients = regions(REGIONS as u64, WorldOptions::default());
     let other = leader_after(&mut clients, 10, 15).expect("one store leads") % 3 + 1;

@@ -305,24 +305,6 @@ fn replicas_spread_over_zones_and_a_client_can_read_in_its_own() {
 }
 
 #[test]
-fn new_features_wait_for_the_last_old_store() {
-    let mut clients = regions(2, WorldOptions { old_builds: vec![1, 2, 3], ..WorldOptions::default() });
-    for store in 1..=3 {
-        with(&mut clients, async move |cluster| cluster.write(vec![put(key(store), "")]).await)
-            .expect("written");
-        let merged = with(&mut clients, async |cluster| cluster.merge(3).await);
-        assert!(matches!(merged, Err(ClusterError::Invalid(_))), "{merged:?}");
-        clients.world.kill(store);
-        clients.world.upgrade(store);
-        clients.world.start(store);
-        clients.run(8_000);
-    }
-    assert_eq!(with(&mut clients, async |cluster| cluster.merge(3).await), Ok(()));
-    until(&mut clients, 30, is_whole);
-    assert_eq!(clients.world.ended(), [""; 0]);
-}
-
-#[test]
 fn gc_deletes_values_that_expire_in_turn_between_permanent_ones() {
     let mut clients = regions(1, WorldOptions { history_ms: 2_000, ..WorldOptions::default() });
     let rows = |now: u64| {

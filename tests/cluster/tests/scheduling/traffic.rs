@@ -56,8 +56,6 @@ fn reads_of_all_regions_share_one_read_index_message_to_one_store() {
     assert_eq!(messages, 0);
     // The reads arrive in two iterations, each with one question and one answer. The rest is periodic.
     assert!(batches < 100 * 4 + 200, "{batches}");
-    let old = WorldOptions { old_builds: vec![3], old_level: 4, ..WorldOptions::default() };
-    assert!(traffic_of_reads(old).0 > 100 * 5 * 4, "an older cluster uses a Raft round for each region");
 }
 
 #[test]

@@ -21,7 +21,6 @@ use nokv_core::vfs::Vfs;
 use nokv_proto::attached;
 
 use super::archive::last_timestamp_of;
-use super::manifest::FORMAT_COLOCATED;
 use super::tables::Writer;
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, sync_dir};
 
@@ -192,11 +191,9 @@ impl<V: Vfs> Backups<V> {
         let mut timestamp = last_timestamp_of(survivors.window.time_ms);
         let mut tables = Writer::new(this, Backup::empty(1, survivors.cluster, timestamp, None));
         let mut pairs = survivors.pairs(&KeyRange { start: FIRST_KEY, end: Bytes::new() }, false);
-        let mut is_colocated = false;
         while let Some((key, value)) = pairs.next()? {
             tick();
             // The fence key alone is not enough to detect co-located rows: its range may have no copy.
-            is_colocated |= key == attached::FENCE || attached::split(&key).is_some();
             losses.was_restoring |= key == RESTORE_MARK;
             if key != attached::FENCE && key != RESTORE_MARK {
                 timestamp = timestamp.max(value.version);
@@ -209,9 +206,6 @@ impl<V: Vfs> Backups<V> {
         backup.timestamp = timestamp;
         backup.has_losses = losses.is_known() && !self.accepts_loss;
         backup.clock_offset_ms = survivors.clock_offset().0;
-        if is_colocated {
-            backup.format = backup.format.max(FORMAT_COLOCATED);
-        }
 
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&this.fs, &this.dir)?;

@@ -172,11 +172,11 @@ fn a_mistake_names_its_line_and_the_remedy() {
 
 #[test]
 fn the_names_of_settings_work_as_flags_and_as_keys() {
-    let keys = "gc_lifetime = \"2h\"\nsplit-size = \"8MiB\"\ncluster_version = 5\n";
-    let flags = "--gc-lifetime 2h --split-size=8MiB --cluster-version 5";
+    let keys = "gc_lifetime = \"2h\"\nsplit-size = \"8MiB\"\ncluster_version = 8\n";
+    let flags = "--gc-lifetime 2h --split-size=8MiB --cluster-version 8";
     for (file, more) in [(keys, ""), ("history = \"1h\"\n", flags)] {
         let (_, serve, _) = parse(file, more).unwrap();
         assert_eq!(serve.node.history, Some(Duration::from_secs(7200)));
-        assert_eq!((serve.split_bytes, serve.node.level), (Some(8 << 20), Some(5)));
+        assert_eq!((serve.split_bytes, serve.node.level), (Some(8 << 20), Some(8)));
     }
 }

@@ -182,8 +182,8 @@ pub struct NodeArgs {
 
     /// Cap the cluster version, so that an upgrade can be rolled back [default: the newest supported]
     ///
-    /// A new cluster version is enabled when all nodes support it, and cannot be lowered again.
-    #[arg(long = "cluster-version", visible_alias = "level", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    /// A new cluster version is enabled when all nodes support it, and cannot be lowered again. The lowest is 8.
+    #[arg(long = "cluster-version", visible_alias = "level", value_name = "N", value_parser = clap::value_parser!(u32).range(8..))]
     pub level: Option<u32>,
 
     /// Allow a non-loopback address without TLS, and one port to be weaker than another

@@ -18,8 +18,6 @@
 //! 5. Stores without an id get the lowest unused ids in the order of their addresses. Attempts that discover
 //!    the same stores therefore choose the same ids. A store that only an unsuccessful attempt discovered may
 //!    be left with the id of a member, and gives it up when it joins.
-//!
-//! Stores of older releases neither vote nor list peers. They count as responding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,9 +43,8 @@ struct Voter {
     info: StoreInfo,
     /// The address at which the store was reached.
     address: String,
-    /// The id of the store that this store votes for as cluster founder, or 0 if it has not voted. `None` if
-    /// this store runs an older release without bootstrap votes.
-    vote: Option<u64>,
+    /// The id of the store that this store votes for as cluster founder, or 0 if it has not voted.
+    vote: u64,
 }
 
 #[derive(Default)]
@@ -133,11 +130,11 @@ impl Discovery {
 
     /// Chooses the founder, the store that will create the cluster.
     fn founder(&self) -> Result<&Voter> {
-        let mut votes = self.voters.iter().filter_map(|voter| voter.vote);
+        let mut votes = self.voters.iter().map(|voter| voter.vote);
         if let Some(absent) = votes.find(|vote| *vote != 0 && self.voter(*vote).is_none()) {
             return Err(self.waits_for(Some(absent), "an earlier init chose it to found the cluster"));
         }
-        let candidates = self.voters.iter().filter(|voter| voter.vote == Some(voter.info.id));
+        let candidates = self.voters.iter().filter(|voter| voter.vote == voter.info.id);
         let mut with_data = self.voters.iter().filter(|voter| !voter.info.no_data).peekable();
         if with_data.peek().is_none() {
             return Err(ClusterError::Invalid(
@@ -146,7 +143,7 @@ impl Discovery {
         }
         candidates
             .min_by_key(|voter| voter.info.id)
-            .or_else(|| with_data.find(|voter| voter.vote.unwrap_or(0) == 0))
+            .or_else(|| with_data.find(|voter| voter.vote == 0))
             .ok_or_else(|| ClusterError::Busy("another init".to_owned()))
     }
 }
@@ -289,26 +286,21 @@ impl<N: Net> Cluster<N> {
         // ORDER: first the chosen founder (the store that will create the cluster) votes for itself. Next,
         // other stores that voted for themselves switch to the founder. Only then do the remaining stores
         // switch.
-        order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
-        for voter in order {
-            let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };
-            let answer = self.ask_form(&voter.address, Form { founder: id, previous }, backoff).await?;
-            if answer.is_none_or(|answer| answer.founder != id) {
+        order.sort_by_key(|voter| (voter.info.id != id, voter.vote != voter.info.id, voter.info.id));
+        for voter in order.into_iter().filter(|voter| voter.vote != id) {
+            let form = Form { founder: id, previous: voter.vote };
+            if self.ask_form(&voter.address, form, backoff).await?.founder != id {
                 return Err(ClusterError::Busy("another init".to_owned()));
             }
         }
         Ok(())
     }
 
-    /// Reads or changes a store's vote. Returns `None` for a store of an older release.
-    async fn ask_form(&self, address: &str, form: Form, backoff: &Backoff) -> Result<Option<FormAnswer>> {
-        match self.ask(address, Command::Form(form), backoff).await {
-            Ok(Answer::FormAnswer(answer)) => Ok(Some(answer)),
-            Ok(_) => Err(protocol(address, "expected a bootstrap vote")),
-            // A store of an older release does not know the vote command, and rejects it with a cluster id
-            // mismatch.
-            Err(ClusterError::OtherCluster { found: 0, .. }) => Ok(None),
-            Err(error) => Err(error),
+    /// Reads or changes a store's vote.
+    async fn ask_form(&self, address: &str, form: Form, backoff: &Backoff) -> Result<FormAnswer> {
+        match self.ask(address, Command::Form(form), backoff).await? {
+            Answer::FormAnswer(answer) => Ok(answer),
+            _ => Err(protocol(address, "expected a bootstrap vote")),
         }
     }
 
@@ -332,8 +324,7 @@ impl<N: Net> Cluster<N> {
             return Err(ClusterError::OtherCluster { address, expected: 0, found: status.cluster });
         }
         let answer = self.ask_form(&address, Form::default(), backoff).await?;
-        let vote = answer.as_ref().map(|answer| answer.founder);
-        Ok((Voter { info, address, vote }, answer.unwrap_or_default().peers))
+        Ok((Voter { info, address, vote: answer.founder }, answer.peers))
     }
 
     /// Queries the seed stores, then their peers, transitively. The first `required` seeds must respond.

@@ -1,7 +1,6 @@
 //! Client errors, and how a caller should react to each.
 
 use nokv_proto::Bytes;
-use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 
 #[cfg(feature = "wire")]
 mod kind;
@@ -129,11 +128,6 @@ pub enum ClusterError {
 /// message.
 pub fn is_wrong_protocol(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Unreachable { why, .. } if why.contains("h2 protocol error"))
-}
-
-/// Whether a command was refused because the cluster version is too low.
-pub fn is_cluster_version_too_low(error: &ClusterError) -> bool {
-    matches!(error, ClusterError::Invalid(why) if why.contains(NEEDS_CLUSTER_VERSION))
 }
 
 /// How a caller should react to a [`ClusterError`].

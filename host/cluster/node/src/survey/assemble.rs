@@ -76,7 +76,7 @@ impl Survey {
 fn common_version(stores: &BTreeMap<u64, StoreView>) -> Option<u32> {
     let (version, is_gone) =
         stores.values().map(|store| (store.info.level, store.state == StoreState::Gone)).min()?;
-    (!is_gone).then_some(version.max(1))
+    (!is_gone).then_some(version.max(nokv_proto::features::OLDEST_VERSION))
 }
 
 /// The node whose replica of the cluster map has applied the most.
@@ -295,7 +295,7 @@ fn fill_progress(
         replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
     } else {
         // The log positions cannot be compared, so rely on a probe or on the leader's report.
-        let is_proven = if region.id != control::REGION && facts.can_probe() {
+        let is_proven = if region.id != control::REGION {
             facts.probed.contains(&(region.id, peer.store))
         } else {
             let reported = report.and_then(|report| report.report.as_ref());

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::{ClusterError, OverviewAnswer, StatusAnswer, StoreInfo};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{MemberStatus, Region};
 
 #[derive(Debug, Default)]
@@ -70,11 +69,4 @@ impl Facts {
         hears(one, other) && hears(other, one)
     }
 
-    /// Whether every node that is up can serve follower reads.
-    pub fn can_probe(&self) -> bool {
-        self.nodes
-            .values()
-            .flat_map(|node| &node.status.store)
-            .all(|info| Feature::FollowerReads.is_in(info.level))
-    }
 }

@@ -253,9 +253,6 @@ impl<N: Net> Surveyor<N> {
     /// A replica answers it only after it has applied all that the leader has committed. Returns whether any
     /// has.
     async fn probe(&self, facts: &mut Facts, survey: &Survey) -> bool {
-        if !facts.can_probe() {
-            return false;
-        }
         let mut probes = Vec::new();
         let is_served = |view: &&RegionView| view.leader.is_some() && view.region.id != control::REGION;
         for view in survey.regions.iter().filter(is_served) {

@@ -18,7 +18,6 @@
 use nokv_client::internal::Decision;
 use nokv_client::space::default_key;
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::pb::KeyError;
 use nokv_proto::v1::txn_status::Status;
 
@@ -26,28 +25,17 @@ use super::errors::{RequestResult, abort, commit_expired};
 use super::keys;
 use super::local_store::RequestContext;
 
-/// The cluster versions at which nodes of earlier releases may be running. Those nodes commit each key at
-/// exactly the client's timestamp, so all nodes must. Version 1 is that of a new cluster in which a store has
-/// not reported yet.
-const EXACT_LEVELS: std::ops::Range<u32> = nokv_raftstore::rows::FORM + 1..Feature::RaisedCommits.since();
-
 /// The error for a key that is neither locked nor committed.
 pub fn not_locked() -> KeyError {
     abort("the transaction holds no lock on the key: it was rolled back")
 }
 
 impl RequestContext<'_> {
-    fn may_raise_commits(&self) -> RequestResult<bool> {
-        Ok(!EXACT_LEVELS.contains(&self.rows().level()?))
-    }
-
     /// Raises the primary's minimum commit timestamp above the current time (step b), and at least to the
     /// client's minimum `least`.
     pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> RequestResult<()> {
-        if self.may_raise_commits()? {
             let push = self.now().await?.max(least.saturating_sub(1));
             self.client().check_primary(primary, start, push).await?;
-        }
         Ok(())
     }
 
@@ -79,15 +67,14 @@ impl RequestContext<'_> {
             }
         }
 
-        let may_raise = self.may_raise_commits()?;
         // The Go gateway commits at start + 1. The prewrite always raises the minimum above that, so skip the
         // futile attempt.
-        let mut decision = if may_raise && least == start + 1 {
+        let mut decision = if least == start + 1 {
             Decision::TooLow(least)
         } else {
             self.client().commit_primary(primary, start, least, false).await?
         };
-        if may_raise && matches!(decision, Decision::TooLow(_)) {
+        if matches!(decision, Decision::TooLow(_)) {
             let fresh = self.now().await?.max(least);
             decision = self.client().commit_primary(primary, start, fresh, true).await?;
         }

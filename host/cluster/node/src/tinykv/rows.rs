@@ -38,11 +38,6 @@ fn too_many_steps() -> RequestError {
 }
 
 impl Rows {
-    /// The cluster version known to this store.
-    pub fn level(&self) -> RequestResult<u32> {
-        Ok(nokv_raftstore::rows::identity(&self.0)?.map_or(0, |identity| identity.form))
-    }
-
     /// The newest commit timestamp of a key; 0 if it has none.
     pub fn newest(&self, key: &[u8]) -> RequestResult<u64> {
         Ok(Data::newest(&self.0, key)?)

@@ -49,7 +49,6 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (2, Field::Numbers),
                 (3, Field::Numbers),
                 (4, Field::Numbers),])),] },
-        "/nokv.v1.Store/Snapshot" => const { &[] },
         "/nokv.v1.Store/Transfer" => const { &[] },
         "/nokv.v1.Store/Calls" => const { &[
             (10, Field::Items(0, &[

@@ -720,7 +720,7 @@ pub struct PeerState {
     #[prost(message, optional, tag = "170")]
     pub flushes: ::core::option::Option<Flushes>,
 }
-/// A region's state in the flush protocol. Needs cluster version 8.
+/// A region's state in the flush protocol.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Flushes {
     #[prost(message, repeated, tag = "1")]
@@ -1381,7 +1381,7 @@ pub struct Request {
     pub expires_ms: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1414,8 +1414,6 @@ pub mod request {
         DeferPushes(super::DeferPushes),
         #[prost(message, tag = "160")]
         CountKeys(super::CountKeys),
-        #[prost(message, tag = "161")]
-        ClearSpaces(super::ClearSpaces),
         #[prost(message, tag = "170")]
         PrepareFlush(super::PrepareFlush),
         #[prost(message, tag = "182")]
@@ -1745,7 +1743,7 @@ pub struct Scan {
     #[prost(bytes = "bytes", tag = "71")]
     pub locks_primary: ::prost::bytes::Bytes,
     /// If non-zero, return at most one key of the range, drawn with this seed, without its value. It is only a candidate:
-    /// locks and `at` are not checked. Needs cluster version 7.
+    /// locks and `at` are not checked.
     #[prost(uint64, tag = "160")]
     pub sample_seed: u64,
 }
@@ -1915,7 +1913,7 @@ pub struct DeferPushes {
     #[prost(uint64, tag = "3")]
     pub ms: u64,
 }
-/// Reads the region's counters of Redis keys. The first request makes the region keep them. Needs cluster version 7.
+/// Reads the region's counters of Redis keys. The first request makes the region keep them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountKeys {
     #[prost(uint64, tag = "1")]
@@ -1943,23 +1941,9 @@ pub struct KeyTotals {
     #[prost(message, optional, tag = "200")]
     pub mark: ::core::option::Option<RegionMark>,
 }
-/// Deletes the region's rows of some Redis spaces with one `SpaceTombstone`. The response is a Written, whose `commit` is
-/// 0 while the region is counting its keys: ask again. Needs cluster version 7. Only gateways of 0.3.0 send it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClearSpaces {
-    /// A timestamp that identifies the command, so that it takes effect once.
-    #[prost(uint64, tag = "1")]
-    pub start: u64,
-    /// A bit for each Redis space.
-    #[prost(uint32, tag = "2")]
-    pub spaces: u32,
-    /// If 0, deletes all Redis keys. Otherwise deletes the elements and expiries that were committed up to this timestamp.
-    #[prost(uint64, tag = "3")]
-    pub rows_up_to: u64,
-}
 /// Locks all rows of some Redis spaces in the region, like a Prewrite that deletes them. The primary key must be locked
 /// already. A Commit or Rollback of any of these rows resolves all. The response is a Written: the transaction must commit
-/// above its `commit`. Needs cluster version 8.
+/// above its `commit`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrepareFlush {
     #[prost(uint64, tag = "1")]
@@ -2199,7 +2183,7 @@ pub struct SetStore {
     #[prost(enumeration = "StoreState", tag = "2")]
     pub state: i32,
 }
-/// Changes a cluster setting. Needs cluster version 5.
+/// Changes a cluster setting.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Configure {
     /// replicas, gc-lifetime, split-size, split-load, snapshot-rate or replace-after.
@@ -2209,7 +2193,7 @@ pub struct Configure {
     #[prost(uint64, optional, tag = "2")]
     pub value: ::core::option::Option<u64>,
 }
-/// Allocates a store id that the cluster has never used. The response is an IdRange. Needs cluster version 5.
+/// Allocates a store id that the cluster has never used. The response is an IdRange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewStoreId {
     /// Further ids to avoid. The receiving store replaces the list with the stores that it knows of.
@@ -2586,25 +2570,6 @@ pub mod store_client {
             req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Raft"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// A one-way stream of snapshot data, from older stores that do not support Transfer.
-        pub async fn snapshot(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPiece>,
-        ) -> std::result::Result<tonic::Response<super::Received>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/nokv.v1.Store/Snapshot");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Snapshot"));
-            self.inner.client_streaming(req, path, codec).await
-        }
         /// Transfers a snapshot's data. Each chunk is acknowledged, and a new stream resumes at the first unacknowledged one.
         pub async fn transfer(
             &mut self,
@@ -2669,11 +2634,6 @@ pub mod store_server {
         async fn raft(
             &self,
             request: tonic::Request<tonic::Streaming<super::RaftBatch>>,
-        ) -> std::result::Result<tonic::Response<super::Received>, tonic::Status>;
-        /// A one-way stream of snapshot data, from older stores that do not support Transfer.
-        async fn snapshot(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
         ) -> std::result::Result<tonic::Response<super::Received>, tonic::Status>;
         /// Server streaming response type for the Transfer method.
         type TransferStream: tonic::codegen::tokio_stream::Stream<
@@ -2805,53 +2765,6 @@ pub mod store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RaftSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/nokv.v1.Store/Snapshot" => {
-                    #[allow(non_camel_case_types)]
-                    struct SnapshotSvc<T: Store>(pub Arc<T>);
-                    impl<
-                        T: Store,
-                    > tonic::server::ClientStreamingService<super::SnapshotPiece>
-                    for SnapshotSvc<T> {
-                        type Response = super::Received;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::SnapshotPiece>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Store>::snapshot(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SnapshotSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

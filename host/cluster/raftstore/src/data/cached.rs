@@ -170,20 +170,6 @@ impl Data for CachedRows {
         Ok(page)
     }
 
-    fn hidden(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        since_and_from: (u64, u64),
-        expires_at: &mut u64,
-    ) -> Result<Page<(Vec<u8>, u64)>> {
-        self.0.db.hidden(start, end, since_and_from, expires_at)
-    }
-
-    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
-        self.0.db.outcomes_below(start, end, from)
-    }
-
     fn counters(&self, region: u64) -> Result<Option<Vec<u8>>> {
         self.0.db.counters(region)
     }

@@ -50,29 +50,6 @@ pub trait Data {
     /// See [`Data::lock`].
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>>;
 
-    /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader
-    /// at or above the safe point `from` can see; all older versions are garbage too.
-    ///
-    /// Skips keys that have no version between the timestamps `since` and `from`. Lowers `expires_at` to the
-    /// earliest future expiry time found.
-    ///
-    /// # Errors
-    /// See [`Data::lock`].
-    fn hidden(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        since_and_from: (u64, u64),
-        expires_at: &mut u64,
-    ) -> Result<Page<(Vec<u8>, u64)>>;
-
-    /// Scans one page of `start..end` for transaction status records. Returns, for each primary key, the
-    /// highest start timestamp that is less than `from`.
-    ///
-    /// # Errors
-    /// See [`Data::lock`].
-    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>>;
-
     /// Returns one page of the locks in `start..end`.
     ///
     /// # Errors
@@ -146,40 +123,6 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
-    }
-
-    fn hidden(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        (since, from): (u64, u64),
-        expires_at: &mut u64,
-    ) -> Result<Page<(Vec<u8>, u64)>> {
-        let scan = GarbageScan {
-            family: CfId::DEFAULT,
-            start,
-            end,
-            since,
-            upto: from,
-            budget: PAGE_ROWS,
-            speedup_shift: 0,
-        };
-        let mut findings = Findings::new(*expires_at);
-        scan.run(self, &mut findings).inspect(|_| *expires_at = findings.expires_at)
-    }
-
-    fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
-        let upto = from.saturating_sub(1);
-        let scan = GarbageScan {
-            family: CfId::WRITE,
-            start,
-            end,
-            since: 0,
-            upto,
-            budget: PAGE_ROWS,
-            speedup_shift: 0,
-        };
-        scan.run(self, &mut Findings::new(u64::MAX))
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {

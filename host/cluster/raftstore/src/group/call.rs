@@ -123,9 +123,6 @@ impl Group {
             Command::Run(run) if run.writes && !self.timestamps.is_fresh(self.time_token()) => {
                 self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             }
-            Command::ClearSpaces(_) if !self.timestamps.is_fresh(self.time_token()) => {
-                self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
-            }
             Command::LeaseRanges(lease) => {
                 if let Some(answer) = self.leader.leases.request(ticket, lease, ctx.now.mono_ms) {
                     self.mailbox.answer(ticket, answer);
@@ -215,7 +212,7 @@ impl Group {
             return Ok(Some(Answer::IdRange(control.ids(ids.count, self.proposals.ops()))));
         }
         if let Command::Announce(announce) = command {
-            return Ok(Some(control.announce(announce.version, ctx, self.proposals.ops())));
+            return Ok(Some(control.announce(announce.version, self.proposals.ops())));
         }
         control.admin_command(command, ctx, self.proposals.ops())
     }

@@ -3,7 +3,6 @@
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_percolator as rules;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{self, Request};
@@ -44,7 +43,6 @@ impl Group {
         let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
         let follows = request.any_replica
             && is_read
-            && Feature::FollowerReads.is_in(ctx.level)
             && self.raft.leader().is_some();
         let leads = self.raft.role() == Role::Leader;
         if !leads && !follows {
@@ -210,7 +208,6 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
         Command::Write(write) => write.start.saturating_add(1),
         Command::Run(run) => run.start.saturating_add(1),
         Command::CountKeys(count) => count.at,
-        Command::ClearSpaces(clear) => clear.start.saturating_add(1),
         Command::Prewrite(prewrite) => prewrite.start,
         Command::PrepareFlush(prepare) => prepare.start,
         Command::Commit(commit) => commit.commit.max(commit.start),

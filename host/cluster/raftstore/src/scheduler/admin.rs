@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
-use nokv_proto::internal::MERGE_NEEDS_UPGRADE;
 use nokv_proto::v1::{MoveLeader, MoveReplica, Peer, StoreInfo};
 
 use super::plan::{Action, keeps_two_voters};
@@ -50,9 +48,6 @@ impl Scheduler {
 
     /// Asks for `region` to be merged into its left neighbour.
     pub fn merge(&mut self, region: u64, now_ms: u64) -> AdminStatus {
-        if self.cluster_version != 0 && !Feature::Merges.is_in(self.cluster_version) {
-            return AdminStatus::Invalid(MERGE_NEEDS_UPGRADE);
-        }
         let Some(status) = self.regions.get_mut(&region) else {
             return if self.knows_all_regions() { AdminStatus::Done } else { AdminStatus::Pending };
         };
@@ -137,7 +132,7 @@ impl Scheduler {
     /// which would undo it.
     fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
         if let Some(status) = self.regions.get(&region).filter(|status| {
-            Feature::Scheduling.is_in(self.cluster_version) && status.admin_cooldown_until <= now_ms
+            self.have_all_reported() && status.admin_cooldown_until <= now_ms
         }) {
             let leader = status.leader;
             let known = status.region.clone();

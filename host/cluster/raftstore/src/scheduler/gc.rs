@@ -6,7 +6,6 @@
 //! point back as always.
 
 use nokv_percolator::unix_ms;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat as StoreHeartbeat, Order};
 
@@ -103,7 +102,7 @@ impl Scheduler {
         };
 
         // A safe point of 0 changes nothing, and sending it would delay the next one.
-        if !Feature::Scheduling.is_in(self.cluster_version)
+        if !self.have_all_reported()
             || readable_from == 0
             || self
                 .safe_point_sent_ms
@@ -119,7 +118,7 @@ impl Scheduler {
         // cover every key.
         let settled = regions().map(|status| status.report.settled).min();
         let outcomes_from = settled
-            .filter(|_| Feature::StatusRecordGc.is_in(ctx.level) && self.knows_all_regions())
+            .filter(|_| self.knows_all_regions())
             .unwrap_or(0);
 
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));

@@ -13,7 +13,6 @@
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{
     Beat as StoreHeartbeat, Epoch, IdRange, LostPeer, NewMembers, Order, OverviewAnswer, Peer, Region,
@@ -317,6 +316,11 @@ impl Scheduler {
         self.cluster_version
     }
 
+    /// Whether every store has reported its version at some time.
+    const fn have_all_reported(&self) -> bool {
+        self.cluster_version != 0
+    }
+
     /// Whether an id allocation is proposed but not yet applied.
     pub const fn waits_for_ids(&self) -> bool {
         self.pending_ids.is_some()
@@ -500,7 +504,7 @@ impl Scheduler {
 
         // A new scheduler waits briefly for heartbeats from all stores.
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
-        if !Feature::Scheduling.is_in(self.cluster_version)
+        if !self.have_all_reported()
             || is_new && !(self.stores.len() >= stores.len() && self.knew_all_regions)
         {
             return;
@@ -514,10 +518,8 @@ impl Scheduler {
                 .or_insert(StoreStatus { at_ms: last.mono_ms, ..StoreStatus::default() });
         }
 
-        if Feature::LargeRegions.is_in(ctx.level) {
-            self.update_split_size(&views, states, now_ms);
-        }
-        self.plan_regions(views, ctx.level, now_ms);
+        self.update_split_size(&views, states, now_ms);
+        self.plan_regions(views, now_ms);
     }
 
     /// Turns an action into an operator's payload, allocating ids for new peers and regions. `None` if the

@@ -4,11 +4,8 @@
 //! overshoot.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-
 use nokv_db::core::splitmix::nth;
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{Order, StoreState};
 
 use super::load::Heat;
@@ -177,23 +174,15 @@ impl Scheduler {
         ranked
     }
 
-    pub(super) fn plan_regions(&mut self, mut views: Stores, version: u32, now_ms: u64) {
+    pub(super) fn plan_regions(&mut self, mut views: Stores, now_ms: u64) {
         let healing = self.healing(&views, now_ms);
-        let partners = if Feature::Merges.is_in(version) {
-            self.begin_merges(&views, &healing.merges, now_ms)
-        } else {
-            BTreeMap::new()
-        };
+        let partners = self.begin_merges(&views, &healing.merges, now_ms);
 
         for status in self.regions.values_mut() {
             status.count_pending(&mut views, now_ms);
         }
 
-        let colocated = if Feature::ColocatedLeaders.is_in(version) {
-            self.colocated_leaders(&views)
-        } else {
-            BTreeMap::new()
-        };
+        let colocated = self.colocated_leaders(&views);
         let primary = self.primary(&views);
         let share = leader_share(&views, self.replicas);
 

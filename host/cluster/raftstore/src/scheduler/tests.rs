@@ -1,6 +1,5 @@
 //! The scheduler alone, with regions that carry out each operator before the next pass.
 
-use nokv_proto::features::NEWEST_VERSION;
 use nokv_proto::v1::RaftMembers;
 
 use super::*;
@@ -63,7 +62,7 @@ impl Model {
             );
         }
         self.scheduler.update_loads(self.now_ms);
-        self.scheduler.plan_regions(self.views(), NEWEST_VERSION, self.now_ms);
+        self.scheduler.plan_regions(self.views(), self.now_ms);
         let operators = self.scheduler.take_operators();
         for (_, operator) in &operators {
             let RegionStatus { region, report, leader, version_ms, .. } =

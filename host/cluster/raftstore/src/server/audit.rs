@@ -30,7 +30,6 @@ fn name(command: &Command) -> &'static str {
         Command::Poll(_) => "poll",
         Command::CountKeys(_) => "count-keys",
         Command::CountCopies(_) => "count-copies",
-        Command::ClearSpaces(_) => "clear-spaces",
         Command::PrepareFlush(_) => "prepare-flush",
         Command::Time(_) => "time",
         Command::Ids(_) => "ids",
@@ -117,7 +116,6 @@ fn arguments(caller: &Caller, command: &Command) -> Option<String> {
             "the marker of a restore".to_owned()
         }
         Command::PrepareFlush(flush) if is_client => format!("spaces {:#x}", flush.spaces),
-        Command::ClearSpaces(clear) if is_client => format!("spaces {:#x}", clear.spaces),
         // The log names no key.
         Command::SplitAt(_) => String::new(),
         Command::Merge(merge) => format!("region {}", merge.region),

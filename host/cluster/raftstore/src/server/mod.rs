@@ -250,6 +250,7 @@ impl Server {
         let advertised =
             if options.address.is_empty() { address.to_string() } else { options.address.clone() };
         let mut store = Store::open(db.clone(), options.store(advertised.clone()))?;
+        store.raise_old_version()?;
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
         store.set_automatic_splits(automatic_splits);

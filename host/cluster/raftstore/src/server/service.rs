@@ -35,8 +35,7 @@ impl<V: Vfs, I: MemIndex> nokv_net::Service for Service<V, I> {
         Some(match method {
             "Calls" => Box::pin(self.calls.serve(call)),
             "Raft" => Box::pin(self.raft(call)),
-            "Snapshot" => Box::pin(self.snapshot(call, false)),
-            "Transfer" => Box::pin(self.snapshot(call, true)),
+            "Transfer" => Box::pin(self.snapshot(call)),
             _ => return None,
         })
     }
@@ -65,16 +64,14 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
         send(call, &Received {})
     }
 
-    /// Receives a snapshot. Acknowledges the last chunk once the file is durable and, with `acks_all`, every
+    /// Receives a snapshot. Acknowledges the last chunk once the file is durable, and every
     /// other chunk once it is written.
-    async fn snapshot(&self, call: &Call, acks_all: bool) -> Result<(), Status> {
+    async fn snapshot(&self, call: &Call) -> Result<(), Status> {
         call.require_store()?;
         call.accept()?;
         while !self.parts.clone().take(&self.inputs, call).await? {
-            if acks_all {
                 send(call, &Received {})?;
                 call.drained().await?;
-            }
         }
         send(call, &Received {})
     }

@@ -1,7 +1,6 @@
 //! Periodic work: Raft ticks, MVCC garbage collection, log truncation and file cleanup.
 
 use nokv_db::{Error, MemIndex, Result, Vfs};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::group_message::Note;
 
 use super::reporting::heartbeat::HEARTBEAT_TICKS;
@@ -137,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if !group.awaits_slow_votes(now.mono_ms, vote_delay_ms) {
                 group.tick();
             }
-            if Feature::Hibernation.is_in(self.cluster_version) && group.misses_leader() {
+            if group.misses_leader() {
                 group.broadcast(Note::Wake(true));
             }
             if campaigns.contains(region) {

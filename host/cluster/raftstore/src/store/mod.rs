@@ -64,7 +64,7 @@ macro_rules! shared {
             health: &$store.health,
             heard: $store.directory.heard(),
             now: $now,
-            time_limit: $store.clock.command_limit($now.mono_ms, $store.cluster_version),
+            time_limit: $store.clock.command_limit($now.mono_ms),
             cluster_version: $store.cluster_version,
         }
     };

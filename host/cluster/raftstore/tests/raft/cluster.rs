@@ -6,7 +6,6 @@
 //! Every step checks that:
 //! 1. A term has at most one leader.
 //! 2. All members apply the same entries, in order and without gaps.
-//! 3. A confirmed read sees every entry that any member knew to be committed when the read started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +24,6 @@ pub struct Member {
     pub disk: Disk,
     /// The Raft output that is being persisted.
     pub out: Option<Work>,
-    /// Pending ReadIndex rounds, each with the lowest read index that would be correct.
-    reads: BTreeMap<u64, u64>,
 }
 
 pub struct Cluster {
@@ -51,9 +48,8 @@ pub struct Cluster {
     waiting: BTreeMap<(u64, LogPosition), Bytes>,
     /// Values whose proposer was told that they are committed.
     pub acknowledged: BTreeSet<Bytes>,
-    /// Counts of installed snapshots and confirmed ReadIndex rounds.
+    /// The number of installed snapshots.
     pub installed: usize,
-    pub reads_confirmed: usize,
     starts: u64,
 }
 
@@ -78,7 +74,6 @@ impl Cluster {
             waiting: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
             installed: 0,
-            reads_confirmed: 0,
             starts: seed,
         };
         let voters: Vec<u64> = (1..=count).collect();
@@ -90,7 +85,7 @@ impl Cluster {
 
     fn add(&mut self, id: u64, disk: Disk) {
         let state = State::default();
-        self.members.insert(id, Member { raft: None, state, disk, out: None, reads: BTreeMap::new() });
+        self.members.insert(id, Member { raft: None, state, disk, out: None });
         self.restart(id);
     }
 
@@ -116,12 +111,6 @@ impl Cluster {
         let rafts = self.members.iter().filter_map(|(id, member)| Some((*id, member.raft.as_ref()?)));
         let leaders = rafts.filter(|(_, raft)| raft.role() == Role::Leader);
         leaders.max_by_key(|(_, raft)| raft.term()).filter(|(_, raft)| raft.serves()).map(|(id, _)| id)
-    }
-
-    /// The highest index that any member knows as committed.
-    pub fn committed(&self) -> u64 {
-        let rafts = self.members.values().filter_map(|member| member.raft.as_ref());
-        rafts.map(Raft::committed).chain(self.chosen.keys().last().copied()).max().unwrap_or_default()
     }
 
     // Single steps.
@@ -186,18 +175,6 @@ impl Cluster {
         }
         let after = self.raft(id).stored();
         self.send(id, after.messages);
-        for (round, index) in after.reads {
-            self.note(format!("{id} confirms round {round} at {index}"));
-            let member = self.member(id);
-            let later = member.reads.split_off(&(round + 1));
-            for (round, floor) in std::mem::replace(&mut member.reads, later) {
-                assert!(
-                    index >= floor,
-                    "member {id}: round {round} reads at {index}, but {floor} was committed"
-                );
-                self.reads_confirmed += 1;
-            }
-        }
         self.check_one_leader(id);
     }
 
@@ -285,7 +262,6 @@ impl Cluster {
         let (options, seed) = (self.options.clone(), self.starts);
         let member = self.member(id);
         member.state = member.disk.state.clone();
-        member.reads.clear();
         let raft = Raft::new(member.disk.start(id, options, seed));
         member.raft = Some(raft.unwrap_or_else(|bad| panic!("{bad}")));
         self.note(format!("{id} starts"));
@@ -306,15 +282,6 @@ impl Cluster {
         let position = self.raft(id).propose_change(steps, Default::default());
         self.note(format!("{id} proposes {steps:?}: {position:?}"));
         position
-    }
-
-    /// Starts a ReadIndex round at a member.
-    pub fn read(&mut self, id: u64) -> Option<u64> {
-        let floor = self.committed();
-        let round = self.raft(id).read_index()?;
-        self.note(format!("{id} reads in round {round}"));
-        self.member(id).reads.insert(round, floor);
-        Some(round)
     }
 
     // Running without faults.

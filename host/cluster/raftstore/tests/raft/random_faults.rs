@@ -24,7 +24,6 @@ struct Counts {
     elections: usize,
     crashes: usize,
     snapshots: usize,
-    reads: usize,
     changes: usize,
 }
 
@@ -34,7 +33,6 @@ impl AddAssign for Counts {
         self.elections += other.elections;
         self.crashes += other.crashes;
         self.snapshots += other.snapshots;
-        self.reads += other.reads;
         self.changes += other.changes;
     }
 }
@@ -79,8 +77,7 @@ impl RandomRun {
                 let bytes = self.cluster.rng.below(200);
                 self.cluster.apply(id, bytes);
             }
-            (900..930, Some(id)) => self.propose(id),
-            (930..945, Some(id)) => self.read(id),
+            (900..945, Some(id)) => self.propose(id),
             (945..955, Some(id)) => {
                 let keep = self.cluster.rng.below(10) as u64;
                 self.cluster.flush(id, keep);
@@ -138,12 +135,6 @@ impl RandomRun {
                 // A dropped proposal is not expected to commit.
                 let _ = self.cluster.propose(id, value);
             }
-        }
-    }
-
-    fn read(&mut self, id: u64) {
-        if self.cluster.member(id).out.is_none() {
-            self.cluster.read(id);
         }
     }
 
@@ -271,7 +262,6 @@ fn run(seed: u64) -> (Counts, Vec<String>) {
         committed: cluster.chosen.len(),
         elections: cluster.leaders.len(),
         snapshots: cluster.installed,
-        reads: cluster.reads_confirmed,
         ..random_run.counts
     };
     (counts, cluster.trace)

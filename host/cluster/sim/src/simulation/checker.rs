@@ -1,6 +1,5 @@
 //! The checks that need the complete history of a simulation run, or access to the stores' internal state.
 
-use nokv_proto::features::Feature;
 
 use super::client::Client;
 use super::{Part, STALL_MS_MAX, Simulation, Violation};
@@ -39,13 +38,7 @@ impl Simulation {
 
         // With a short GC lifetime, the stores must resolve abandoned transaction locks on their own.
         // Otherwise readers resolve the locks that they encounter.
-        let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
-        let sweeps =
-            is_short && world.running().all(|store| Feature::StatusRecordGc.is_in(store.cluster_version()));
-        if is_short && !sweeps {
-            self.upgrade_all();
-        }
         self.wait_until("something is left behind", CLEANUP_MS, |simulation| {
             let world = &simulation.clients.world;
             let left =
@@ -65,17 +58,13 @@ impl Simulation {
         self.check_time()
     }
 
-    /// Checks key expiry and the cluster's wall time estimate against the simulator's true time. Accuracy is
-    /// not checked in runs that include older NoKV builds, which do not guarantee it.
+    /// Checks key expiry and the cluster's wall time estimate against the simulator's true time.
     fn check_time(&mut self) -> Result<(), Violation> {
-        let keeps_time = !self.plan.has(Part::OldBuilds);
         for lease in self.recorder.observed().leases.values() {
             lease.check_no_return()?;
-            if keeps_time {
                 lease.check_durations(self.clients.world.outages())?;
-            }
         }
-        if !keeps_time || !self.plan.has(Part::ClockStep) {
+        if !self.plan.has(Part::ClockStep) {
             return Ok(());
         }
         self.clients.run(CORRECTION_MS);
@@ -85,14 +74,6 @@ impl Simulation {
             return Err(("absolute times are wrong", format!("{wall} while all clocks show {before}")));
         }
         Ok(())
-    }
-
-    fn upgrade_all(&mut self) {
-        for store in 1..=self.stores {
-            self.clients.world.upgrade(store);
-            self.clients.world.kill(store);
-            self.clients.world.start(store);
-        }
     }
 
     /// Advances the simulation until the callback `open` reports no remaining problem (`None`). Fails with

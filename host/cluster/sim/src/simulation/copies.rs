@@ -15,15 +15,14 @@ use crate::clients::Clients;
 use crate::world::World;
 
 impl Plan {
-    /// Like [`Plan::run`], while copies of the stores come and go. Leaves out [`Part::OldBuilds`] and
-    /// [`Part::OlderDisk`], whose stores cannot recognise a copy.
+    /// Like [`Plan::run`], while copies of the stores come and go. Leaves out [`Part::OlderDisk`], whose stores cannot recognise a copy.
     ///
     /// # Errors
     /// Returns the first violation found.
     #[doc(hidden)]
     pub fn run_with_copies(&self) -> Result<Report, Failure> {
         let mut plan = self.clone();
-        plan.parts.retain(|part| ![Part::OldBuilds, Part::OlderDisk].contains(part));
+        plan.parts.retain(|part| *part != Part::OlderDisk);
         plan.execute_with(None, super::Extra::Copies)
     }
 }

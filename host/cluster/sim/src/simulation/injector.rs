@@ -68,7 +68,7 @@ impl<'a> FaultInjector<'a> {
         if self.plan.has(Part::ColdStart) {
             clients.run(DISCOVERY_MS);
         }
-        if self.plan.has(Part::OlderDisk) && !self.plan.has(Part::OldBuilds) {
+        if self.plan.has(Part::OlderDisk) {
             self.older = (1..=self.stores).map(|id| clients.world.copy_disk(id)).collect();
             clients.run(SYNC_RECORDED_MS);
         }
@@ -182,7 +182,6 @@ impl<'a> FaultInjector<'a> {
                     // The shutdown may not have ended yet.
                     world.kill(store);
                 }
-                world.upgrade(store);
                 world.start(store);
             }
         }

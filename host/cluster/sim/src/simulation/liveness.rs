@@ -34,8 +34,8 @@ impl Plan {
     #[doc(hidden)]
     pub fn run_with_lasting_faults(&self) -> Result<Report, Failure> {
         let mut plan = self.clone();
-        // Earlier releases work around no link, and a drained store takes no leaders.
-        plan.parts.retain(|part| ![Part::OldBuilds, Part::Drains].contains(part));
+        // A drained store takes no leaders.
+        plan.parts.retain(|part| *part != Part::Drains);
         plan.execute_with(None, Extra::LastingFaults)
     }
 }

@@ -138,10 +138,10 @@ impl Plan {
         }
 
         let seed = rng.next();
-        let mut old_builds = Vec::new();
+        let mut old_disks = Vec::new();
         for store in 1..=stores {
-            if rng.chance(250) && self.has(Part::OldBuilds) {
-                old_builds.push(store);
+            if rng.chance(250) && self.has(Part::OldVersions) {
+                old_disks.push(store);
             }
         }
 
@@ -151,8 +151,8 @@ impl Plan {
             stores,
             replicas,
             history_ms: if self.has(Part::ShortHistory) { 3_000 } else { 900_000 },
-            old_builds,
-            old_level: 1 + rng.below(2) as u32,
+            old_disks,
+            old_version: 1 + rng.below(2) as u32,
             turn_ms: [1, 1, 2, 5][rng.below(4) as usize],
             split_bytes: if self.has(Part::SmallRegions) { 128 << 10 } else { u64::MAX },
             split_load: if self.has(Part::SmallRegions) { 50 } else { 0 },

@@ -70,8 +70,7 @@ parts! {
         HungDisk,
         /// A store's flushes and compactions hang.
         StalledDisk,
-        /// A store restarts on a disk copy taken before fault injection. Ignored with [`Part::OldBuilds`],
-        /// which cannot detect this.
+        /// A store restarts on a disk copy taken before fault injection.
         OlderDisk,
         /// A store's disk is full or nearly full.
         FullDisk,
@@ -92,11 +91,10 @@ parts! {
         LostCalls,
         /// Occasional disk syncs are slow.
         SlowSyncs,
-        /// Faults target a store just as it splits, merges, changes membership, installs a snapshot or raises
-        /// the cluster version.
+        /// Faults target a store just as it splits, merges, changes membership or installs a snapshot.
         Aim,
-        /// Some stores run an older build until their next start.
-        OldBuilds,
+        /// Some stores find an old cluster version on their disk at each start.
+        OldVersions,
         /// Clients die in the middle of a commit.
         DyingClients,
         /// Clients read at followers.

@@ -2,7 +2,6 @@
 
 use nokv_db::Result;
 use nokv_proto::v1::StoreInfo;
-use nokv_raftstore::store::CLUSTER_VERSION;
 use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, TICK_MS, World};
@@ -62,8 +61,6 @@ impl World {
         let seed = self.rng.next();
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_none()) else { return Ok(()) };
         node.now(self.time);
-        node.level =
-            if self.options.old_builds.contains(&id) { self.options.old_level } else { CLUSTER_VERSION };
         node.start(others, seed, &self.options)?;
         self.log(format!("store {id} starts"));
         let first = self.rng.below(TICK_MS);
@@ -186,11 +183,6 @@ impl World {
             node.paused = false;
             node.lost_ms += node.frozen_since.take().map_or(0, |since| self.time - since);
         }
-    }
-
-    /// Makes a store that runs an older build use the current build from its next start.
-    pub fn upgrade(&mut self, id: u64) {
-        self.options.old_builds.retain(|old| *old != id);
     }
 
     /// Changes the state of a store's disk, until the store starts again.

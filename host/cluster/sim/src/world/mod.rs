@@ -54,10 +54,10 @@ pub struct WorldOptions {
     pub split_load: u64,
     /// The zone of each store, if it has one.
     pub zones: Vec<String>,
-    /// Stores that run an older build, until [`World::upgrade`].
-    pub old_builds: Vec<u64>,
-    /// The highest cluster version supported by the simulated stores that run an older build.
-    pub old_level: u32,
+    /// Stores that find `old_version` on their disk at each start.
+    pub old_disks: Vec<u64>,
+    /// A cluster version that no store runs at any more.
+    pub old_version: u32,
     /// The duration in milliseconds of one event loop iteration of a store, and of one log sync. Longer
     /// iterations produce larger batches.
     pub turn_ms: u64,
@@ -82,8 +82,8 @@ impl Default for WorldOptions {
             split_bytes: u64::MAX,
             split_load: 0,
             zones: Vec::new(),
-            old_builds: Vec::new(),
-            old_level: 1,
+            old_disks: Vec::new(),
+            old_version: 1,
             turn_ms: 1,
             history_ms: 900_000,
             mem_table_bytes: 1 << 20,
@@ -391,9 +391,6 @@ impl World {
     pub fn call(&mut self, to: u64, mut request: Request) -> Call {
         self.calls += 1;
         request.id = self.calls;
-        if self.nodes.get(&to).is_some_and(|node| node.level < 5) {
-            crate::old_build::strip_request(&mut request);
-        }
         let [first, double] = self.arrivals(self.options.faults.calls_lost);
         let double = double.map(|late| (late, request.clone()));
         for (late, request) in first.map(|late| (late, request)).into_iter().chain(double) {

@@ -6,12 +6,11 @@ use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
 use nokv_proto::v1::response::Answer;
 use nokv_raftstore::group::{Now, Reply, Ticket};
-use nokv_raftstore::store::{CLUSTER_VERSION, Event, Outbox};
+use nokv_raftstore::store::{Event, Outbox};
 use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, World};
 use crate::node::Node;
-use crate::old_build;
 
 /// The state of the connections between stores.
 #[derive(Default)]
@@ -202,15 +201,8 @@ impl World {
         })
     }
 
-    pub(super) fn send_batch(&mut self, from: u64, to: u64, mut batch: RaftBatch) {
+    pub(super) fn send_batch(&mut self, from: u64, to: u64, batch: RaftBatch) {
         self.counts.messages += batch.messages.iter().filter(|message| message.region != 1).count() as u64;
-
-        if [from, to].iter().any(|id| self.nodes.get(id).is_some_and(|node| node.level < CLUSTER_VERSION)) {
-            if old_build::is_too_new(&batch, self.options.old_level) {
-                self.ended.push(format!("store {from} sent {to} a message that an old build cannot handle"));
-            }
-            old_build::strip(&mut batch, self.options.old_level);
-        }
 
         self.traffic.batches += 1;
         if self.incarnation(to).is_none() || self.traffic.refused.contains(&(from, to)) {

@@ -130,7 +130,6 @@ impl World {
         }
 
         let mut out = Outbox::default();
-        let level = store.cluster_version();
         let mut probes = Vec::new();
         if std::mem::take(&mut node.is_terminated) {
             store.begin_shutdown(now, &mut out)?;
@@ -153,10 +152,6 @@ impl World {
         }
 
         store.work_on(&mut node.workers, now, &mut out)?;
-        if store.cluster_version() > level {
-            self.phase = Some(("an upgrade", id));
-        }
-
         for group in store.groups() {
             let Some(term) = group.leader_term() else {
                 let led = (group.region().id, group.raft().term());

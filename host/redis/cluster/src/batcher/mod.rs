@@ -378,13 +378,8 @@ impl<N: Net> Batcher<N> {
         let code = code.iter().map(units::write_code).collect();
         let header = RedisProgram { batches: Vec::new(), code, attaches: self.layout.colocates() };
         let len = header.encoded_len() + waiters.iter().map(|waiter| waiter.encoded.len()).sum::<usize>();
-        let mut program = Vec::with_capacity(packing::MARKER.len() + len);
-        if self.layout.packing.is_given() {
-            program.extend_from_slice(packing::MARKER);
-        } else if self.layout.field_expiry.is_given() {
-            program.extend_from_slice(field_expiry::MARKER);
-        }
-
+        let mut program = Vec::with_capacity(MARKER.len() + len);
+        program.extend_from_slice(MARKER);
         header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
         for waiter in waiters {

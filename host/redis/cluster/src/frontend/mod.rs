@@ -231,7 +231,7 @@ impl Remote for Frontend {
             Change::PutScript(text) => shared::store_script(call, text),
             Change::FlushScripts => shared.delete_scripts(call)?,
             Change::Follow(master, is_followed) => {
-                *is_followed = role::follow(call, master, self.router.bus().releases())?
+                *is_followed = role::follow(call, master, self.router.bus())?
             }
             Change::Promote { is_forced } => role::stop(call, is_forced)?,
         }

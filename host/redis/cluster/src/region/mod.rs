@@ -68,16 +68,6 @@ impl Region {
         Self { state: Arc::new(Mutex::new(state)), layout, timestamp, clock_offset_ms }
     }
 
-    /// Lets hashes get their first field expiry.
-    pub(crate) fn allow_field_expiry(&self) {
-        self.layout.field_expiry.update(true, true);
-    }
-
-    /// Lets collections be packed.
-    pub(crate) fn allow_packing(&self) {
-        self.layout.packing.update(true, true);
-    }
-
     /// Returns whether a reply depends on the time in a way that the store cannot see.
     pub(crate) fn depends_on_time(&self) -> bool {
         self.state.lock().depends_on_time
@@ -261,14 +251,6 @@ impl Backend for Region {
     /// the gateway deletes the collection in steps.
     fn has_range_deletes(&self) -> bool {
         true
-    }
-
-    fn takes_packed(&self) -> bool {
-        self.layout.packing.is_given()
-    }
-
-    fn takes_field_expiry(&self) -> Result<bool> {
-        self.with(|_| if self.layout.field_expiry.is_given() { Ok(true) } else { Err(NeedsTransaction) })
     }
 
     fn rank_index(&self) -> Option<&dyn RankIndex> {

@@ -43,7 +43,7 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     let limit = if is_whole { u64::MAX } else { options.count };
     let (found, next) = piece(call, &of, &from, limit, &options)?;
     let next = match next {
-        Some(position) => call.hold_cursor(scope, cursor, &from, position)?,
+        Some(position) => call.hold_cursor(scope, cursor, position)?,
         None => {
             call.end_cursor(cursor)?;
             0

@@ -194,22 +194,6 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release
-    /// could read them.
-    ///
-    /// # Errors
-    /// The backend cannot determine this at the moment.
-    #[doc(hidden)]
-    fn takes_field_expiry(&self) -> Result<bool> {
-        Ok(true)
-    }
-
-    /// For a shared backend: whether all of its servers can read packed collections and chunked strings.
-    #[doc(hidden)]
-    fn takes_packed(&self) -> bool {
-        false
-    }
-
     /// Returns whether range deletes have constant cost. If not, large collections are deleted incrementally.
     fn has_range_deletes(&self) -> bool {
         true

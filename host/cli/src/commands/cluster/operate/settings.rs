@@ -185,14 +185,7 @@ impl<B: Backend> Session<'_, B> {
 
         let admin = Admin::of_cluster(addresses, args.deadline)?;
         let changed = admin.client.wait(admin.client.cluster().configure(setting.name(), value));
-        changed.map_err(|error| match error {
-            nokv_client::ClusterError::Invalid(why) => Failure::new(
-                why,
-                addresses.join(","),
-                "finish the upgrade, and restart nodes that have --cluster-version",
-            ),
-            error => admin.fail(&error),
-        })?;
+        changed.map_err(|error| admin.fail(&error))?;
 
         // The change is stored, so the command succeeds even if the nodes cannot be asked for the default.
         let mut row = Row { setting, value, source: "set", by_flag: BTreeMap::new() };

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Request, Stamped, Value, stamped};
@@ -31,17 +30,18 @@ const ID_AGE_MS_MAX: u64 = 1000;
 /// returns only the timestamps.
 const KEYS_MAX: usize = 16;
 
-/// The client's state for requests whose timestamps the leader takes: cluster support, and spare ids.
+/// The client's state for requests whose timestamps the leader takes: spare ids.
 #[derive(Default)]
 pub(in crate::cluster) struct Stamps {
-    is_supported: AtomicBool,
+    /// Only gateways use such requests. They are the clients that the message bus has answered.
+    is_enabled: AtomicBool,
     /// Spare timestamps, oldest first, each with the time at which it was requested.
     ids: Mutex<VecDeque<(u64, u64)>>,
 }
 
 impl Stamps {
-    pub(in crate::cluster) fn note_cluster_version(&self, version: u32) {
-        self.is_supported.store(Feature::LeaderTimestamps.is_in(version), Ordering::Relaxed);
+    pub(in crate::cluster) fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Relaxed);
     }
 
     pub(in crate::cluster) fn keep_id(&self, id: u64, requested_ms: u64) {
@@ -69,7 +69,7 @@ pub(in crate::cluster) enum Attempt {
 impl<N: Net> Cluster<N> {
     /// The route of `key`, if its leader is believed to issue the timestamps too.
     pub(in crate::cluster) fn route_with_tso(&self, key: &[u8]) -> Option<Route> {
-        if !self.inner.stamps.is_supported.load(Ordering::Relaxed) {
+        if !self.inner.stamps.is_enabled.load(Ordering::Relaxed) {
             return None;
         }
         let cache = self.inner.region_cache.lock();

@@ -28,7 +28,7 @@ pub(in crate::cluster) const fn is_write(command: &Command) -> bool {
     match command {
         Command::Run(run) => run.writes,
         Command::Write(_) | Command::Prewrite(_) | Command::Commit(_) | Command::CheckTxn(_) => true,
-        Command::ClearSpaces(_) | Command::PrepareFlush(_) => true,
+        Command::PrepareFlush(_) => true,
         _ => false,
     }
 }

@@ -15,8 +15,6 @@ pub(crate) mod spaces;
 
 use futures_util::future::try_join;
 use nokv_percolator::unix_ms;
-use nokv_proto::features::Feature;
-use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
@@ -252,30 +250,13 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Enables [co-located rows](attached). Waits for the cluster version that supports them.
+    /// Enables [co-located rows](attached).
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the cluster version is still too low at the deadline.
+    /// Fails if the token may not write the fence, or its region is unavailable.
     pub async fn allow_attached(&self) -> Result<()> {
-        self.await_version(Feature::ColocatedRows.since()).await?;
         if self.get(attached::FENCE.into()).await?.is_none() {
             self.write(vec![crate::put(attached::FENCE, "")]).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits for the cluster version that some Redis data needs.
-    ///
-    /// # Errors
-    /// As [`Cluster::allow_attached`].
-    #[doc(hidden)]
-    pub async fn await_version(&self, version: u32) -> Result<()> {
-        let mut backoff = self.backoff();
-        while self.post(Post::default()).await?.level < version {
-            let why = format!(
-                "this Redis data {NEEDS_CLUSTER_VERSION} {version}: upgrade all nodes, and remove any --cluster-version"
-            );
-            backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
         Ok(())
     }
@@ -283,8 +264,7 @@ impl<N: Net> Cluster<N> {
     /// Publishes messages on the control region's message bus. A retry may deliver them twice.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the store's release has no message bus; other errors if the control
-    /// region is unavailable.
+    /// Fails if the token may not write all keys, or the control region is unavailable.
     pub async fn post(&self, post: Post) -> Result<Heard> {
         self.call_message_bus(Command::Post(post)).await
     }
@@ -300,7 +280,7 @@ impl<N: Net> Cluster<N> {
     async fn call_message_bus(&self, command: Command) -> Result<Heard> {
         match self.send(&CONTROL, &command, &mut self.backoff()).await?.map_err(TxnRefusal::into_error)? {
             Answer::Heard(heard) => {
-                self.inner.stamps.note_cluster_version(heard.level);
+                self.inner.stamps.enable();
                 Ok(heard)
             }
             _ => Err(protocol("the control region", "expected a message bus reply")),

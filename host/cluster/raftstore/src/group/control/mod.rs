@@ -15,8 +15,6 @@ use std::collections::BTreeMap;
 
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
-use nokv_proto::features::Feature;
-use nokv_proto::internal::{NEEDS_CLUSTER_VERSION, SETTINGS_NEED_UPGRADE};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -24,7 +22,6 @@ use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
 use self::followers::Followers;
 pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
-use self::snapshot_pins::ReportPace;
 use self::store_ids::StoreIds;
 use self::tso::Oracle;
 use super::writes::evaluate::push_op;
@@ -61,7 +58,6 @@ pub struct Control {
     pub(super) oracle: Oracle,
     next_id: u64,
     store_ids: StoreIds,
-    report_pace: ReportPace,
     followers: Followers,
     /// The applied shared-state version, and the highest one that has been proposed.
     shared_version: u64,
@@ -82,21 +78,6 @@ fn optional_number(data: &dyn Data, key: &[u8]) -> Result<Option<u64>> {
     let Some(bytes) = data.plain(key)? else { return Ok(None) };
     let bytes = bytes.try_into().map_err(|_| Error::corrupt("control region", 0, "a number of 8 bytes"))?;
     Ok(Some(u64::from_le_bytes(bytes)))
-}
-
-/// The status of a command that needs [`Feature::Settings`] before the cluster has reached it. A newly
-/// upgraded cluster is about to reach it, so there the client only has to wait.
-fn below_settings_version(data: &dyn Data) -> Result<AdminStatus> {
-    let states = map::states(data)?;
-    let is_old = |store: &StoreInfo| {
-        (1..Feature::Settings.since()).contains(&store.level)
-            && states.get(&store.id) != Some(&v1::StoreState::Gone)
-    };
-    Ok(if map::stores(data)?.iter().any(is_old) {
-        AdminStatus::Invalid(SETTINGS_NEED_UPGRADE)
-    } else {
-        AdminStatus::Pending
-    })
 }
 
 fn put(ops: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -122,7 +103,6 @@ impl Control {
             oracle: Oracle::new(data, now)?,
             next_id: number(data, IDS)?.max(FIRST_ID),
             store_ids: StoreIds::new(data)?,
-            report_pace: ReportPace::load(data)?,
             followers: Followers::load(data)?,
             shared_version: number(data, SHARED_VERSION)?,
             proposed_shared_version: 0,
@@ -149,14 +129,7 @@ impl Control {
 
     /// Appends to `ops` a write that raises the shared-state version, unless it has already reached
     /// `version`.
-    pub(super) fn announce(&mut self, version: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Answer {
-        if !Feature::SharedState.is_in(ctx.level) {
-            let why = format!(
-                "this command {NEEDS_CLUSTER_VERSION} {}: upgrade all nodes",
-                Feature::SharedState.since()
-            );
-            return refused(Why::Invalid(why));
-        }
+    pub(super) fn announce(&mut self, version: u64, ops: &mut Vec<u8>) -> Answer {
         if version > self.shared_version {
             self.proposed_shared_version = self.proposed_shared_version.max(version);
             put(ops, SHARED_VERSION, &self.proposed_shared_version.to_le_bytes());
@@ -275,11 +248,8 @@ impl Control {
             let now = self.oracle.time(ctx.now);
             if self.scheduler.cluster_version() > ctx.level {
                 map::set_cluster_version(self.scheduler.cluster_version(), ops);
-                self.report_pace.on_upgrade(now, ctx, ops);
             }
-            if self.report_pace.is_fast(now, ctx) {
-                self.scheduler.check_disk_pressure(ctx);
-            }
+            self.scheduler.check_disk_pressure(ctx);
 
             let history_ms = self.scheduler.history_ms(ctx);
             let readable_from =
@@ -320,11 +290,8 @@ impl Control {
                 };
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
             }
-            Command::Configure(_) | Command::NewStoreId(_) if !Feature::Settings.is_in(ctx.level) => {
-                below_settings_version(ctx.data)?
-            }
             Command::Configure(change) => {
-                settings::change(change, self.oracle.time(ctx.now), self.report_pace, ops)
+                settings::change(change, self.oracle.time(ctx.now), ops)
             }
             Command::NewStoreId(new) => {
                 return Ok(Some(Answer::IdRange(self.store_ids.allocate(&new.taken, ctx.data, ops)?)));

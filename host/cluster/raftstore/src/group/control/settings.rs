@@ -9,7 +9,7 @@ use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_proto::v1::{Configure, Settings};
 
-use super::snapshot_pins::{self, ReportPace};
+use super::snapshot_pins;
 use super::{CONTROL_BYTE, optional_number, put};
 use crate::data::Data;
 use crate::group::writes::evaluate::push_op;
@@ -35,7 +35,7 @@ pub(crate) fn load(data: &dyn Data) -> Result<Settings> {
 }
 
 /// Validates a change of a setting, and appends its writes to `ops`. `now` is the current timestamp.
-pub(super) fn change(change: &Configure, now: u64, pace: ReportPace, ops: &mut Vec<u8>) -> AdminStatus {
+pub(super) fn change(change: &Configure, now: u64, ops: &mut Vec<u8>) -> AdminStatus {
     let Some(setting) = Setting::named(&change.name) else {
         return AdminStatus::Invalid("the cluster has no such setting");
     };
@@ -45,7 +45,7 @@ pub(super) fn change(change: &Configure, now: u64, pace: ReportPace, ops: &mut V
         None => push_op(ops, Kind::Delete, (CfId::DEFAULT, &key(setting)), Version::MAX, 0, &[]),
     }
     if setting == Setting::GcLifetime {
-        snapshot_pins::pin_all(now, pace, ops);
+        snapshot_pins::pin_all(now, ops);
     }
     AdminStatus::Done
 }

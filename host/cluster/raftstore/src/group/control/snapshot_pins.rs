@@ -2,32 +2,21 @@
 //!
 //! ```text
 //! 00 "h" timestamp u64 BE  -> u64   end of the lease, in milliseconds of cluster time
-//! 00 "u"                   -> u64   the time by which all clients have reported to an upgraded leader
+//! 00 "u"                   -> u64   unused; releases up to 0.8.0 may have written it
 //! ```
 //! Recent snapshots need no row. Snapshots of similar age share one.
-//!
-//! A client waits between two reports as long as the leader tells it to. Below cluster version 5 that may be
-//! a quarter of the GC lifetime, so history must not shrink until that long after the upgrade: see
-//! [`ReportPace`].
 
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_percolator::unix_ms;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::Held;
 
-use super::{CONTROL_BYTE, COUNTER_BITS, number, put};
-use crate::data::Data;
+use super::{CONTROL_BYTE, COUNTER_BITS, put};
 use crate::group::StoreContext;
 use crate::group::writes::evaluate::push_op;
 use crate::limits::SNAPSHOT_PIN_MS_MAX;
 
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
-const SLOW_UNTIL: &[u8] = &[CONTROL_BYTE, b'u'];
-/// The cluster versions at which a leader may let clients wait longer than [`REPORT_MS_MAX`]. A new cluster
-/// skips them.
-const SLOW_CLUSTER_VERSIONS: std::ops::Range<u32> =
-    crate::rows::FORM + 1..Feature::FrequentPinReports.since();
 /// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC
 /// lifetime is short.
 const LEASE_MS_MIN: u64 = 15_000;
@@ -40,32 +29,6 @@ const REPORT_MS_MAX: u64 = 2_000;
 /// After a change of the GC lifetime, clients have this many milliseconds to report their open snapshots
 /// again.
 pub const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
-
-/// Tracks whether every client with an open snapshot reports it at least every [`REPORT_MS_MAX`].
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ReportPace {
-    /// The cluster time, in milliseconds, until which clients may still report less often.
-    slow_until_ms: u64,
-}
-
-impl ReportPace {
-    pub fn load(data: &dyn Data) -> Result<Self> {
-        Ok(Self { slow_until_ms: number(data, SLOW_UNTIL)? })
-    }
-
-    /// Records how long clients may still report slowly after an upgrade. Call it with the `ops` that raise
-    /// the cluster version, so that both are stored or neither.
-    pub fn on_upgrade(&mut self, now: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) {
-        if SLOW_CLUSTER_VERSIONS.contains(&ctx.level) {
-            self.slow_until_ms = unix_ms(now).saturating_add(ctx.history_ms / 4 + GRACE_MS);
-            put(ops, SLOW_UNTIL, &self.slow_until_ms.to_le_bytes());
-        }
-    }
-
-    pub const fn is_fast(self, now: u64, ctx: &StoreContext<'_>) -> bool {
-        Feature::FrequentPinReports.is_in(ctx.level) && unix_ms(now) >= self.slow_until_ms
-    }
-}
 
 fn lease_ms(history_ms: u64) -> u64 {
     history_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX)
@@ -87,8 +50,8 @@ pub fn pin(at: u64, now: u64, history_ms: u64, ops: &mut Vec<u8>) -> Held {
 
 /// Pins every timestamp until all clients have reported again. Open snapshots that needed no row under the
 /// old GC lifetime may need one now.
-pub(super) fn pin_all(now: u64, pace: ReportPace, ops: &mut Vec<u8>) {
-    let until = pace.slow_until_ms.max(unix_ms(now) + GRACE_MS);
+pub(super) fn pin_all(now: u64, ops: &mut Vec<u8>) {
+    let until = unix_ms(now) + GRACE_MS;
     put(ops, &[PINS, &0_u64.to_be_bytes()].concat(), &until.to_le_bytes());
 }
 

@@ -26,7 +26,6 @@ use std::collections::BTreeMap;
 use nokv_db::{Error, Result};
 use nokv_percolator::unix_ms;
 use nokv_proto::Message;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{TimeRange, TimeWindow};
 
 use super::{CONTROL_BYTE, COUNT_MAX, COUNTER_BITS, number, put};
@@ -92,7 +91,6 @@ pub(crate) struct Oracle {
     start: Now,
     /// This leader's Raft term, and the cluster version.
     pub term: u64,
-    pub cluster_version: u32,
     /// The last issued timestamp.
     last: u64,
     window: TimeWindow,
@@ -117,7 +115,6 @@ impl Oracle {
         Ok(Self {
             start: Now { unix_ms: start.unix_ms.max(window.time_ms), ..start },
             term: 0,
-            cluster_version: 0,
             last: if planted::is(Bug::TimeLimitIsForgotten) { 0 } else { window.limit },
             window,
             proposed: None,
@@ -272,9 +269,7 @@ impl Oracle {
     fn offset(&mut self, time_ms: u64, wall_ms: u64) -> i64 {
         let offset = self.window.clock_offset_ms;
         let measured = wall_ms.wrapping_sub(time_ms).cast_signed();
-        let may_change =
-            Feature::ClockOffset.is_in(self.cluster_version) && !planted::is(Bug::ClockCorrectionsAreIgnored);
-        if !may_change || measured.abs_diff(offset) < OFFSET_ERROR_MS {
+        if planted::is(Bug::ClockCorrectionsAreIgnored) || measured.abs_diff(offset) < OFFSET_ERROR_MS {
             self.offset_wrong_since = None;
             return offset;
         }

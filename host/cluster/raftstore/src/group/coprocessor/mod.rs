@@ -23,7 +23,6 @@ use std::sync::Arc;
 use nokv_db::{Error, Result};
 use nokv_percolator::{self as rules, FinalStatus, Rows, unix_ms};
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
@@ -192,9 +191,6 @@ impl Group {
         let Some(evaluator) = ctx.evaluator else {
             return declined();
         };
-        if !Feature::Coprocessor.is_in(ctx.level) {
-            return declined();
-        }
 
         let disk_space = self.disk_space(ctx);
         let run_at = run_at.max(run.start);

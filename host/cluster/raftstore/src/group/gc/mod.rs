@@ -28,7 +28,6 @@ use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Seq, Version};
 use nokv_percolator::{Rows, unix_ms};
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
@@ -147,12 +146,12 @@ impl GcState {
 impl Group {
     /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report
     /// with it.
-    pub(super) fn propose_safe_point(&mut self, safe_point: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
+    pub(super) fn propose_safe_point(&mut self, safe_point: u64, outcomes_from: u64) {
         // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand
         // for.
         self.propose_change();
 
-        let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.scanned_below > 0)
+        let gc_progress = (self.gc.scanned_below > 0)
             .then_some(GcProgress { seen: self.gc.scanned_below, expires_at: self.gc.expires_at });
         let state = self.applied.state();
         let collected_bytes = self.gc.bytes_to_report();
@@ -277,21 +276,6 @@ impl Group {
         Some(BackgroundScan::Gc(Box::new(pass), self.gc.speedup_shift, theirs))
     }
 
-    /// If this replica is the leader and a GC pass is due, scans the next page on the calling thread and
-    /// deletes its garbage. Returns the cost, in rows. A [`Store`](crate::store::Store) scans in the
-    /// background instead.
-    ///
-    /// # Errors
-    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
-    pub fn gc_step(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
-        self.check_leadership();
-        if !self.needs_gc() {
-            return Ok(0);
-        }
-        let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
-        self.delete_garbage(pass.next_small_page(ctx.data)?, ctx)
-    }
-
     /// If a background scan has found a page of garbage, deletes it. Returns the page's cost.
     pub(crate) fn finish_gc_scan(&mut self, ctx: &StoreContext<'_>) -> Result<usize> {
         self.check_leadership();
@@ -324,12 +308,10 @@ impl Group {
         }
 
         let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
-        if Feature::GcReports.is_in(ctx.level) {
             self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
             for ((_, key, _), bytes) in deletes.iter().zip(bytes_by_key) {
                 self.gc.sampler.count(key, bytes);
             }
-        }
 
         if pass.families.is_empty() {
             self.gc.collected = pass.to;

@@ -55,39 +55,16 @@ pub(crate) struct GcPage {
 
 impl GcPass {
     /// Scans until the pass is complete or the page is full. `speedup_shift` is as in [`GarbageScan`].
-    pub(crate) fn next_page<V: Vfs, I: MemIndex>(self, db: &Db<V, I>, speedup_shift: u32) -> Result<GcPage> {
-        self.advance(db, GC_PAGE_DELETES, speedup_shift, |scan, findings| scan.run(db, findings))
-    }
-
-    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which
-    /// keys expire.
-    pub(super) fn next_small_page(mut self, data: &dyn Data) -> Result<GcPage> {
-        self.findings.seqs.next = Seq(0);
-        self.findings.expiring = ExpiringKeys::Anywhere;
-        self.advance(data, 1, 0, |scan, findings| match scan.family {
-            CfId::DEFAULT => data
-                .hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
-                .inspect(|page| findings.expired_keys.extend(page.found.iter().map(|(key, _)| key.clone()))),
-            _ => data.outcomes_below(scan.start, scan.end, scan.upto + 1),
-        })
-    }
-
-    fn advance(
-        mut self,
-        data: &dyn Data,
-        budget: usize,
-        speedup_shift: u32,
-        find: impl Fn(&GarbageScan<'_>, &mut Findings) -> Result<Page<(Vec<u8>, u64)>>,
-    ) -> Result<GcPage> {
+    pub(crate) fn next_page<V: Vfs, I: MemIndex>(mut self, db: &Db<V, I>, speedup_shift: u32) -> Result<GcPage> {
         let mut deletes = Vec::new();
         let mut finished = Vec::new();
         let mut cost = 0;
-        while cost < budget
+        while cost < GC_PAGE_DELETES
             && let Some(&family) = self.families.last()
         {
             let end = (!self.end.is_empty()).then_some(&self.end[..]);
             let (next, work) = if family == CfId::LOCK {
-                let page = data.locks(&self.key, end)?;
+                let page = db.locks(&self.key, end)?;
                 for lock in page.found {
                     self.note_lock(lock);
                 }
@@ -108,11 +85,11 @@ impl GcPass {
                     end,
                     since,
                     upto,
-                    budget: budget - cost,
+                    budget: GC_PAGE_DELETES - cost,
                     speedup_shift,
                 };
                 self.findings.seqs.next_since = self.oldest_lock;
-                let page = find(&scan, &mut self.findings)?;
+                let page = scan.run(db, &mut self.findings)?;
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));
                 (page.next.or(stop), page.work)
             };

@@ -43,7 +43,7 @@ impl Group {
             Some(What::Split(right)) => self.split(right, operator.automatic),
             Some(What::Members(members)) => self.new_members(members),
             Some(What::Freeze(left)) => self.propose_step(Step::Freeze(*left), 0),
-            Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from, ctx),
+            Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
             // Scheduler operators that destroy a replica or merge regions are executed by the store, not by

@@ -11,7 +11,6 @@ use raft::{Progress, RaftState, RawNode, StateRole};
 
 use super::check::check;
 use super::log::Log;
-use super::reads::Reads;
 use super::snapshots::Sent;
 use super::work::PendingReady;
 use super::{BadLog, BadMessage, LogPosition, Start, convert};
@@ -30,9 +29,6 @@ pub struct Raft {
     /// The raft-rs `Ready`s that were handed out for persisting and are not yet reported as durable, oldest
     /// first.
     pub(super) pending: VecDeque<PendingReady>,
-    /// The ReadIndex rounds that raft-rs has confirmed since the last report.
-    pub(super) confirmed_reads: Vec<(u64, u64)>,
-    pub(super) reads: Reads,
     pub(super) sent: Sent,
     election: ElectionTimeout,
     pub(super) log_bytes_kept: usize,
@@ -107,8 +103,6 @@ impl Raft {
             committed: hard.commit,
             durable,
             pending: VecDeque::new(),
-            confirmed_reads: Vec::new(),
-            reads: Reads::default(),
             sent: Sent::default(),
             election: ElectionTimeout::new(start.seed, start.id, config.election_tick),
             log_bytes_kept: start.options.log_bytes_kept,
@@ -133,7 +127,6 @@ impl Raft {
             self.active = active.map(|(id, _)| *id).collect();
         }
         self.node.tick();
-        self.retry_read_index();
         self.leave_joint();
         self.give_up_snapshots();
     }

@@ -1,85 +1,13 @@
-//! ReadIndex rounds. A read is answered only after a quorum has confirmed the leader in a round that started
-//! after the read arrived.
-//!
-//! 1. Each request to raft-rs has a unique context.
-//! 2. raft-rs silently drops pending rounds when the leader steps down. They are requested again if this
-//!    member regains leadership.
-
-use std::collections::BTreeMap;
-
-use raft::ReadState;
+//! What the ReadIndex rounds of a store need from a Raft member.
 
 use super::Raft;
 
-/// ReadIndex rounds, numbered consecutively: those up to `started` have started, those up to `confirmed` are
-/// complete.
-#[derive(Debug, Default)]
-pub(super) struct Reads {
-    started: u64,
-    confirmed: u64,
-    /// The id of the last ReadIndex context that was created.
-    contexts: u64,
-    /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it
-    /// confirms.
-    open: BTreeMap<u64, u64>,
-}
-
-impl Reads {
-    /// Creates the context of a ReadIndex request that covers all rounds started so far.
-    fn new_context(&mut self) -> Vec<u8> {
-        self.contexts += 1;
-        self.open.insert(self.contexts, self.started);
-        self.contexts.to_be_bytes().to_vec()
-    }
-
-    /// The rounds that raft-rs has confirmed, each with the commit index at the time of its request.
-    pub fn confirmed(&mut self, states: Vec<ReadState>) -> Vec<(u64, u64)> {
-        let mut rounds = Vec::new();
-        for state in states {
-            let context =
-                state.request_ctx.try_into().map(u64::from_be_bytes).expect("made by `new_context`");
-            let Some(round) = self.open.remove(&context) else { continue };
-            if round > self.confirmed {
-                self.confirmed = round;
-                rounds.push((round, state.index));
-            }
-        }
-        rounds
-    }
-}
-
 impl Raft {
-    /// Starts a ReadIndex round for all reads that arrived before this call. Returns the round's number,
-    /// which is reported in [`AfterPersist::reads`](super::AfterPersist::reads). Returns `None` unless this
-    /// member is the leader and has committed an entry of its own term.
-    ///
-    /// If the member loses leadership, its readers should retry at the next leader. The round is kept, and
-    /// may still be confirmed if this member leads again.
-    pub fn read_index(&mut self) -> Option<u64> {
-        if !self.can_confirm() {
-            return None;
-        }
-        self.reads.started += 1;
-        let context = self.reads.new_context();
-        self.node.read_index(context);
-        Some(self.reads.started)
-    }
-
-    /// Repeats the ReadIndex request for rounds that raft-rs has dropped.
-    pub(super) fn retry_read_index(&mut self) {
-        let raft = &self.node.raft;
-        let is_waiting = raft.pending_read_count() + raft.ready_read_count() > 0;
-        if self.reads.confirmed < self.reads.started && !is_waiting && self.can_confirm() {
-            self.reads.open.clear();
-            let context = self.reads.new_context();
-            self.node.read_index(context);
-        }
-    }
-
-    /// The read index of a round that starts now and that the caller confirms itself. `None` unless this
+    /// The read index of a round that starts now. `None` unless this
     /// member is the leader and has committed an entry of its own term.
     pub(crate) fn commit_for_reads(&self) -> Option<u64> {
-        self.can_confirm().then_some(self.node.raft.raft_log.committed)
+        let can_confirm = self.leads() && self.node.raft.commit_to_current_term();
+        can_confirm.then_some(self.node.raft.raft_log.committed)
     }
 
     /// The highest number that a quorum has reached, given each voter's number. During joint consensus, both
@@ -94,9 +22,6 @@ impl Raft {
         reached(&members.voters).unwrap_or(0).min(reached(&members.voters_outgoing).unwrap_or(u64::MAX))
     }
 
-    fn can_confirm(&self) -> bool {
-        self.leads() && self.node.raft.commit_to_current_term()
-    }
 }
 
 #[cfg(test)]

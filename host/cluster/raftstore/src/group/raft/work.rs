@@ -49,9 +49,6 @@ pub struct AfterPersist {
     pub messages: Vec<RaftMessage>,
     /// The commit index. Entries up to it may be applied.
     pub committed: u64,
-    /// Confirmed ReadIndex rounds in order, each with the index to apply before answering its reads. A round
-    /// also confirms all earlier rounds.
-    pub reads: Vec<(u64, u64)>,
 }
 
 /// The state of the log that a member writes to, as numbers of log batches. Batches become durable in order.
@@ -156,7 +153,6 @@ impl Raft {
             hard: None,
         };
         work.hard = (promises || work.stores()).then_some(hard);
-        self.confirmed_reads.extend(self.reads.confirmed(ready.take_read_states()));
 
         // From here on raft-rs reads the entries from `Log`.
         let snapshot = work.snapshot.as_ref().map(|snapshot| {
@@ -190,7 +186,6 @@ impl Raft {
         if !has_new_state && let Some(work) = self.work() {
             let more = self.stored_up_to(u64::MAX);
             after.messages.extend(work.messages.into_iter().chain(more.messages));
-            after.reads.extend(more.reads);
             after.committed = more.committed;
         }
         after
@@ -215,8 +210,7 @@ impl Raft {
                 messages.append(&mut ready.messages);
             }
         }
-        let reads = std::mem::take(&mut self.confirmed_reads);
-        AfterPersist { messages: self.send(messages), committed: self.committed, reads }
+        AfterPersist { messages: self.send(messages), committed: self.committed }
     }
 
     /// Whether any [`Work`] is not yet reported as durable.

@@ -11,24 +11,13 @@
 //!    twice.
 //! 5. Answers are counted against the membership at the time of counting, as in raft-rs.
 
-use nokv_proto::features::Feature;
 use nokv_proto::v1::Peer;
 
-use crate::group::{Group, StoreContext};
+use crate::group::Group;
 use crate::planted::{self, Bug};
 
 /// A hibernating leader wakes if it completes none of its open rounds for more than this many ticks.
 const STALLED_TICKS_MAX: u32 = 3;
-
-/// The mechanism that carries a leader's ReadIndex rounds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReadIndexBy {
-    /// The region's own Raft heartbeats, which every driver delivers.
-    Region,
-    /// The store's shared questions, if the cluster version has them. The driver must send the store's Raft
-    /// batches, and wake the store at its deadlines.
-    Store,
-}
 
 /// A leader's request that one peer confirm its term in a ReadIndex round, or that peer's confirmation.
 #[derive(Debug, Clone, Copy)]
@@ -65,11 +54,7 @@ pub(in crate::group) struct Rounds {
 
 impl Group {
     /// Starts a ReadIndex round if requests wait for one.
-    pub(in crate::group) fn start_round(&mut self, ctx: &StoreContext<'_>, by: ReadIndexBy) {
-        if by == ReadIndexBy::Region || !Feature::SharedReadIndex.is_in(ctx.level) {
-            let raft = &mut self.raft;
-            return self.reads.queue.start(|| raft.read_index());
-        }
+    pub(in crate::group) fn start_round(&mut self) {
         let rounds = &mut self.role.contact.rounds;
         if self.reads.queue.has_waiting()
             && let Some(index) = self.raft.commit_for_reads()

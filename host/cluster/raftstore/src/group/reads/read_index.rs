@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! waiting    arrived after the current round started     covered by the next round
-//! running    a quorum is confirming the leader           at most one round at a time
-//! asked      the same, in rounds that regions share      any number of rounds: see `confirm`
+//! running    a follower has asked its leader             at most one round at a time
+//! asked      a quorum is confirming the leader           any number of rounds: see `confirm`
 //! confirmed  the leader was confirmed after they arrived wait until their log index is applied
 //! ```
 //! A command that writes nothing is a read of everything it saw. It is answered only after the leader is

@@ -50,7 +50,7 @@ impl RowRead {
 
     fn read(&self) -> Result<()> {
         let has_keys = |command: &&Command| {
-            !matches!(command, Command::CountKeys(_) | Command::ClearSpaces(_) | Command::PrepareFlush(_))
+            !matches!(command, Command::CountKeys(_) | Command::PrepareFlush(_))
         };
         let Some(command) = self.command.as_ref().filter(has_keys) else {
             let region = self.state.region.as_ref().unwrap_or(&NO_REGION);

@@ -11,7 +11,6 @@
 //! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits
 //!    untimed reads. The clock decides nothing else.
 
-use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 
 use crate::group::{Group, StoreContext};
@@ -36,8 +35,7 @@ pub(in crate::group) struct UntimedReads {
 impl Group {
     /// Whether the region admits untimed reads now.
     pub(in crate::group) const fn admits_untimed_reads(&self, ctx: &StoreContext<'_>) -> bool {
-        Feature::UntimedReads.is_in(ctx.level)
-            && self.timestamps.untimed.reads >= READS_MIN
+        self.timestamps.untimed.reads >= READS_MIN
             && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
     }
 
@@ -53,7 +51,7 @@ impl Group {
             Command::Run(run) if !run.writes => {
                 self.timestamps.untimed.reads = self.timestamps.untimed.reads.saturating_add(1)
             }
-            Command::Run(_) | Command::Write(_) | Command::ClearSpaces(_) => {
+            Command::Run(_) | Command::Write(_) => {
                 let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
                 self.timestamps.untimed =
                     UntimedReads { written_ms: ctx.now.mono_ms, reads: 0, is_used: false, periods };

@@ -18,8 +18,6 @@ use std::task::Poll;
 use nokv_db::Result;
 use nokv_db::core::formats::{Kind, Version};
 use nokv_percolator::{Lock, Reader, blocks_read};
-use nokv_proto::features::Feature;
-use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 use nokv_proto::spaces::{self, Selection};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
@@ -44,10 +42,6 @@ pub(in crate::group) struct Counting {
     /// Whether absent counters are to be started.
     is_wanted: bool,
     scan: Option<Slot<Option<Box<Recounted>>>>,
-}
-
-pub(in crate::group) fn unsupported(feature: Feature) -> Answer {
-    refused(Why::Invalid(format!("this command {NEEDS_CLUSTER_VERSION} {}", feature.since())))
 }
 
 impl Group {
@@ -210,7 +204,7 @@ impl Group {
         self.load_spaces(ctx)?;
         self.finish_recount()?;
 
-        if self.needs_count() && self.leader.counting.scan.is_none() && Feature::RedisSpaces.is_in(ctx.level)
+        if self.needs_count() && self.leader.counting.scan.is_none()
         {
             self.complete_counters();
             let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
@@ -268,9 +262,6 @@ impl Group {
         count: &CountKeys,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
-        if !Feature::RedisSpaces.is_in(ctx.level) {
-            return Ok(unsupported(Feature::RedisSpaces));
-        }
         let tombstones = self.state().tombstones.len() as u32;
         let Some(tally) = self.complete_counters() else {
             return Ok(Answer::KeyTotals(KeyTotals::default()));

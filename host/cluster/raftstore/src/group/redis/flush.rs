@@ -20,16 +20,15 @@ use nokv_db::Result;
 use nokv_db::core::formats::redis::counters::Totals;
 use nokv_percolator::{Change, MutationKind, Rows};
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
+use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
     Conflict, Done, FlushLock, Flushes, PeerState, PrepareFlush, RegionCounters, SetTombstones, Written,
 };
 
-use super::counting::unsupported;
 use crate::flush_locks::{FlushLocks, first_key, last_flush, note_commit, row_lock};
 use crate::group::writes::evaluate::Evaluation;
 use crate::group::{Group, StoreContext};
@@ -90,6 +89,15 @@ impl RowsSinceFlush {
 }
 
 impl Group {
+    /// Proposes `set`, unless the pending entry, on which it depends, is dropped.
+    pub(super) fn propose_tombstones(&mut self, set: SetTombstones) {
+        self.proposals.discard_if_empty();
+        self.propose_change();
+        if self.has_loaded_spaces() {
+            self.propose_step(Step::SetTombstones(set), 0);
+        }
+    }
+
     fn flushes(&self) -> Flushes {
         self.state().flushes.clone().unwrap_or_default()
     }
@@ -109,10 +117,6 @@ impl Group {
         prepare: &PrepareFlush,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
-        if !Feature::AtomicFlush.is_in(ctx.level) {
-            return Ok(unsupported(Feature::AtomicFlush));
-        }
-
         let &PrepareFlush { start, spaces, ttl_ms, ref primary } = prepare;
         let region = self.region();
         let rows = Selection::rows(spaces);

@@ -1,6 +1,5 @@
 //! What a region does for Redis gateways: key counters, flushes, shared state and the message bus.
 
-pub(super) mod clear;
 pub(super) mod counting;
 pub(super) mod flush;
 pub(super) mod message_bus;

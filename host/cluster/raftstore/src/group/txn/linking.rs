@@ -4,7 +4,6 @@ use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_percolator::{Change, FinalStatus, Lock, Rows};
 use nokv_proto::Bytes;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::Commit;
 
 use crate::group::writes::evaluate::{Evaluation, push_op};
@@ -21,17 +20,12 @@ pub(in crate::group) struct Linking<'a, 'b> {
 }
 
 impl<'a, 'b> Linking<'a, 'b> {
-    pub(in crate::group) fn new(
-        rows: &'a mut Evaluation<'b>,
-        command: &'a Commit,
-        cluster_version: u32,
-    ) -> Self {
-        let links = Feature::CommitLinks.is_in(cluster_version);
+    pub(in crate::group) fn new(rows: &'a mut Evaluation<'b>, command: &'a Commit) -> Self {
         Self {
             rows,
             start: command.start,
-            secondaries: if links { &command.secondaries } else { &[] },
-            primary: (links && !command.keys.contains(&command.primary)).then_some(&command.primary),
+            secondaries: &command.secondaries,
+            primary: (!command.keys.contains(&command.primary)).then_some(&command.primary),
         }
     }
 

@@ -50,7 +50,6 @@ impl Group {
         match command {
             Command::Run(run) => return self.run_coprocessor(run, options, ctx),
             Command::CountKeys(count) => return self.count_keys(count, ctx),
-            Command::ClearSpaces(clear) => return self.clear_spaces(clear, ctx),
             Command::PrepareFlush(prepare) => return self.prepare_flush(prepare, ctx),
             Command::Write(write) => {
                 let written = write.mutations.iter().filter(|m| m.kind() != v1::MutationKind::Check);
@@ -113,7 +112,7 @@ impl Group {
         match command {
             Command::Write(write) => write_in_one_phase(rows, timestamps, write, deadline_ms, token),
             Command::Prewrite(prewrite) => prewrite_keys(rows, prewrite),
-            Command::Commit(commit) => commit_keys(rows, timestamps, commit, deadline_ms, ctx.level),
+            Command::Commit(commit) => commit_keys(rows, timestamps, commit, deadline_ms),
             Command::Rollback(rollback) => {
                 let keys: Vec<&[u8]> = rollback.keys.iter().map(|key| &key[..]).collect();
                 rules::rollback(rows, rollback.start, &keys)?;
@@ -193,7 +192,6 @@ fn commit_keys(
     timestamps: &mut Timestamps,
     commit: &v1::Commit,
     deadline_ms: u64,
-    cluster_version: u32,
 ) -> TxnResult {
     let keys: Vec<&[u8]> = commit.keys.iter().map(|key| &key[..]).collect();
     if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
@@ -202,7 +200,7 @@ fn commit_keys(
 
     let start = commit.start;
     let primary = &commit.primary[..];
-    let linking = &mut Linking::new(rows, commit, cluster_version);
+    let linking = &mut Linking::new(rows, commit);
     if commit.at_least {
         let bounds = (commit.commit, deadline_ms);
         let Some(at) = rules::commit_primary_before(linking, start, primary, &keys, bounds)? else {

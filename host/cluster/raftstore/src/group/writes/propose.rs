@@ -11,28 +11,15 @@ use super::proposals::Barrier;
 use crate::group::control;
 use crate::group::gc::GcState;
 use crate::group::raft::{AfterPersist, LogProgress, Work};
-use crate::group::reads::confirm::ReadIndexBy;
 use crate::group::{AfterReadIndex, Group, Now, Permit, Reply, StoreContext, Ticket};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
 impl Group {
     /// Proposes the batched writes as one Raft entry, and starts a ReadIndex round if requests wait for one.
-    ///
-    /// # Errors
-    /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
-    pub fn propose(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        self.propose_at(ctx, LogProgress::default(), ReadIndexBy::Region)
-    }
-
-    /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They
-    /// could not become durable any sooner, and one larger entry costs less than several small ones.
-    pub(crate) fn propose_at(
-        &mut self,
-        ctx: &StoreContext<'_>,
-        log: LogProgress,
-        by: ReadIndexBy,
-    ) -> Result<()> {
+    /// Leaves the writes in the pending entry while the log writer is busy. They could not become durable any
+    /// sooner, and one larger entry costs less than several small ones.
+    pub(crate) fn propose(&mut self, ctx: &StoreContext<'_>, log: LogProgress) -> Result<()> {
         self.check_leadership();
         self.retry_parked(ctx)?;
 
@@ -42,7 +29,6 @@ impl Group {
             {
                 let mut ops = Vec::new();
                 control.oracle.term = self.role.term();
-                control.oracle.cluster_version = ctx.level;
                 control.renew_window(ctx.now, &mut ops);
                 if !ops.is_empty() {
                     self.proposals.append(&ops);
@@ -55,7 +41,7 @@ impl Group {
         // Followers can wait for the next message to learn that a data write is committed. Commits that
         // change a region or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.proposals.has_barrier() || self.region().id == control::REGION);
-        self.start_round(ctx, by);
+        self.start_round();
         Ok(())
     }
 
@@ -158,10 +144,7 @@ impl Group {
         self.after_persist(after)
     }
 
-    fn after_persist(&mut self, AfterPersist { messages, reads, .. }: AfterPersist) -> Vec<RaftMessage> {
-        for (round, index) in reads {
-            self.reads.queue.done(round, index);
-        }
+    fn after_persist(&mut self, AfterPersist { messages, .. }: AfterPersist) -> Vec<RaftMessage> {
         self.check_leadership();
         messages
     }

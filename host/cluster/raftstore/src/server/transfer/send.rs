@@ -96,10 +96,7 @@ impl Transfer<'_> {
     /// would not help.
     async fn over(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
         let (wire, receiver) = mpsc::channel(WINDOW);
-        let mut acks = match client.transfer(ReceiverStream::new(receiver)).await {
-            Err(status) if status.code() == Code::Unimplemented => return self.in_one_stream(client).await,
-            answer => answer?.into_inner(),
-        };
+        let mut acks = client.transfer(ReceiverStream::new(receiver)).await?.into_inner();
 
         let budget = self.budget;
         let mut is_resuming = self.progress.is_some();
@@ -141,21 +138,4 @@ impl Transfer<'_> {
         Ok(self.open[index].clone())
     }
 
-    /// Fallback for older stores without the `Transfer` RPC: sends all chunks in one unacknowledged stream.
-    async fn in_one_stream(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
-        self.progress = None;
-        let (wire, receiver) = mpsc::channel(1);
-        let feed = async move {
-            loop {
-                let piece = self.piece(0).await?;
-                self.open.pop_front();
-                self.budget.spend(piece.bytes.len(), &self.budget.counters.sent).await;
-                let is_last = piece.last;
-                if wire.send(piece).await.is_err() || is_last {
-                    return Ok(());
-                }
-            }
-        };
-        tokio::try_join!(client.snapshot(ReceiverStream::new(receiver)), feed).map(drop)
-    }
 }

@@ -8,9 +8,11 @@
 //! 2. Messages from a store that does not support the cluster version are ignored.
 //! 3. A new cluster has its version before it issues a timestamp, provided that `init` has reached all of its
 //!    stores.
+//! 4. A store that starts below [`OLDEST_VERSION`] raises its own version. By 1 and 2 it is then cut off from
+//!    the stores of old releases, as by a partition.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
-use nokv_proto::features::Feature;
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_proto::v1::{StoreIdentity, StoreInfo};
 
 use crate::group::control;
@@ -26,14 +28,32 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.cluster_version
     }
 
-    pub(in crate::store) fn set_cluster_version(&mut self, version: u32) {
-        self.cluster_version = version;
-        self.db.engine().allow_value_compression(Feature::CompressedValues.is_in(version));
+    /// Raises the version of an old disk to [`OLDEST_VERSION`]. Call it before the first step. [`Store::open`]
+    /// does not, because a recovery needs the stored version.
+    ///
+    /// # Errors
+    /// Returns the engine's error if the write fails.
+    pub fn raise_old_version(&mut self) -> Result<()> {
+        let Some(identity) = self.identity.filter(|_| self.cluster_version < OLDEST_VERSION) else {
+            return Ok(());
+        };
+        let mut batch = WriteBatch::new();
+        rows::put_identity(&mut batch, &StoreIdentity { form: OLDEST_VERSION, ..identity })?;
+        self.db.apply(batch)?;
+        // ORDER: durable before any record that an old release would misread.
+        self.db.flush()?;
+
+        tracing::warn!(
+            from = self.cluster_version,
+            "raised the cluster version to {OLDEST_VERSION}; nodes, gateways and clients of releases before 0.4.0 must be stopped"
+        );
+        self.cluster_version = OLDEST_VERSION;
+        Ok(())
     }
 
     /// Returns the version at which this store founds a cluster of `stores`.
     pub(in crate::store) fn initial_cluster_version(&self, stores: &[StoreInfo]) -> u32 {
-        stores.iter().map(|store| store.level).fold(self.info().level, u32::min).max(rows::FORM)
+        stores.iter().map(|store| store.level).fold(self.info().level, u32::min).max(OLDEST_VERSION)
     }
 
     /// Adopts the control region's version. Call after applying its entries, and before raising the timestamp
@@ -62,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(false);
         }
         tracing::info!(level, "raised the cluster version");
-        self.set_cluster_version(level);
+        self.cluster_version = level;
         self.flush_at_next_tick();
         Ok(true)
     }

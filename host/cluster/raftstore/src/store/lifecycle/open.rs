@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, Vfs};
 use nokv_proto::Message;
-use nokv_proto::features::Feature;
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
 use crate::group::control;
@@ -172,8 +172,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
 
-        let cluster_version = identity.map_or(rows::FORM, |identity| identity.form);
-        db.engine().allow_value_compression(Feature::CompressedValues.is_in(cluster_version));
+        let cluster_version = identity.map_or(OLDEST_VERSION, |identity| identity.form);
         db.engine().set_host_reserve(options.reserve_bytes);
 
         let mut log = LogRetention::default();

@@ -10,6 +10,7 @@
 //!    the disk is stale: see [`crate::store::raft_log::sync_counters`].
 //! 5. Batches from copies of stores are dropped before they have any effect: see [`super::copies`].
 
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
@@ -65,7 +66,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let sender = batch.from.as_ref().map_or(0, |from| from.id);
         self.contacts.lanes.on_batch(sender, &batch, now.mono_ms);
         if let Some(from) = batch.from {
-            if from.level.max(rows::FORM) < self.cluster_version {
+            if from.level < self.cluster_version {
                 if batch.beat.is_some() {
                     tracing::warn!(
                         store = from.id,
@@ -245,7 +246,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(sender) = &sender {
                 rows::put_store(&mut batch, sender)?;
             }
-            self.belong_to(from.cluster, rows::FORM, batch)?;
+            self.belong_to(from.cluster, OLDEST_VERSION, batch)?;
             if let Some(sender) = sender {
                 self.directory.add_member(sender);
             }
@@ -302,7 +303,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.db.flush()?;
 
         self.identity = Some(identity);
-        self.set_cluster_version(version);
+        self.cluster_version = version;
         self.directory.addresses.mark_stored(own);
         Ok(())
     }

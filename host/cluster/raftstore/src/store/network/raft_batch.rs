@@ -3,7 +3,6 @@
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{GroupMessage, RaftBatch, RaftMessage, Region};
 
 use super::contacts::Checks;
@@ -17,8 +16,8 @@ const MESSAGE_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 48;
 
 /// Returns the range to send with a group's `message`, from which the receiver can create its replica.
-pub(in crate::store) fn range_for(group: &Group, message: &RaftMessage, level: u32) -> Option<Region> {
-    let is_needed = !Feature::BriefRaftMessages.is_in(level) || !group.raft().is_for_known_replica(message);
+pub(in crate::store) fn range_for(group: &Group, message: &RaftMessage) -> Option<Region> {
+    let is_needed = !group.raft().is_for_known_replica(message);
     is_needed.then(|| range_of(group.region()))
 }
 

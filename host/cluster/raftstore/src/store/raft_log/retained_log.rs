@@ -8,14 +8,12 @@
 //! | for all segments, twice the sum of that | a small region must not pin the records of all others |
 //! | a quarter of the space that is left before the disk is short | data comes first |
 //! | nothing from before an erasure | |
-//! | without [`Feature::LongRaftLogs`], 16 log caches | after a rollback, the earlier release loads it all |
 //!
 //! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the
 //! region's size, and may take the disk down to one and a half reserves.
 //! No decision is stored: after a crash, a replica retains the entries that recovery finds.
 
 use nokv_db::{CfId, MemIndex, Position, Vfs};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::Sickness as DiskHealth;
 
 use super::log_index::LogIndex;
@@ -29,8 +27,6 @@ const DISK_PARTS: u64 = 4;
 /// The maximum number of spans in the log index. It bounds the index to about 12 MiB, which covers 64 GiB of
 /// one region's log.
 const SPANS_MAX: u64 = 1 << 18;
-/// While a rollback is possible, retained segments take at most this multiple of `log_bytes_kept`.
-const ROLLBACK_CACHES_MAX: u64 = 16;
 
 /// How much the retained segments may take of `space`, which is their own size plus the free bytes.
 const fn disk_share(space: u64, reserve: u64, is_in_use: bool) -> u64 {
@@ -70,11 +66,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.log.is_retained
             && let bytes @ 1.. = self.limit_region_logs(first)
         {
-            let mut bytes_max = bytes.saturating_mul(2);
-            if !Feature::LongRaftLogs.is_in(self.cluster_version) {
-                let cache_bytes = self.options.raft.log_bytes_kept as u64;
-                bytes_max = bytes_max.min(cache_bytes.saturating_mul(ROLLBACK_CACHES_MAX));
-            }
+            let bytes_max = bytes.saturating_mul(2);
             let erased = self.erasing.as_ref().map_or(0, |erasing| erasing.first_log_segment);
             let oldest = self.oldest_affordable_segment(first, bytes_max).max(erased.min(first));
             for group in self.groups.values_mut() {

@@ -68,8 +68,6 @@ pub(in crate::store) struct Questions {
     links: BTreeMap<u64, Link>,
     /// Whether a store has become late since the open rounds were last widened.
     must_widen: bool,
-    /// Whether the driver and the cluster version let the store carry the rounds.
-    pub are_carried: bool,
 }
 
 impl Questions {

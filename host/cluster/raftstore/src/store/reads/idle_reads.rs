@@ -31,7 +31,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         let region = request.region;
         let is_served = only_reads
-            && self.contacts.questions.are_carried
             && self.groups.get(&region).is_some_and(|group| {
                 group.serves()
                     && group.region().peers.iter().all(|peer| self.health.watches_readers(peer.store))

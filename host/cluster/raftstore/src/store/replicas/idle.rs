@@ -12,7 +12,6 @@
 //! majority confirms every reply.
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
 
@@ -53,8 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn may_idle(&self, region: u64) -> bool {
-        Feature::Hibernation.is_in(self.cluster_version)
-            && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
+        self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
     }
 
     /// Hibernates the regions that this store leads and that have no work, and wakes those that need

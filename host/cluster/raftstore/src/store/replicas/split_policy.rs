@@ -6,7 +6,6 @@
 //! 3. An automatic load threshold applies only while the store is saturated.
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_proto::features::Feature;
 
 use crate::affinity::SPLIT_SIZES_MAX;
 use crate::group::control;
@@ -47,14 +46,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.settings.automatic = automatic;
     }
 
-    /// The thresholds that are automatic under the current cluster version and settings.
+    /// The thresholds that are automatic under the current settings.
     pub(in crate::store) const fn automatic_splits(&self) -> AutomaticSplits {
         let own = self.settings.automatic;
         let set = &self.settings.set;
-        let is_enabled = Feature::LargeRegions.is_in(self.cluster_version);
         AutomaticSplits {
-            size: is_enabled && own.size && set.split_bytes.is_none(),
-            load: is_enabled && own.load && set.split_load.is_none(),
+            size: own.size && set.split_bytes.is_none(),
+            load: own.load && set.split_load.is_none(),
         }
     }
 

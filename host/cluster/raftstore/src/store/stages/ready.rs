@@ -3,12 +3,11 @@
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
 use super::workers::{Stage, Workers, run_stage};
 use crate::group::raft::{LogProgress, Work};
-use crate::group::reads::confirm::{Question, ReadIndexBy};
+use crate::group::reads::confirm::Question;
 use crate::group::{Group, Now, control};
 use crate::store::network::directory::Directory;
 use crate::store::network::raft_batch::range_for;
@@ -24,7 +23,6 @@ struct RaftStage<'a, V: Vfs, I: MemIndex> {
     directory: &'a Directory,
     questions: &'a Questions,
     log: LogProgress,
-    read_index_by: ReadIndexBy,
     /// The id of the ReadIndex requests that followers send in this iteration.
     read_index_id: u64,
 }
@@ -70,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         if region == control::REGION {
             ctx.now = self.control_now;
         }
-        group.propose_at(&ctx, self.log, self.read_index_by)?;
+        group.propose(&ctx, self.log)?;
         group.take_questions(|store| self.questions.delay(store), &mut output.questions);
         group.request_read_index(|| self.read_index_id);
         send_notes(group, &mut output.messages);
@@ -123,7 +121,7 @@ impl<V: Vfs, I: MemIndex> RaftStage<'_, V, I> {
             }
             let list = if message.snapshot.is_some() { &mut output.snapshots } else { &mut output.messages };
             let to = Some(Peer { id: message.to, store });
-            let range = range_for(group, &message, self.shared.cluster_version);
+            let range = range_for(group, &message);
             list.push(GroupMessage { region: own.id, from, to, message: Some(message), range, note: None });
         }
     }
@@ -192,15 +190,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Any error is fatal: the driver must drop the store.
     #[doc(hidden)]
     pub fn work_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        self.run_raft_stage(workers, ReadIndexBy::Store, now, out)?;
+        self.run_raft_stage(workers, now, out)?;
         self.seal_log_batch(now, out);
         Ok(())
     }
 
-    pub(crate) fn run_raft_stage(
+    fn run_raft_stage(
         &mut self,
         workers: &mut dyn Workers,
-        read_index_by: ReadIndexBy,
         now: Now,
         out: &mut Outbox<V, I>,
     ) -> Result<()> {
@@ -210,8 +207,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         let control_now = if awake.contains(&control::REGION) { self.keep_time(now)? } else { now };
-        self.contacts.questions.are_carried =
-            read_index_by == ReadIndexBy::Store && Feature::SharedReadIndex.is_in(self.cluster_version);
         let read_index_id = self.contacts.new_read_index_id();
         let stage = RaftStage {
             shared: shared!(self, now),
@@ -219,7 +214,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             directory: &self.directory,
             questions: &self.contacts.questions,
             log: self.log.progress(),
-            read_index_by,
             read_index_id,
         };
 

@@ -22,7 +22,6 @@
 use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Result, Vfs};
-use nokv_proto::features::Feature;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{ClockReading, Peer, StoreState, TimeWindow};
 
@@ -69,8 +68,8 @@ impl Clock {
     }
 
     /// Returns the highest timestamp that a command may carry now, by both the estimate and the TSO's limit.
-    pub fn command_limit(&self, mono_ms: u64, cluster_version: u32) -> u64 {
-        self.timestamp_bound(mono_ms, cluster_version).min(self.limit)
+    pub fn command_limit(&self, mono_ms: u64) -> u64 {
+        self.timestamp_bound(mono_ms).min(self.limit)
     }
 
     pub fn reading(&self, mono_ms: u64) -> Option<ClockReading> {
@@ -81,11 +80,8 @@ impl Clock {
     }
 
     /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster
-    /// time. There is no bound without an estimate, or in older cluster versions.
-    pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
-        if !Feature::ClockOffset.is_in(cluster_version) {
-            return u64::MAX;
-        }
+    /// time. There is no bound without an estimate.
+    pub fn timestamp_bound(&self, mono_ms: u64) -> u64 {
         let estimate = self.reading(mono_ms);
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }

@@ -18,13 +18,12 @@ use nokv_redis::store::effects::Effects;
 use tokio::io::AsyncReadExt;
 
 use super::retry::{Retry, is_transient};
-use super::role::{OLDER_GATEWAY, check_releases};
 use super::rows::{self, Lease, POLL_MS, Rows, Status, Watch};
 use super::snapshot;
 use super::stream::{self, BATCH_BYTES, Context, Decoder, Unit};
 use crate::frontend::Task;
 use crate::frontend::inbound::role::new_lease;
-use crate::services::{Loader, Releases};
+use crate::services::Loader;
 
 /// The task that competes for the writer's lease, and follows the master while it holds the lease. See the
 /// module.
@@ -104,9 +103,8 @@ impl Follower {
         if seen.role.is_none() || !(is_free || is_own) || Instant::now() < next_try {
             return Ok(None);
         }
-        match self.task.router.bus().releases() {
-            Releases::Unknown => return Ok(None),
-            releases => check_releases(releases)?,
+        if !self.task.router.bus().is_joined() {
+            return Ok(None);
         }
         let lease = new_lease(&self.task.server().state);
         self.blocking(None, move |loader| Ok(rows::claim(loader, &seen, &lease)?.map(|rows| (lease, rows))))
@@ -185,9 +183,6 @@ impl Follower {
     async fn renew(&self, lease: &Lease, retry: &Retry) -> (String, bool) {
         loop {
             self.task.router.sleep(POLL_MS).await;
-            if self.task.router.bus().releases() == Releases::OlderGateway {
-                return (text(&OLDER_GATEWAY), true);
-            }
             let (lease, status) = {
                 let link = &mut self.task.server().state.replication.link;
                 if let Some(cause) = retry.cause() {

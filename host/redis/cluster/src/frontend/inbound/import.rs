@@ -14,12 +14,12 @@ use nokv_redis::replication::new_id;
 use nokv_redis::store::backend::Table;
 
 use super::retry::{Retry, is_transient};
-use super::role::{RELEASES_POLL_MS, RELEASES_WAIT_MS, check_releases};
+use super::role::{JOIN_POLL_MS, JOIN_WAIT_MS, check_joined};
 use super::rows::{self, Lease, POLL_MS, Status, Watch};
 use super::snapshot;
 use crate::frontend::shared::GUARD;
 use crate::frontend::signals;
-use crate::services::{Loader, Releases, Router};
+use crate::services::{Loader, Router};
 
 /// An import fails if the cluster stores nothing for this long.
 const OUTAGE_MS: u64 = 300_000;
@@ -39,18 +39,18 @@ pub(crate) fn import<R: Read>(
 ) -> Outcome<()> {
     let run_id = new_id();
     let plain = cluster.loader(None);
-    snapshot::check_sizes(reopen()?, &*plain)?;
+    snapshot::check_sizes(reopen()?)?;
 
-    // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
+    // As a member of the message bus it learns whether it may co-locate rows.
     cluster.bus().register(&Peer { run_id: run_id.clone(), ..Peer::default() });
     let _member = LeaveOnDrop(&**cluster);
-    for _ in 0..RELEASES_WAIT_MS / RELEASES_POLL_MS {
-        if check_gateways(&**cluster).is_ok() {
+    for _ in 0..JOIN_WAIT_MS / JOIN_POLL_MS {
+        if cluster.bus().is_joined() {
             break;
         }
-        pause(cluster, &*plain, RELEASES_POLL_MS);
+        pause(cluster, &*plain, JOIN_POLL_MS);
     }
-    check_gateways(&**cluster)?;
+    check_joined(cluster.bus())?;
 
     let lease = Lease::new(&run_id, "nokv import");
     let fenced = cluster.loader(Some(lease.fence()));
@@ -97,15 +97,6 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Checks that all gateways respect the writer's lease. An import stores no role, so older nodes do not
-/// matter.
-fn check_gateways(cluster: &dyn Router) -> Answer<()> {
-    match cluster.bus().releases() {
-        Releases::OlderNodes => Ok(()),
-        releases => check_releases(releases),
-    }
-}
-
 /// Waits, and discards the events of the message bus meanwhile.
 fn pause(cluster: &Arc<dyn Router>, loader: &dyn Loader, ms: u64) {
     let cluster = cluster.clone();
@@ -141,11 +132,11 @@ fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> 
 
 fn renew(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease, is_done: &AtomicBool) {
     for step in 1_u64.. {
-        pause(cluster, &**loader, RELEASES_POLL_MS);
+        pause(cluster, &**loader, JOIN_POLL_MS);
         if is_done.load(Ordering::Relaxed) {
             return;
         }
-        if step.is_multiple_of(POLL_MS / RELEASES_POLL_MS)
+        if step.is_multiple_of(POLL_MS / JOIN_POLL_MS)
             && let Err(fail) = rows::renew(loader.clone(), lease, &Status::default())
         {
             tracing::debug!(error = %fail.line(), "cannot renew the lease of the import");

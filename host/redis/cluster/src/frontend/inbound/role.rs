@@ -15,27 +15,19 @@ use nokv_redis::store::backend::Table;
 use super::follower::Follower;
 use super::rows::{self, Lease, ROLE, Role, Rows};
 use crate::frontend::Task;
-use crate::services::Releases;
+use crate::services::Bus;
 
-/// How long `REPLICAOF` or an import waits to learn the members' releases. A stopped gateway also stays
-/// listed for a few seconds.
-pub(super) const RELEASES_WAIT_MS: u64 = 8000;
-pub(super) const RELEASES_POLL_MS: u64 = 50;
+/// How long `REPLICAOF` or an import waits for the message bus.
+pub(super) const JOIN_WAIT_MS: u64 = 8000;
+pub(super) const JOIN_POLL_MS: u64 = 50;
 
-pub(super) const OLDER_GATEWAY: Fail =
-    Fail::of("ERR a gateway of an earlier release is running on this cluster: upgrade or stop it first");
-
-/// Fails unless all nodes and gateways respect the role.
-pub(super) const fn check_releases(releases: Releases) -> Answer<()> {
-    Err(Fail::of(match releases {
-        Releases::Current => return Ok(()),
-        Releases::OlderGateway => return Err(OLDER_GATEWAY),
-        Releases::OlderNodes => "ERR following a master needs cluster version 5: upgrade all nodes first",
-        _ => {
-            "TRYAGAIN cannot list the cluster's gateways: the control region is unavailable, or the token may not \
-             write all keys"
-        }
-    }))
+/// The writer of a cluster that loads needs the message bus, to reach the clients of the other gateways.
+pub(super) fn check_joined(bus: &dyn Bus) -> Answer<()> {
+    const NOT_JOINED: Fail = Fail::of(
+        "TRYAGAIN cannot list the cluster's gateways: the control region is unavailable, or the token may not \
+         write all keys",
+    );
+    if bus.is_joined() { Ok(()) } else { Err(NOT_JOINED) }
 }
 
 /// Returns the key of the row that records that the cluster has followed `master`.
@@ -44,12 +36,12 @@ fn followed_key((host, port): &(String, u16)) -> Vec<u8> {
 }
 
 /// Runs `REPLICAOF host port`. Returns whether the cluster follows that master already.
-pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16), releases: Releases) -> Answer<bool> {
+pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16), bus: &dyn Bus) -> Answer<bool> {
     let rows = Rows::read(call.keys.txn())?;
     if rows.role.as_ref().is_some_and(|role| role.master == master) {
         return Ok(true);
     }
-    check_releases(releases)?;
+    check_joined(bus)?;
     call.keys.txn().set(Table::System, &followed_key(&master), Vec::new());
     rows.start(call.keys.txn(), master, &new_lease(call.state));
     Ok(false)
@@ -83,8 +75,8 @@ impl Follower {
             return Ok(());
         }
 
-        self.task.wait_for_releases().await;
-        check_releases(self.task.router.bus().releases())?;
+        self.task.wait_for_bus().await;
+        check_joined(self.task.router.bus())?;
         let lease = new_lease(&self.task.server().state);
 
         let start = self.blocking(None, move |loader| {
@@ -107,17 +99,17 @@ impl Follower {
 }
 
 impl Task {
-    async fn wait_for_releases(&self) {
-        let end_ms = self.router.now_ms() + RELEASES_WAIT_MS;
-        while self.router.bus().releases() != Releases::Current && self.router.now_ms() < end_ms {
-            self.router.sleep(RELEASES_POLL_MS).await;
+    async fn wait_for_bus(&self) {
+        let end_ms = self.router.now_ms() + JOIN_WAIT_MS;
+        while !self.router.bus().is_joined() && self.router.now_ms() < end_ms {
+            self.router.sleep(JOIN_POLL_MS).await;
         }
     }
 
-    /// Before `REPLICAOF host port`: gives a new cluster or gateway time to learn the releases.
+    /// Before `REPLICAOF host port`: gives a new cluster or gateway time to join the message bus.
     pub(in crate::frontend) async fn prepare_replicaof(&self, unit: &Pending) {
         if !is(&unit.unit.args[1], "no") && !is(&unit.unit.args[1], "abort") {
-            self.wait_for_releases().await;
+            self.wait_for_bus().await;
         }
     }
 

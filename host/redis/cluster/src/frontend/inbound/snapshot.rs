@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use nokv_core::formats::redis::{self, Followed, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
 use nokv_redis::fail::{Answer, Fail};
-use nokv_redis::rdb::Element;
 use nokv_redis::rdb::file::{FileReader, Outcome, Record};
 use nokv_redis::rdb::load::{Expired, Loaded, load_from};
 use nokv_redis::replication::load::check_snapshot;
@@ -71,7 +70,7 @@ pub(super) fn sweep(keys: &mut Keyspace) -> Answer<()> {
 }
 
 /// Refuses a dump with a key or value that the cluster cannot store.
-pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()> {
+pub(super) fn check_sizes(input: impl Read) -> Outcome<()> {
     let mut reader = FileReader::new(input)?;
     while let Some(record) = reader.next_record()? {
         let Record::Key(key) = record else { continue };
@@ -81,14 +80,9 @@ pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()
         };
         // A key of an unsupported type is not stored.
         let key_bytes = key.kind.map_or(Ok(0), |_| check_key(key.db, &key.name)).map_err(refused)?;
-        reader.value(&key, &mut |element| match element {
-            Element::Expiring(..) if !backend.takes_field_expiry()? => Err(Fail::of(
-                "ERR the dump has hash field expiries, which need cluster version 5 and no gateway of an older release",
-            )),
-            _ => match key.kind {
-                Some(kind) => check_element(key_bytes, kind, &element).map_err(refused),
-                None => Ok(()),
-            },
+        reader.value(&key, &mut |element| match key.kind {
+            Some(kind) => check_element(key_bytes, kind, &element).map_err(refused),
+            None => Ok(()),
         })?;
     }
     Ok(())
@@ -193,7 +187,7 @@ pub(super) fn replace_all(
     let open = || BufReader::with_capacity(BUFFER_BYTES, FileCursor { file, offset: 0 });
     let failed = |trouble| Fail::text(format!("cannot load the master's snapshot: {trouble}"));
     check_snapshot(open(), skips).map_err(Fail::text)?;
-    retry.run_on_dump(|| check_sizes(open(), &**loader)).map_err(failed)?;
+    check_sizes(open()).map_err(failed)?;
     // ORDER: no gateway serves the keys once they are partial.
     retry.run(|| announce_position(loader, None))?;
     retry.run(|| flush(loader))?;

@@ -12,15 +12,8 @@ use crate::frontend::route::FRESH_WAIT_MS;
 /// digits, which is as many as Lua prints.
 const ID_RANGES: u64 = 23_279;
 const _: () = assert!(ID_RANGES << 32 < 10_u64.pow(14));
-/// The modulus of releases up to 0.3.0, whose gateways may be peers.
-const OLD_ID_RANGES: u64 = 2_097_143;
 /// The number of different queries of one transaction that go to the peers.
 const QUERIES_MAX: usize = 16;
-
-/// Returns whether a gateway with the number `own` could issue the same client ids as a peer of any release.
-const fn shares_ids(own: u64, peer: u64) -> bool {
-    own % ID_RANGES == peer % ID_RANGES || own % ID_RANGES == peer % OLD_ID_RANGES
-}
 
 impl Task {
     /// Takes a timestamp as this gateway's number, and exchanges subscriber counts with the others. Call it
@@ -29,7 +22,7 @@ impl Task {
         {
             let state = &mut self.server().state;
             let mut own = self.router.newest_timestamp().max(1);
-            while state.remote_status.peers().iter().any(|peer| shares_ids(own, peer.number)) {
+            while state.remote_status.peers().iter().any(|peer| own % ID_RANGES == peer.number % ID_RANGES) {
                 own += 1;
             }
             self.peers.borrow_mut().own = own;

@@ -3,7 +3,7 @@
 //! They replicate their effects as `HSET`, `HDEL`, `HPERSIST` and `HPEXPIREAT` of the changed fields, all of
 //! which Redis 7.4 supports.
 
-use nokv_core::formats::redis::{Head, Kind};
+use nokv_core::formats::redis::{Kind};
 
 use self::options::{Condition, Options, Unit, Words, only_fields};
 use super::collections::read;
@@ -204,15 +204,6 @@ const fn is_past(call: &Call<'_>, time: u64) -> bool {
     time != 0 && time <= call.keys.now()
 }
 
-/// Fails if the hash cannot store this expiry.
-fn check_storable(call: &Call<'_>, of: &Collection<'_>, time: u64) -> Answer<()> {
-    if time > call.keys.now() && !of.head.has(Head::EXPIRING_FIELDS) {
-        call.keys.allow_field_expiry()
-    } else {
-        Ok(())
-    }
-}
-
 fn same_for_all(fields: Words<'_>, reply: impl Fn() -> Reply) -> Reply {
     Reply::Array(fields.iter().map(|_| reply()).collect())
 }
@@ -274,7 +265,6 @@ fn change_all(
     condition: Condition,
 ) -> Answer<Reply> {
     let Some(mut of) = of else { return Ok(same_for_all(fields, || Reply::Int(NO_FIELD))) };
-    check_storable(call, &of, time)?;
     prefetch(call, &of, fields);
     let mut replies = Vec::with_capacity(fields.len());
     let mut changed = Vec::new();
@@ -350,7 +340,6 @@ fn hgetex(call: &mut Call<'_>) -> Answer<Reply> {
     let Options { fields, expiry, .. } = Options::parse(call, false)?;
     let Some(mut of) = of else { return Ok(same_for_all(fields, || Reply::Nil)) };
     let time = if let Some(Expiry::At(time)) = expiry { Some(time) } else { None };
-    check_storable(call, &of, time.unwrap_or(0))?;
     prefetch(call, &of, fields);
     let mut values = Vec::with_capacity(fields.len());
     let mut changed = Vec::new();
@@ -396,7 +385,6 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Int(1));
     }
 
-    check_storable(call, &of, time)?;
     let mut kept = Vec::new();
     for pair in pairs.chunks_exact(2) {
         let (_, time) = hash::set_with(call.keys, &mut of, pair[0], pair[1], expiry)?;

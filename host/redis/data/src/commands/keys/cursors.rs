@@ -8,17 +8,13 @@
 //! On a cluster each position is also stored as a note (a small non-transactional record), so that a client
 //! can change gateways without a search.
 //!
-//! During a rolling upgrade, an older gateway restarts a scan whose cursor is [`Form::Short`]. So on a
-//! cluster a scan that has resumed at a long cursor keeps that form. Otherwise a client that alternates
-//! between gateways would never finish.
-//!
 //! ```text
 //! name := cursor u64 big-endian, (2, space u8 | 1, db u8, key)      note := position
 //! ```
 //! Tag 0 is retired: its position was the last key that had been returned.
 
 use crate::commands::Call;
-use crate::cursors::{Form, Scope};
+use crate::cursors::{CURSORS, Scope};
 use crate::fail::Answer;
 use crate::store::backend::Cursor;
 use crate::store::keyspace::{Keyspace, part_of};
@@ -37,15 +33,8 @@ fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
 }
 
 impl Call<'_> {
-    /// Saves the position reached by a call with cursor `from`, which began at the name `start`. Returns the
-    /// new cursor.
-    pub(crate) fn hold_cursor(
-        &self,
-        scope: Scope,
-        from: u64,
-        start: &[u8],
-        position: Vec<u8>,
-    ) -> Answer<u64> {
+    /// Saves the position reached by a call with cursor `from`. Returns the new cursor.
+    pub(crate) fn hold_cursor(&self, scope: Scope, from: u64, position: Vec<u8>) -> Answer<u64> {
         let cursors = self.host.cursors()?;
         if !self.keys.is_shared() {
             return Ok(cursors.hold(scope, from, position));
@@ -55,12 +44,7 @@ impl Call<'_> {
         // worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
 
-        // A scan that started over gets a short cursor: its client may have rounded the long one.
-        let form = match Form::of(from) {
-            Some(form) if !start.is_empty() => form,
-            _ => Form::Short,
-        };
-        let cursor = cursors.hold_as(form, &scope, from, position.clone());
+        let cursor = cursors.hold(scope.clone(), from, position.clone());
 
         // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
         if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)
@@ -86,7 +70,9 @@ impl Call<'_> {
         cursor: u64,
         walk: impl FnOnce(&mut Keyspace, &[u8]) -> nokv_core::Result<Box<dyn Cursor>>,
     ) -> Answer<Option<Vec<u8>>> {
-        let Some(form) = Form::of(cursor) else { return Ok(Some(Vec::new())) };
+        if !CURSORS.contains(&cursor) {
+            return Ok(Some(Vec::new()));
+        }
 
         let cursors = self.host.cursors()?;
         if let Some(position) = cursors.position(scope, cursor) {
@@ -98,12 +84,12 @@ impl Call<'_> {
 
         // No position is stored, so search for the name that has this cursor.
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
-        let cursor_of = scope.cursor_of(form);
+        let cursor_of = scope.cursor_of();
         let mut searched = 0;
         while names.advance()? {
             let name = if matches!(scope, Scope::Keys { .. }) { names.key() } else { part_of(names.key()) };
             if cursor_of(name) == cursor {
-                cursors.hold_as(form, scope, 0, name.to_vec());
+                cursors.hold(scope.clone(), 0, name.to_vec());
                 return Ok(Some(name.to_vec()));
             }
             if searched == SEARCHED_MAX {

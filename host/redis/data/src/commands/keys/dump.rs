@@ -194,9 +194,6 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 
     // Validate the whole payload before changing anything.
     let kind = rdb::check(body, check_name)?;
-    if has_field_expiry(body) {
-        call.keys.allow_field_expiry()?;
-    }
     if kind == Kind::Json {
         rdb::each(body, |element| match element {
             Element::Single(text) => crate::commands::json::check_size(call, text),

@@ -128,7 +128,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
             break 0;
         }
         if looked_at == wanted.count || bytes > REPLY_BYTES_MAX {
-            break call.hold_cursor(scope, number, &from, cursor.key().to_vec())?;
+            break call.hold_cursor(scope, number, cursor.key().to_vec())?;
         }
 
         looked_at += 1;

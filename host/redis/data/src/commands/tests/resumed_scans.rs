@@ -2,7 +2,7 @@
 
 use super::{Bare, open, run, run_on};
 use crate::commands::{Answer, Host};
-use crate::cursors::{Cursors, Form, Scope};
+use crate::cursors::Cursors;
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
 
@@ -82,18 +82,3 @@ fn a_scan_starts_over_only_if_its_position_is_both_forgotten_and_deleted() {
     }
 }
 
-#[test]
-fn a_long_cursor_of_an_earlier_release_resumes_and_is_followed_by_a_short_one() {
-    for (scan, add, _) in KINDS {
-        let (mut keys, names) = filled(add);
-        let scope = if scan == "scan" {
-            Scope::Keys { space: 0 }
-        } else {
-            Scope::Elements { db: 0, key: b"k".to_vec() }
-        };
-        let long = scope.cursor_of(Form::Long)(names[300].as_bytes()).to_string();
-        let (next, found) = page(&Process::default(), &mut keys, scan, &long);
-        assert_eq!(found, names[300..600], "{scan}");
-        assert_eq!((long.len(), next.len()), (16, 14), "{scan}");
-    }
-}

@@ -254,9 +254,6 @@ impl Build<'_> {
 
     /// Sets the expiry of a field that was already added. The time may be in the past.
     pub(crate) fn field_expiry(&mut self, keys: &mut Keyspace, field: &[u8], time: u64) -> Answer<()> {
-        if !self.collection.head.has(redis::Head::EXPIRING_FIELDS) {
-            keys.allow_field_expiry()?;
-        }
         self.unpack(keys)?;
         keys.count_field_expiry(&mut self.collection, time);
         let key = self.collection.element(&by_time(time, field));

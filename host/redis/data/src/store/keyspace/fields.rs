@@ -13,7 +13,7 @@ use nokv_core::formats::redis::{self, Head, Kind};
 
 use super::expiry::OWN_MAX;
 use super::{Collection, Found, Keyspace, found, part_of};
-use crate::fail::{Answer, Fail};
+use crate::fail::Answer;
 use crate::store::backend::{Cursor, Table};
 use crate::store::effects::Class;
 use crate::store::field_expiry::{
@@ -28,17 +28,7 @@ const STEP_FIELDS_MAX: usize = 1024;
 /// large.
 const STEP_BYTES: usize = 64 << 10;
 
-const UNSUPPORTED: Fail = Fail::of(
-    "ERR hash field expiry needs cluster version 5 and no gateway of an older release: upgrade all nodes and gateways",
-);
-
 impl Keyspace {
-    /// Fails if the backend cannot store field expiries yet. Call it before giving a hash its first one, and
-    /// before changing anything.
-    pub(crate) fn allow_field_expiry(&self) -> Answer<()> {
-        if self.txn.backend().takes_field_expiry()? { Ok(()) } else { Err(UNSUPPORTED) }
-    }
-
     /// Returns whether a hash may have expired fields that are still stored.
     pub(crate) fn has_due_fields(&self, of: &Collection<'_>) -> bool {
         field_expiry::first(&of.head).is_some_and(|first| first <= self.now)

@@ -156,7 +156,7 @@ impl Keyspace {
     /// Returns whether a collection of this kind may become packed.
     pub(in crate::store) fn may_pack(&self, kind: Kind) -> bool {
         bytes_max(kind) > 0
-            && if self.is_shared { self.txn.backend().takes_packed() } else { self.allows_packed }
+            && self.may_be_optimized()
     }
 
     /// Reads an element.

@@ -253,7 +253,7 @@ impl Keyspace {
     pub(super) fn may_split(&self, db: u8, len: usize) -> bool {
         len > WHOLE_BYTES_MAX
             && (self.chunks_all_databases || self.space(db) != 0)
-            && if self.is_shared { self.txn.backend().takes_packed() } else { self.allows_packed }
+            && self.may_be_optimized()
     }
 
     /// Replaces a key by `value` in chunks.
