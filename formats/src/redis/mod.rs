@@ -77,9 +77,9 @@ pub const FAMILY_SYSTEM: &str = "redis.system";
 
 /// System entry: which space each database has.
 pub const SYSTEM_SPACES: &[u8] = b"spaces";
-/// System entry: keys of each space.
+/// System entry that releases up to 0.2.0 wrote, and nothing reads: keys of each space.
 pub const SYSTEM_COUNTS: &[u8] = b"counts";
-/// System entry: bytes of each space.
+/// Likewise: bytes of each space.
 pub const SYSTEM_SIZES: &[u8] = b"sizes";
 /// System entry: the first collection number that is free.
 pub const SYSTEM_NEXT: &[u8] = b"next";
@@ -369,42 +369,6 @@ pub fn split_expiry_value(bytes: &[u8]) -> Result<(Kind, u64), Malformed> {
     Ok((kind, u64::from_le_bytes(collection)))
 }
 
-/// Key counts of the spaces, and the last write before them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Counts {
-    /// The last seq that they count.
-    pub seq: u64,
-    /// Keys of each space.
-    pub keys: [u64; SPACES],
-}
-
-impl Counts {
-    /// The stored form.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(8 * (1 + SPACES));
-        out.extend_from_slice(&self.seq.to_le_bytes());
-        for count in &self.keys {
-            out.extend_from_slice(&count.to_le_bytes());
-        }
-        out
-    }
-
-    /// Reads the stored form.
-    ///
-    /// # Errors
-    /// [`Malformed`] for a wrong length.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let seq = reader.u64("seq of key counts")?;
-        let mut keys = [0; SPACES];
-        for count in &mut keys {
-            *count = reader.u64("key counts")?;
-        }
-        reader.finish("key counts")?;
-        Ok(Self { seq, keys })
-    }
-}
-
 /// A replica's position in its master's replication stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Followed {
@@ -484,7 +448,6 @@ mod tests {
         #[test]
         fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Head::decode(&bytes);
-            let _ = Counts::decode(&bytes);
             let _ = decode_spaces(&bytes);
             let _ = split_expiry_key(&bytes);
             let _ = split_expiry_value(&bytes);

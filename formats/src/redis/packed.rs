@@ -34,8 +34,8 @@ pub fn is_allowed_by(spaces: &[u8]) -> bool {
 }
 
 /// The system entry `spaces`.
-pub fn encode_spaces(spaces: &[u8; SPACES], allows_packed: bool) -> Vec<u8> {
-    spaces.iter().copied().chain(allows_packed.then_some(FORM)).collect()
+pub fn encode_spaces(spaces: &[u8; SPACES]) -> Vec<u8> {
+    spaces.iter().copied().chain([FORM]).collect()
 }
 
 /// Splits a packed value into its head and its unchecked elements.
@@ -245,10 +245,10 @@ mod tests {
     #[test]
     fn the_spaces_entry_records_whether_packed_values_are_allowed() {
         let spaces: [u8; SPACES] = core::array::from_fn(|i| i as u8);
-        for allows in [false, true] {
-            let entry = encode_spaces(&spaces, allows);
-            assert_eq!(entry[SPACES..], [2u8][..usize::from(allows)]);
-            assert_eq!((super::super::decode_spaces(&entry), is_allowed_by(&entry)), (Ok(spaces), allows));
+        let entry = encode_spaces(&spaces);
+        assert_eq!(entry[SPACES..], [2]);
+        for (entry, allows) in [(&entry[..], true), (&spaces[..], false)] {
+            assert_eq!((super::super::decode_spaces(entry), is_allowed_by(entry)), (Ok(spaces), allows));
         }
         assert!(super::super::decode_spaces(&[&spaces[..], &[3]].concat()).is_err());
     }

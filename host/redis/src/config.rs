@@ -12,7 +12,6 @@ use super::store::effects::Class;
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
 pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
-pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
 pub(crate) const CLIENTS_LIMIT: &str = "maxmemory-clients";
 
@@ -495,11 +494,6 @@ impl Config {
         if !self.is_chosen(CHUNK_ALL_DATABASES) {
             self.derive(CHUNK_ALL_DATABASES, |config| config.chunks_all_databases = true);
         }
-    }
-
-    /// Whether to allow the optimized format in the database. `None` allows it only in a new one.
-    pub(crate) fn optimizes_format(&self) -> Option<bool> {
-        self.noted.get(OPTIMIZED_FORMAT).map(|value| value == "yes")
     }
 
     /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial

@@ -33,10 +33,11 @@ pub fn keyspace(fs: &MemFs) -> Keyspace {
     keyspace_with(database(fs))
 }
 
-/// The keys of a database.
+/// The keys of a database. They pack no collection, so that small ones reach the code for rows.
 pub fn keyspace_with(db: TestDb) -> Keyspace {
     let backend = Embedded::new(db).expect("the families");
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
+    keys.set_packing(false);
     while !keys.counts().are_known().expect("a count") {
         std::thread::yield_now();
     }
@@ -176,7 +177,7 @@ impl Bench {
     pub fn script_in_both_forms(script: &str) {
         Self::new().script(script);
         let mut keys = keyspace(&MemFs::new());
-        keys.allow_packing().expect("a commit");
+        keys.set_packing(true);
         Self::on(keys).script(script);
     }
 }

@@ -26,7 +26,8 @@ fn compare(server: &Server, expected: &Path) {
     let (text, mut redis) = (std::fs::read_to_string(expected).expect("a file"), server.connect());
     let mut deadlines = 0;
     // A cursor is no stored data.
-    for line in text.lines().filter(|line| !line.split(' ').next().is_some_and(|name| name.ends_with("SCAN"))) {
+    for line in text.lines().filter(|line| !line.split(' ').next().is_some_and(|name| name.ends_with("SCAN")))
+    {
         let (command, expected) = line.split_once('\t').expect("a command and its reply");
         let found = redis.ask(command);
         let number = |reply: &str| {
@@ -91,7 +92,8 @@ fn killed_clusters_of_versions_1_and_2_open_at_version_8_and_their_collections_c
         assert_eq!(nodes.json("cluster status --wait --pd-addr @1")["cluster_version"], 8);
         nodes.ok("del hash:large --pd-addr @1");
         let server = Server::start("--pd-addr", &nodes.expand("@1"));
-        let commands = "EXISTS hash:large\nHSET hash:small a b\nHLEN hash:small\nPERSIST ttl:hash\nDEL set:large";
+        let commands =
+            "EXISTS hash:large\nHSET hash:small a b\nHLEN hash:small\nPERSIST ttl:hash\nDEL set:large";
         assert_eq!(server.connect().pipeline(commands), [":0", ":1", ":3", ":1", ":1"]);
         nodes.ok("check --pd-addr @1");
     }

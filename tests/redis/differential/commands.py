@@ -33,7 +33,7 @@ from templates import CHUNKS, EXPIRING, QUEUES, REDIS, VALKEY, Command, Generato
 ROUND_COMMANDS = 250
 # A cluster takes its time from timestamps, which may be ahead of the clock.
 CLOCK_SKEW_SECONDS = 3
-TARGETS = ["server", "rows", "replicated", "cluster"]
+TARGETS = ["server", "replicated", "cluster"]
 MODES = ["alone", "pipeline", "multi", "script"]
 SCRIPT = b"redis.setresp(%d) return redis.pcall(unpack(ARGV))"
 DATA_GROUPS = set(b"string bitmap generic hash list set sorted-set geo hyperloglog stream".split())
@@ -215,15 +215,14 @@ def await_packing(ours: Client) -> None:
 def check_limits(pair: Pair) -> None:
     """Values have the same contents just below, at and just above each limit at which their stored form changes."""
     with Client(pair.real.port) as theirs, Client(pair.ours.port) as ours:
-        if pair.name != "rows":
-            await_packing(ours)
+        await_packing(ours)
         for client in theirs, ours:
             client.must("FLUSHALL")
             client.must("SELECT", 1)
         for command in across_limits():
             if not agree(command, a := theirs.must(*command), b := ours.call(*command), True):
                 raise Difference(command, a, b, "at a limit")
-        for write, reads in ordered_writes() if pair.name != "rows" else []:
+        for write, reads in ordered_writes():
             for command in (line.encode().split() for line in (write, *reads)):
                 if (a := theirs.must(*command)) != (b := ours.call(*command)):
                     raise Difference(command, a, b, f"order after {write[:40]}")
@@ -297,9 +296,7 @@ def start(servers: Servers, targets: list[str]) -> list[list[Pair]]:
     references = [("redis-8.8", REDIS), ("valkey-9.1", VALKEY)]
     pairs = []
     for target in targets:
-        conf = servers.folder / f"{target}.conf"
-        conf.write_text(f"nokv-optimized-format {'no' if target == 'rows' else 'auto'}\n")
-        ours = servers.gateway(servers.cluster()) if target == "cluster" else servers.embedded("--config", conf)
+        ours = servers.gateway(servers.cluster()) if target == "cluster" else servers.embedded()
         pairs.append([Pair(target, families, servers.real(name, *options), ours) for name, families in references])
         if target != "replicated":
             continue
@@ -355,7 +352,7 @@ def main() -> int:
                 turn = number // len(pairs) % 4
                 if turn == 0:
                     check_expiry(pair, rng)
-                elif turn == 1 and pair.name != "rows":
+                elif turn == 1:
                     check_order(pair, rng)
         servers.check()
     print(", ".join(f"{name}: {count}" for name, count in sorted(counts.items())))

@@ -174,7 +174,7 @@ impl Export<'_, '_> {
             None => std::array::from_fn(|space| space as u8),
         };
         let key = KeyRef::new(cf, SYSTEM_SPACES);
-        let value = redis::packed::encode_spaces(&spaces, true);
+        let value = redis::packed::encode_spaces(&spaces);
         let op = Op { kind: Kind::Put, key, version: Version::MAX, meta: 0, expires_at: 0, value: &value };
         self.batch.push(&op)?;
         self.apply()

@@ -343,11 +343,7 @@ impl<V: Vfs> Backups<V> {
             () if was_restoring => Some("at that moment, a restore into the cluster was unfinished"),
             () => None,
         };
-        Ok(Verified {
-            loss,
-            users,
-            changes,
-        })
+        Ok(Verified { loss, users, changes })
     }
 
     /// Restores the `wanted` state. Reports the rows that were verified to `verified`, and then those that
@@ -362,8 +358,7 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<(Point, u64)> {
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
-        let (point, Verified { users, changes, loss }) =
-            self.find_point(wanted, &mark, verified)?;
+        let (point, Verified { users, changes, loss }) = self.find_point(wanted, &mark, verified)?;
         if let Some(loss) = loss.filter(|_| !self.accepts_loss) {
             return Err(BackupError::Incomplete(loss));
         }
@@ -427,4 +422,3 @@ impl<V: Vfs> Backups<V> {
         Ok((point, changes))
     }
 }
-

@@ -42,5 +42,4 @@ mod tests {
         assert_eq!(copies, originals);
         assert_eq!(copies[1].as_ptr_range().end, copies[2].as_ptr());
     }
-
 }

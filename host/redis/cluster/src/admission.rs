@@ -98,5 +98,4 @@ mod tests {
         assert!(check_element(2, Kind::SortedSet, &Element::Scored(&long, 0.0)).is_err());
         assert!(check_element(2, Kind::List, &Element::Single(&long)).is_ok());
     }
-
 }

@@ -70,7 +70,7 @@ impl Evaluator for Commands {
                     let args = args.into_iter().map(Bytes::copy_from_slice).collect();
                     let commands = vec![RedisCommand { args, ..RedisCommand::default() }];
                     let batches = vec![RedisBatch { commands, ..batch.clone() }];
-                    let mut part = marker.to_vec();
+                    let mut part = Vec::new();
                     RedisProgram { batches, code: Vec::new(), attaches }.encode_raw(&mut part);
                     bytes += part.len();
                     programs.push(part.into());
@@ -91,10 +91,7 @@ impl Evaluator for Commands {
         let mut runner = RUNNER.take().unwrap_or_else(leader_runner);
         // Catch panics: a bug in one command must not crash this store, and then every store at which the
         // request is retried.
-        let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_batches(&mut runner, program, start, rows)
-        }))
-        .ok()?;
+        let ran = catch_unwind(AssertUnwindSafe(|| run_batches(&mut runner, program, start, rows))).ok()?;
         RUNNER.set(Some(runner));
         ran
     }

@@ -176,7 +176,6 @@ impl<N: Net> EventBus<N> {
             net.sleep(5).await;
         }
     }
-
 }
 
 impl<N: Net> Bus for EventBus<N> {

@@ -6,7 +6,6 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::internal::Peer;
 use nokv_redis::store::effects::{Class, Listeners};
 
-
 /// The protobuf fields 31 and 30 with the value `true`, which decoders skip. They begin a `RedisCard` and a
 /// `RedisProgram`, because release 0.8.0 takes a gateway without them for one that cannot read packed
 /// collections and field expiries.
@@ -71,8 +70,7 @@ pub(crate) fn read_member_info(bytes: Bytes) -> Option<Peer> {
         .and_then(|rest| rest.split_last_chunk::<8>())
         .filter(|(rest, _)| rest.strip_suffix(NUMBER).is_some_and(|rest| rest.ends_with(&[0x80, 0x05, 0x01])))
         .map_or(0, |(_, number)| u64::from_le_bytes(*number));
-    let RedisCard { run_id, host, port, tls_port, events, blocks, .. } =
-        RedisCard::decode(bytes).ok()?;
+    let RedisCard { run_id, host, port, tls_port, events, blocks, .. } = RedisCard::decode(bytes).ok()?;
     let port = port.try_into().ok()?;
     let tls_port = tls_port.try_into().ok()?;
     Some(Peer { run_id, host, port, tls_port, events: Class(events), blocks, number, is_behind: false })

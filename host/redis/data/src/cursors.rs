@@ -11,8 +11,8 @@
 //! 4. Two names collide with probability 1.1e-14. This matters only if the correct one is not cached, or if
 //!    both are in use.
 
-use std::ops::Range;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use nokv_core::formats::key::key_hash;

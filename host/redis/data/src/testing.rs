@@ -28,6 +28,7 @@ pub fn keyspace(fs: &MemFs) -> Keyspace {
 pub fn keyspace_with(db: TestDb) -> Keyspace {
     let backend = Embedded::new(db).expect("the families");
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
+    keys.set_packing(false);
     while !keys.counts().are_known().expect("a count") {
         std::thread::yield_now();
     }

@@ -148,9 +148,6 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         done.push(setting.name);
     }
 
-    if config.chunks_all_databases {
-        call.keys.check_chunking()?;
-    }
     if config.clients_max > call.state.config.clients_max {
         let most = descriptors::room_for(config.clients_max, call.state.files_kept);
         if most < config.clients_max {

@@ -628,9 +628,7 @@ impl Server {
         if let Err(error) = self.store_position() {
             tracing::warn!(%error, "the replication position was not stored: the next start may need a full sync");
         }
-        if self.keys.close(now_ms()).is_err() {
-            tracing::warn!("the numbers of keys were not stored: the next start counts them");
-        }
+        self.keys.close();
         if self.state.health.backup.is_some() {
             // The backup would not see what a compaction drops from now on.
             self.keys.txn().backend().keep_expired_from(0);
@@ -638,21 +636,14 @@ impl Server {
     }
 }
 
-/// Opens the keys in the stored format that the settings ask for, and takes the database's own default for
-/// chunks.
+/// Opens the keys, and takes the database's own default for chunks.
 fn open_keyspace(backend: &Arc<dyn Backend>, config: &mut Config) -> Result<Keyspace, ServeError> {
-    let optimizes = config.optimizes_format();
-    let formats_new = optimizes != Some(false) && start::is_new(&**backend)?;
+    let is_new = start::is_new(&**backend)?;
     let mut keys = Keyspace::open(backend.clone(), now_ms())?;
-    if formats_new {
+    if is_new {
         keys.format_new()?;
-    } else if optimizes == Some(true) {
-        keys.allow_packing()?;
     }
-
-    if config.chunks_all_databases {
-        keys.check_chunking()?;
-    } else if keys.chunks_by_default()? {
+    if !config.chunks_all_databases && keys.chunks_by_default()? {
         config.chunk_by_default();
     }
     Ok(keys)

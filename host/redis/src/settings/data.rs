@@ -2,7 +2,7 @@
 
 use super::values::{count, memory, number, one_of, parse_bool, show_bool};
 use super::{Setting, also, at_start, live, shared};
-use crate::config::{CHUNK_ALL_DATABASES, OPTIMIZED_FORMAT};
+use crate::config::CHUNK_ALL_DATABASES;
 use crate::eviction::Policy;
 use crate::notify;
 
@@ -126,24 +126,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     field!(
         shared,
         CHUNK_ALL_DATABASES,
-        "Whether large strings of database 0 are split into chunks too; needs the optimized format; not a setting of Redis",
+        "Whether large strings of database 0 are split into chunks too; not a setting of Redis",
         chunks_all_databases,
         parse_bool,
         show_bool
-    ),
-    at_start(
-        OPTIMIZED_FORMAT,
-        "Whether a database switches to the optimized format of collections and strings, for good: `yes`, `no`, \
-         or `auto` (if it is new); no effect on a cluster; not a setting of Redis",
-        |c| c.optimizes_format().map_or("auto", |is_on| if is_on { "yes" } else { "no" }).into(),
-        |c, v| {
-            let value = one_of(v, &[("auto", None), ("yes", Some("yes")), ("no", Some("no"))])?;
-            match value {
-                Some(value) => c.noted.insert(OPTIMIZED_FORMAT, value.to_owned()),
-                None => c.noted.remove(OPTIMIZED_FORMAT),
-            };
-            Ok(())
-        },
     ),
     shared(
         "notify-keyspace-events",

@@ -24,7 +24,7 @@ fn filled(is_optimized: bool) -> (Bench, TestDb) {
     let db = database(&MemFs::new());
     let mut keys = keyspace_with(db.clone());
     if is_optimized {
-        keys.allow_packing().expect("a commit");
+        keys.set_packing(true);
     }
     let mut bench = Bench::on(keys);
     bench.run("SELECT 1");

@@ -71,7 +71,7 @@ fn counters_equal_a_recount_after_each_command_and_each_crash() {
     for round in 0..nokv_testkit::sampled(3, 30) {
         let (mut bench, db) = start(&fs);
         if round == 10 {
-            bench.server.keys.allow_packing().expect("a commit");
+            bench.server.keys.set_packing(true);
         }
         db.sync().expect("a sync");
         assert!(stored(&fs).is_some(), "right after start {round}");
@@ -113,10 +113,8 @@ fn a_write_of_another_program_causes_one_recount() {
         // Release 0.2.0 adds a key and shuts down.
         |_, db| {
             db.set(b"other", b"1").expect("a write");
-            let keys = std::array::from_fn(|space| [2, 1].get(space).copied().unwrap_or(0));
-            let counts = redis::Counts { seq: db.published_seq().0, keys }.to_bytes();
-            db.set_cf(db.cf(redis::FAMILY_SYSTEM).expect("a family"), redis::SYSTEM_COUNTS, &counts)
-                .expect("a write");
+            let system = db.cf(redis::FAMILY_SYSTEM).expect("a family");
+            db.set_cf(system, redis::SYSTEM_COUNTS, b"unread").expect("a write");
         },
     ];
     for (case, write) in writes.into_iter().enumerate() {

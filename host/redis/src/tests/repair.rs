@@ -45,7 +45,7 @@ impl Source {
         let db = open(&fs);
         db.set_cf(db.create_cf("own").expect("a family"), b"k", b"v").expect("a write");
         let mut keys = keyspace_with(db.clone());
-        keys.allow_packing().expect("a commit");
+        keys.set_packing(true);
         let mut bench = Bench::on(keys);
         fill(&mut bench, "A");
         bench.run("SELECT 1");
@@ -214,7 +214,7 @@ fn after_a_repair_of_the_engine_alone_a_library_read_of_a_lost_chunk_fails() {
     let fs = MemFs::new();
     let db = open(&fs);
     let mut keys = keyspace_with(db.clone());
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     let mut bench = Bench::on(keys);
     assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases yes"), "+OK");
     fill(&mut bench, "A");

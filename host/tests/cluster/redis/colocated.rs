@@ -319,7 +319,10 @@ fn large_strings_are_chunked() {
     let world = World::for_redis(1);
     let server = world.packing_server();
     let mut redis = server.connect();
-    assert_eq!(redis.all("SELECT 1;SETRANGE s 20000 x;SETRANGE s 2047 ab;APPEND s y"), "+OK :20001 :20001 :20002");
+    assert_eq!(
+        redis.all("SELECT 1;SETRANGE s 20000 x;SETRANGE s 2047 ab;APPEND s y"),
+        "+OK :20001 :20001 :20002"
+    );
     until("a head and ten chunks are left", || (world.rows().len() == 11).then_some(()));
     assert_eq!(redis.all("EXPIRE s 999;RENAME s t;PERSIST t;TYPE t"), ":1 +OK :1 +string");
     assert_eq!(redis.all("GETRANGE t 2047 2048;GETRANGE t -2 -1;BITCOUNT t"), "ab xy :15");

@@ -176,4 +176,3 @@ fn a_write_that_starts_after_its_read_conflicts_with_another_update_in_between()
         assert_eq!(old.get("a").await.as_deref(), Some(&b"2"[..]));
     });
 }
-

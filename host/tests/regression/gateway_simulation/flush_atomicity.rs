@@ -215,4 +215,3 @@ fn recovery_from_disks_names_a_region_that_lacks_a_flush() {
         assert_eq!(losses.unchecked.iter().any(|range| range.start == key("c")), is_cut);
     }
 }
-

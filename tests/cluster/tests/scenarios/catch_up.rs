@@ -302,4 +302,3 @@ fn serve_overwritten_indexes(restarts: bool) -> Outcome {
     lab.ends_with("0")?;
     at_most("snapshots", (lab.0.world.counts().snapshots - snapshots) as usize, 0)
 }
-

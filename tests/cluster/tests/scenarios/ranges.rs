@@ -40,19 +40,19 @@ pub fn a_range_check_sees_the_changes_that_count() -> Outcome {
         (put(row, ""), [false, false, true]),
         (put(key("s"), ""), [false, false, false]),
     ];
-        let mut lab = Lab::with(left_and_right());
-        let cluster = lab.tapped();
-        for (change, conflicts) in &changes {
-            for (span, wanted) in spans.iter().zip(conflicts) {
-                lab.must(&cluster, async |c| c.write(vec![put(key("r1"), ""), delete(key("r2"))]).await)?;
-                let mut txn = lab.must(&cluster, |c| checking(c, span.clone()))?;
-                // The transaction's own write into the range is no conflict.
-                txn.put(key("r9"), "own".into());
-                let writes = vec![change.clone()];
-                lab.must(&cluster, async move |c| c.write(writes).await)?;
-                same(&format!("{change:?} in {span:?}"), is_conflict(lab.done(txn.commit()))?, *wanted)?;
-            }
+    let mut lab = Lab::with(left_and_right());
+    let cluster = lab.tapped();
+    for (change, conflicts) in &changes {
+        for (span, wanted) in spans.iter().zip(conflicts) {
+            lab.must(&cluster, async |c| c.write(vec![put(key("r1"), ""), delete(key("r2"))]).await)?;
+            let mut txn = lab.must(&cluster, |c| checking(c, span.clone()))?;
+            // The transaction's own write into the range is no conflict.
+            txn.put(key("r9"), "own".into());
+            let writes = vec![change.clone()];
+            lab.must(&cluster, async move |c| c.write(writes).await)?;
+            same(&format!("{change:?} in {span:?}"), is_conflict(lab.done(txn.commit()))?, *wanted)?;
         }
+    }
     Ok(())
 }
 
@@ -65,20 +65,20 @@ pub fn a_serializable_transaction_checks_the_pages_that_it_read() -> Outcome {
         (reversed.clone(), "r0", false),
         (reversed, "r4", true),
     ];
-        let mut lab = Lab::with(left_and_right());
-        let cluster = lab.tapped();
-        for (span, written, wanted) in cases.clone() {
-            let rows = vec![delete(key("r0")), put(key("r1"), ""), put(key("r3"), ""), delete(key("r4"))];
-            lab.must(&cluster, async |c| c.write(rows).await)?;
-            let mut txn = lab.must(&cluster, async move |c| {
-                let mut txn = c.begin_serializable().await?;
-                txn.scan(&span, 1).await?;
-                txn.scan(&Span { start: key("s"), end: key("r"), ..span }, 0).await.map(|_| txn)
-            })?;
-            txn.put(key("a"), "1".into());
-            lab.must(&cluster, async move |c| c.write(vec![put(key(written), "")]).await)?;
-            same(written, is_conflict(lab.done(txn.commit()))?, wanted)?;
-        }
+    let mut lab = Lab::with(left_and_right());
+    let cluster = lab.tapped();
+    for (span, written, wanted) in cases.clone() {
+        let rows = vec![delete(key("r0")), put(key("r1"), ""), put(key("r3"), ""), delete(key("r4"))];
+        lab.must(&cluster, async |c| c.write(rows).await)?;
+        let mut txn = lab.must(&cluster, async move |c| {
+            let mut txn = c.begin_serializable().await?;
+            txn.scan(&span, 1).await?;
+            txn.scan(&Span { start: key("s"), end: key("r"), ..span }, 0).await.map(|_| txn)
+        })?;
+        txn.put(key("a"), "1".into());
+        lab.must(&cluster, async move |c| c.write(vec![put(key(written), "")]).await)?;
+        same(written, is_conflict(lab.done(txn.commit()))?, wanted)?;
+    }
     Ok(())
 }
 
@@ -107,16 +107,16 @@ pub fn a_validated_commit_keeps_its_deadline() -> Outcome {
 
 /// After the validation a key appears in the range, and then a reader pushes the transaction above it.
 pub fn a_pushed_transaction_validates_again() -> Outcome {
-        let mut lab = Lab::with(left_and_right());
-        let (cluster, other) = (lab.tapped(), lab.tapped());
-        let txn = lab.must(&cluster, |c| checking(c, range()))?;
-        cluster.net().hold(|command| matches!(command, Command::Commit(_)));
-        let commit = lab.start(txn.commit());
-        lab.until_held(&cluster)?;
-        lab.must(&other, async |c| c.write(vec![put(key("r1"), "")]).await)?;
-        lab.must(&other, async |c| c.get(key("a")).await)?;
-        cluster.net().release();
-        same("a conflict", is_conflict(lab.join(&commit)?)?, true)?;
+    let mut lab = Lab::with(left_and_right());
+    let (cluster, other) = (lab.tapped(), lab.tapped());
+    let txn = lab.must(&cluster, |c| checking(c, range()))?;
+    cluster.net().hold(|command| matches!(command, Command::Commit(_)));
+    let commit = lab.start(txn.commit());
+    lab.until_held(&cluster)?;
+    lab.must(&other, async |c| c.write(vec![put(key("r1"), "")]).await)?;
+    lab.must(&other, async |c| c.get(key("a")).await)?;
+    cluster.net().release();
+    same("a conflict", is_conflict(lab.join(&commit)?)?, true)?;
     Ok(())
 }
 

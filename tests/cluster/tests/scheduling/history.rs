@@ -275,4 +275,3 @@ fn garbage_collection_keeps_up_with_25_000_rewrites_a_second() {
     assert!(left <= 4 * KEYS as usize, "{left} versions");
     until(&mut clients, 3, |world| that(versions(world, 1, CfId::DEFAULT) == KEYS as usize, "old versions"));
 }
-

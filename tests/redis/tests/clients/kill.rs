@@ -35,12 +35,6 @@ fn without_syncs_nothing_acknowledged_is_lost_by_sigkill() {
     killed("appendfsync no", 13);
 }
 
-/// The others start a new database, which has the optimized format.
-#[test]
-fn without_the_optimized_format_nothing_acknowledged_is_lost_by_sigkill() {
-    killed("nokv-optimized-format no", 15);
-}
-
 #[test]
 fn copy_interrupted_by_sigkill_is_invisible() {
     nokv_harness::real::process::child_is_test("child");

@@ -267,7 +267,7 @@ fn store_keys(
     let marked = if result.is_ok() { files.record(keys.txn().backend()) } else { Ok(()) };
 
     // If the close fails, the next server recounts the keys.
-    let _ = keys.close(now);
+    keys.close();
     store.sync().map_err(refused)?;
     result?;
     Ok(marked?)

@@ -68,5 +68,4 @@ impl Facts {
         let hears = |a, b| self.nodes.get(&a).is_some_and(|node| node.hears(b));
         hears(one, other) && hears(other, one)
     }
-
 }

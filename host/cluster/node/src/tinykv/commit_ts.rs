@@ -34,8 +34,8 @@ impl RequestContext<'_> {
     /// Raises the primary's minimum commit timestamp above the current time (step b), and at least to the
     /// client's minimum `least`.
     pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> RequestResult<()> {
-            let push = self.now().await?.max(least.saturating_sub(1));
-            self.client().check_primary(primary, start, push).await?;
+        let push = self.now().await?.max(least.saturating_sub(1));
+        self.client().check_primary(primary, start, push).await?;
         Ok(())
     }
 

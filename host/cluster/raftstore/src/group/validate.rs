@@ -41,9 +41,7 @@ impl DiskSpace {
 impl Group {
     pub(super) fn check(&self, request: &Request, ctx: &StoreContext<'_>) -> std::result::Result<(), Why> {
         let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
-        let follows = request.any_replica
-            && is_read
-            && self.raft.leader().is_some();
+        let follows = request.any_replica && is_read && self.raft.leader().is_some();
         let leads = self.raft.role() == Role::Leader;
         if !leads && !follows {
             return Err(self.not_leader());

@@ -131,9 +131,11 @@ impl Scheduler {
     /// Queues the operator for an administrator's command, and pauses automatic scheduling of the region,
     /// which would undo it.
     fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
-        if let Some(status) = self.regions.get(&region).filter(|status| {
-            self.have_all_reported() && status.admin_cooldown_until <= now_ms
-        }) {
+        if let Some(status) = self
+            .regions
+            .get(&region)
+            .filter(|status| self.have_all_reported() && status.admin_cooldown_until <= now_ms)
+        {
             let leader = status.leader;
             let known = status.region.clone();
             if let Some(what) = self.operator_action(action, &known) {

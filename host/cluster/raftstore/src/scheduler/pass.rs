@@ -3,10 +3,10 @@
 //! Each decision is counted in the store views at once, like the moves in progress. So a pass does not
 //! overshoot.
 
-use std::cmp::Reverse;
 use nokv_db::core::splitmix::nth;
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Order, StoreState};
+use std::cmp::Reverse;
 
 use super::load::Heat;
 use super::plan::{Action, MOVES_MAX, RegionView, Stores, leader_share, odd, plan};

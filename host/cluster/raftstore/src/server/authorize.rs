@@ -52,9 +52,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         // A coprocessor request can access any key in its region, and bus messages can mention any key.
         Command::Run(run) => caller.require_all(if run.writes { Write } else { Read }),
         Command::CountKeys(_) => caller.require_all(Read),
-        Command::PrepareFlush(_) | Command::Post(_) | Command::Listen(_) => {
-            caller.require_all(Write)
-        }
+        Command::PrepareFlush(_) | Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
         // The shared-state version affects the commands of every gateway, whichever keys they use.
         Command::Announce(_) => caller.require_all(Write),
         // A report moves regions that hold the keys of others too.

@@ -70,8 +70,8 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
         call.require_store()?;
         call.accept()?;
         while !self.parts.clone().take(&self.inputs, call).await? {
-                send(call, &Received {})?;
-                call.drained().await?;
+            send(call, &Received {})?;
+            call.drained().await?;
         }
         send(call, &Received {})
     }

@@ -1,6 +1,5 @@
 //! The checks that need the complete history of a simulation run, or access to the stores' internal state.
 
-
 use super::client::Client;
 use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
@@ -62,7 +61,7 @@ impl Simulation {
     fn check_time(&mut self) -> Result<(), Violation> {
         for lease in self.recorder.observed().leases.values() {
             lease.check_no_return()?;
-                lease.check_durations(self.clients.world.outages())?;
+            lease.check_durations(self.clients.world.outages())?;
         }
         if !self.plan.has(Part::ClockStep) {
             return Ok(());

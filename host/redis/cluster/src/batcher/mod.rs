@@ -35,9 +35,9 @@ use self::lane::{Lane, PACE_MS, Program};
 use crate::callers::Watched;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::Layout;
+use crate::messages::MARKER;
 use crate::services::Target;
 use crate::units;
-use crate::{field_expiry, packing};
 
 mod lane;
 

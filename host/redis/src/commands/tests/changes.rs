@@ -56,7 +56,7 @@ fn changes(info: &str) -> u64 {
 #[test]
 fn commands_count_as_many_changes_as_in_redis_in_both_formats() {
     let mut packing = keyspace(&MemFs::new());
-    packing.allow_packing().expect("a commit");
+    packing.set_packing(true);
     for mut bench in [Bench::new(), Bench::on(packing)] {
         let mut total = 0;
         for (command, count) in COMMANDS {

@@ -123,7 +123,7 @@ fn a_command_reads_and_writes_only_the_chunk_that_it_needs() {
     let counted = Arc::new(Counted { inner, bytes: AtomicUsize::new(0) });
     // A transient keyspace starts no thread that reads too.
     let mut keys = Keyspace::transient(counted.clone(), std::array::from_fn(|space| space as u8), 1..100);
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     let mut bench = in_database_1(Bench::on(keys));
     bench.run(&format!("SETRANGE s 0 {}", text(200_000)));
     for (command, chunks) in [
@@ -258,14 +258,6 @@ fn the_setting_splits_strings_of_database_0_which_stay_usable_without_it() {
     bench.run("GETDEL scripted");
     assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
     bench.check_counters();
-}
-
-#[test]
-fn the_setting_is_refused_without_the_optimized_format() {
-    let mut bench = Bench::new();
-    let refused = bench.run("CONFIG SET nokv-chunk-all-databases yes");
-    assert!(refused.contains("--nokv-optimized-format yes"), "{refused}");
-    assert_eq!(bench.run("CONFIG GET nokv-chunk-all-databases"), "[nokv-chunk-all-databases no]");
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Case {
         };
         let mut keys = keyspace_with(database_with(fs, options));
         if is_optimized {
-            keys.allow_packing().expect("a commit");
+            keys.set_packing(true);
         }
         let mut bench = Bench::on(keys);
         bench.run("SELECT 1");

@@ -16,7 +16,7 @@ use crate::testing::{Bench, keyspace};
 
 fn packing(fs: &MemFs) -> Bench {
     let mut keys = keyspace(fs);
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     Bench::on(keys)
 }
 
@@ -116,7 +116,7 @@ fn a_command_on_a_small_collection_reads_once() {
     let counted = Arc::new(Counted { inner, reads: AtomicUsize::new(0) });
     // A transient keyspace starts no thread that reads too.
     let mut keys = Keyspace::transient(counted.clone(), std::array::from_fn(|space| space as u8), 0..0);
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     let mut bench = Bench::on(keys);
     bench.run("SET first 1");
     for command in [
@@ -192,7 +192,7 @@ fn rows_are_packed_by_a_write_once_that_is_allowed() {
     let mut bench = Bench::on(keyspace(&fs));
     bench.run("ZADD z 1 a 2 b");
     assert_eq!(rows(&mut bench), 4);
-    bench.server.keys.allow_packing().expect("a commit");
+    bench.server.keys.set_packing(true);
     assert_eq!(bench.run("SWAPDB 1 2"), "+OK");
     // The permission is stored, and survives a swap.
     let mut bench = Bench::on(keyspace(&fs.kill_clone()));
@@ -352,7 +352,7 @@ fn combined_integers_are_in_numeric_order() {
 fn a_large_transaction_leaves_rows_unpacked() {
     let mut bench = Bench::new();
     bench.run("SADD s a b");
-    bench.server.keys.allow_packing().expect("a commit");
+    bench.server.keys.set_packing(true);
     let script = "redis.call('set', 'large', string.rep('x', 1100000)) return redis.call('srem', 's', 'a')";
     assert_eq!((bench.run(&format!("EVAL \"{script}\" 0")), rows(&mut bench)), (":1".to_owned(), 1));
     assert_eq!((bench.run("SADD s c"), rows(&mut bench)), (":1".to_owned(), 0));

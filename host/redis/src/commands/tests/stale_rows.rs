@@ -16,7 +16,7 @@ use crate::testing::{Bench, database, keyspace, keyspace_with};
 
 pub(super) fn optimized(fs: &MemFs) -> Bench {
     let mut keys = keyspace(fs);
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     Bench::on(keys)
 }
 
@@ -99,7 +99,7 @@ fn a_cold_head_is_swept_elsewhere_and_keeps_what_was_pushed_meanwhile() {
     let fs = MemFs::new();
     let db = database(&fs);
     let mut keys = keyspace_with(db.clone());
-    keys.allow_packing().expect("a commit");
+    keys.set_packing(true);
     let mut bench = queue(Bench::on(keys), 400);
     // With stored counts and sizes, the next start reads no head.
     bench.server.keys.need_size().expect("a thread");

@@ -230,7 +230,7 @@ pub(crate) fn fill_from_aof(
     end_load(&mut keys, now, note)?;
 
     // The replay ran as a replica, at a time before all expiries. The server needs its own view of the keys.
-    committed(keys.close(now).map(|_| 0))?;
+    keys.close();
     let backend = keys.txn().backend().clone();
     drop(keys);
     Ok((Keyspace::open(backend, now)?, replayed.loaded))

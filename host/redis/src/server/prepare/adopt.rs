@@ -49,7 +49,6 @@ impl View {
             && (caller.spaces == server.keys.spaces() || Rule::Spaces.is_broken())
             && (caller.protocol == client.protocol || Rule::Protocol.is_broken())
             && (caller.settings == *settings || Rule::Settings.is_broken())
-            && self.is_optimized == server.keys.may_be_optimized()
     }
 }
 

@@ -56,7 +56,6 @@ impl Hints {
         }) {
             let view = View {
                 caller: server.caller(client, &[]),
-                is_optimized: server.keys.may_be_optimized(),
                 user: (!user.is_unrestricted()).then(|| User { passwords: Vec::new(), ..(**user).clone() }),
             };
             self.view = Some(UserView { view: Arc::new(view), user: user.clone() });

@@ -43,7 +43,6 @@ pub(crate) struct ReadCounts {
 /// The state of a client and its server that preparation assumes.
 pub(super) struct View {
     caller: Caller,
-    is_optimized: bool,
     /// `None` if unrestricted. It only avoids work: no result depends on it.
     user: Option<User>,
 }

@@ -126,7 +126,7 @@ impl Preparer {
             return Progress::Done;
         }
         self.now_ms = now_ms;
-        self.keys.assume(view.caller.spaces, view.is_optimized);
+        self.keys.set_spaces(view.caller.spaces);
         let scope = std::mem::take(&mut job.fetch).enter();
         // Without a snapshot, a command may see a collection's head and rows of different commits, and panic.
         // That must lose only the prepared result.

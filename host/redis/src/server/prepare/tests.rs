@@ -58,7 +58,7 @@ struct World {
 }
 
 impl World {
-    fn new(is_optimized: bool) -> Self {
+    fn new() -> Self {
         let mut bench = Bench::new();
         let listener = bench.listen("EA");
         let connect = |_| {
@@ -67,9 +67,7 @@ impl World {
         };
         let connections = (0..CLIENTS).map(connect).collect();
         let mut server = Server { clock: Clock::stopped_at(START_MS), ..bench.server };
-        if is_optimized {
-            server.keys.allow_packing().expect("a commit");
-        }
+        server.keys.set_packing(true);
         let backend = server.keys.txn().backend().nonblocking().expect("a backend");
         let (preparer, credit) = (Preparer::new(server.state.table, backend), Credit::of(&server.state));
         Self { server, connections, listener, preparer, credit }
@@ -210,7 +208,7 @@ impl Target for World {
     const CONSTANT: [u64; 2] = [0; 2];
 
     fn open() -> Self {
-        Self::new(true)
+        Self::new()
     }
 
     fn run(&mut self, command: &str) {
@@ -249,7 +247,7 @@ fn each_prepared_command_replies_as_it_does_later_without_preparation() {
 
 #[test]
 fn preparation_stops_at_the_credit_and_returns_all_of_it() {
-    let mut world = World::new(true);
+    let mut world = World::new();
     world.server.state.config.clients_bytes_max = 16 << 20;
     world.server.state.resize_pool();
     let (room, value) = (world.credit.room(), "v".repeat(100_000));
@@ -264,7 +262,7 @@ fn preparation_stops_at_the_credit_and_returns_all_of_it() {
 
 #[test]
 fn a_request_inside_a_value_is_not_taken_for_the_next_one() {
-    let mut world = World::new(true);
+    let mut world = World::new();
     world.ask("MSET a 1 b 2");
     let inner = String::from_utf8(encoded("GET a")).expect("text");
     let set = format!("SET large '{}{inner}'", "x".repeat(2 << 20));

@@ -33,7 +33,7 @@ impl Target for Embedded {
         let db = database_with(&fs, options);
         db.engine().allow_value_compression(false);
         let mut keys = keyspace_with(db.clone());
-        keys.allow_packing().expect("a commit");
+        keys.set_packing(true);
         Self { bench: Bench::on(keys), db, fs }
     }
 

@@ -290,9 +290,7 @@ impl Control {
                 };
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
             }
-            Command::Configure(change) => {
-                settings::change(change, self.oracle.time(ctx.now), ops)
-            }
+            Command::Configure(change) => settings::change(change, self.oracle.time(ctx.now), ops),
             Command::NewStoreId(new) => {
                 return Ok(Some(Answer::IdRange(self.store_ids.allocate(&new.taken, ctx.data, ops)?)));
             }

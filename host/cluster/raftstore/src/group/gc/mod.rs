@@ -308,10 +308,10 @@ impl Group {
         }
 
         let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
-            self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
-            for ((_, key, _), bytes) in deletes.iter().zip(bytes_by_key) {
-                self.gc.sampler.count(key, bytes);
-            }
+        self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
+        for ((_, key, _), bytes) in deletes.iter().zip(bytes_by_key) {
+            self.gc.sampler.count(key, bytes);
+        }
 
         if pass.families.is_empty() {
             self.gc.collected = pass.to;

@@ -55,7 +55,11 @@ pub(crate) struct GcPage {
 
 impl GcPass {
     /// Scans until the pass is complete or the page is full. `speedup_shift` is as in [`GarbageScan`].
-    pub(crate) fn next_page<V: Vfs, I: MemIndex>(mut self, db: &Db<V, I>, speedup_shift: u32) -> Result<GcPage> {
+    pub(crate) fn next_page<V: Vfs, I: MemIndex>(
+        mut self,
+        db: &Db<V, I>,
+        speedup_shift: u32,
+    ) -> Result<GcPage> {
         let mut deletes = Vec::new();
         let mut finished = Vec::new();
         let mut cost = 0;

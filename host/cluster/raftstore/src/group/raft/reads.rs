@@ -21,7 +21,6 @@ impl Raft {
         let members = self.members();
         reached(&members.voters).unwrap_or(0).min(reached(&members.voters_outgoing).unwrap_or(u64::MAX))
     }
-
 }
 
 #[cfg(test)]

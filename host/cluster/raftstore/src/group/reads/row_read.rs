@@ -49,9 +49,8 @@ impl RowRead {
     }
 
     fn read(&self) -> Result<()> {
-        let has_keys = |command: &&Command| {
-            !matches!(command, Command::CountKeys(_) | Command::PrepareFlush(_))
-        };
+        let has_keys =
+            |command: &&Command| !matches!(command, Command::CountKeys(_) | Command::PrepareFlush(_));
         let Some(command) = self.command.as_ref().filter(has_keys) else {
             let region = self.state.region.as_ref().unwrap_or(&NO_REGION);
             return self.db.locks(&region.start, upper(region)).map(drop);

@@ -204,8 +204,7 @@ impl Group {
         self.load_spaces(ctx)?;
         self.finish_recount()?;
 
-        if self.needs_count() && self.leader.counting.scan.is_none()
-        {
+        if self.needs_count() && self.leader.counting.scan.is_none() {
             self.complete_counters();
             let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
             // The scan's snapshot must contain the partial row, so wait until that is applied.

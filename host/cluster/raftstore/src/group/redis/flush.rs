@@ -22,8 +22,8 @@ use nokv_percolator::{Change, MutationKind, Rows};
 use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::refusal::Why;
-use nokv_proto::v1::request::Command;
 use nokv_proto::v1::region_step::Step;
+use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
     Conflict, Done, FlushLock, Flushes, PeerState, PrepareFlush, RegionCounters, SetTombstones, Written,

@@ -137,5 +137,4 @@ impl Transfer<'_> {
         }
         Ok(self.open[index].clone())
     }
-
 }

@@ -10,8 +10,8 @@
 //!    the disk is stale: see [`crate::store::raft_log::sync_counters`].
 //! 5. Batches from copies of stores are dropped before they have any effect: see [`super::copies`].
 
-use nokv_proto::features::OLDEST_VERSION;
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
     FounderVote, GroupMessage, KnownStore, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region,

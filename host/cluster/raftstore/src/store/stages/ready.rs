@@ -195,12 +195,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    fn run_raft_stage(
-        &mut self,
-        workers: &mut dyn Workers,
-        now: Now,
-        out: &mut Outbox<V, I>,
-    ) -> Result<()> {
+    fn run_raft_stage(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let mut awake = self.run_queue.take_scheduled();
         for region in self.snapshots.paused() {
             awake.remove(region);

@@ -3,7 +3,7 @@
 //! They replicate their effects as `HSET`, `HDEL`, `HPERSIST` and `HPEXPIREAT` of the changed fields, all of
 //! which Redis 7.4 supports.
 
-use nokv_core::formats::redis::{Kind};
+use nokv_core::formats::redis::Kind;
 
 use self::options::{Condition, Options, Unit, Words, only_fields};
 use super::collections::read;

@@ -81,4 +81,3 @@ fn a_scan_starts_over_only_if_its_position_is_both_forgotten_and_deleted() {
         assert_eq!(page(&new, &mut keys, scan, "7").1, names[..300]);
     }
 }
-

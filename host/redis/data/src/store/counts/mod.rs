@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
+use nokv_core::formats::redis::SPACES;
 use nokv_core::formats::redis::counters::Totals;
-use nokv_core::formats::redis::{self, SPACES, SYSTEM_COUNTS, SYSTEM_SIZES};
 
 use self::recount::Recount;
-use super::backend::{Backend, Table};
+use super::backend::Backend;
 use super::effects::CountChanges;
 use super::txn::Txn;
 use crate::fail::{Answer, Fail};
@@ -47,19 +47,11 @@ pub trait CounterStore {
     fn finish_recount(&self, ticket: u64, counted: &[Totals; SPACES]) -> nokv_core::Result<()>;
 }
 
-/// Which totals are available. The others hold only the changes since startup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Known {
-    Nothing,
-    Keys,
-    KeysAndBytes,
-    All,
-}
-
 /// Key counts by space.
 pub struct Counts {
     totals: [Totals; SPACES],
-    known: Known,
+    /// Until then the totals hold only the changes since startup.
+    is_known: bool,
     counting: Option<Box<(Receiver<Answer<Counted>>, Baseline)>>,
     is_inexact: bool,
     /// Whether space 0 may have keys with an expiry but no expiry index row.
@@ -79,43 +71,19 @@ impl Counts {
         if txn.backend().is_shared() {
             return Ok(Self::unkept());
         }
-        let mut counts = Self::load(txn)?;
-        if counts.known != Known::All {
-            counts.recount(txn.backend())?;
-            counts.wait_briefly();
-        }
-        Ok(counts)
-    }
-
-    /// Loads what is stored and valid.
-    pub(super) fn load(txn: &mut Txn) -> Answer<Self> {
         if let Some(totals) = txn.backend().counter_store().map(CounterStore::load).transpose()?.flatten() {
-            return Ok(Self { totals, known: Known::All, ..Self::unknown(None) });
+            return Ok(Self { totals, is_known: true, ..Self::unknown(None) });
         }
-        // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean
-        // shutdown.
         let mut counts = Self::unknown(None);
-        let last = txn.backend().seq();
-        let mut stored = |name, later_writes| -> Answer<Option<[i64; SPACES]>> {
-            let row =
-                txn.get(Table::System, name)?.map(|row| redis::Counts::decode(&row.value)).transpose()?;
-            let row = row.filter(|row| last.checked_sub(later_writes) == Some(row.seq));
-            Ok(row.map(|row| row.keys.map(|n| i64::try_from(n).unwrap_or(i64::MAX))))
-        };
-        if let Some(keys) = stored(SYSTEM_COUNTS, 1)? {
-            let bytes = stored(SYSTEM_SIZES, 2)?;
-            counts.known = if bytes.is_some() { Known::KeysAndBytes } else { Known::Keys };
-            let bytes = bytes.unwrap_or_default();
-            counts.totals =
-                std::array::from_fn(|at| Totals { keys: keys[at], bytes: bytes[at], ..Totals::ZERO });
-        }
+        counts.recount(txn.backend())?;
+        counts.wait_briefly();
         Ok(counts)
     }
 
     pub(super) const fn unknown(failed: Option<Fail>) -> Self {
         Self {
             totals: [Totals::ZERO; SPACES],
-            known: Known::Nothing,
+            is_known: false,
             counting: None,
             is_inexact: false,
             may_have_strays: false,
@@ -215,19 +183,19 @@ impl Counts {
 
     /// Returns all totals of a space, as [`Counts::of`] returns its key count.
     pub(super) fn totals(&mut self, space: u8) -> Answer<Option<Totals>> {
-        Ok(self.knows(Known::All)?.then(|| self.totals[usize::from(space) % SPACES]))
+        Ok(self.are_known()?.then(|| self.totals[usize::from(space) % SPACES]))
     }
 
     /// The data size of all spaces, if it is known by now.
     pub(super) fn bytes(&mut self) -> Option<u64> {
         self.poll();
         let sum = || self.totals.iter().fold(0_i64, |sum, totals| sum.saturating_add(totals.bytes));
-        (self.known >= Known::KeysAndBytes).then(|| u64::try_from(sum()).unwrap_or(0))
+        self.is_known.then(|| u64::try_from(sum()).unwrap_or(0))
     }
 
     /// Returns whether the data size is known or being measured.
     pub(super) const fn tracks_bytes(&self) -> bool {
-        matches!(self.known, Known::KeysAndBytes | Known::All) || self.counting.is_some()
+        self.is_known || self.counting.is_some()
     }
 
     pub(super) const fn needs_recount(&self) -> bool {
@@ -245,12 +213,8 @@ impl Counts {
     /// # Errors
     /// As [`Counts::of`].
     pub fn are_known(&mut self) -> Answer<bool> {
-        self.knows(Known::Keys)
-    }
-
-    fn knows(&mut self, wanted: Known) -> Answer<bool> {
         self.poll();
-        if self.known >= wanted { Ok(true) } else { self.failed.clone().map_or(Ok(false), Err) }
+        if self.is_known { Ok(true) } else { self.failed.clone().map_or(Ok(false), Err) }
     }
 
     fn poll(&mut self) {
@@ -271,7 +235,7 @@ impl Counts {
                 for (space, totals) in self.totals.iter_mut().enumerate() {
                     counting.1.correct(space, totals, counted.totals[space]);
                 }
-                self.known = Known::All;
+                self.is_known = true;
                 self.may_have_strays = counted.has_strays;
             }
             Err(fail) => {
@@ -279,29 +243,5 @@ impl Counts {
                 self.failed = Some(fail);
             }
         }
-    }
-
-    /// Encodes the counts for a clean shutdown. Returns `None`, forcing a recount, if they are unknown or
-    /// another program wrote keys with an expiry.
-    pub fn to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
-        if self.may_have_strays() || self.known == Known::Nothing {
-            return None;
-        }
-        self.encode(seq, |totals| totals.keys)
-    }
-
-    /// Encodes the data sizes for a clean shutdown, as [`Counts::to_store`] does the counts.
-    pub(super) fn bytes_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
-        self.bytes()?;
-        self.encode(seq, |totals| totals.bytes)
-    }
-
-    fn encode(&self, seq: u64, field: fn(&Totals) -> i64) -> Option<Vec<u8>> {
-        let mut keys = [0; SPACES];
-        for (to, from) in keys.iter_mut().zip(&self.totals) {
-            // Do not persist a negative total: it is wrong.
-            *to = u64::try_from(field(from)).ok()?;
-        }
-        Some(redis::Counts { seq, keys }.to_bytes())
     }
 }

@@ -25,6 +25,7 @@ use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 use nokv_db::{Db, IterOptions, Snapshot, WriteOptions};
 
 mod cursor;
+mod format;
 mod inspect;
 mod layout;
 mod ledger;
@@ -33,6 +34,7 @@ mod repair;
 mod tests;
 
 use cursor::Walk;
+use format::FormatMark;
 use layout::{ColumnFamilies, TableLocation};
 use ledger::Ledger;
 #[doc(hidden)]
@@ -51,6 +53,7 @@ pub struct Embedded<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     places: ColumnFamilies,
     ledger: Arc<Ledger>,
+    format: Arc<FormatMark>,
     /// Buffer reused by the next commit.
     batch: Mutex<WriteBatch>,
     reads: Reads<V, I>,
@@ -120,7 +123,14 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
     }
 
     fn over(db: Db<V, I>, places: ColumnFamilies) -> Self {
-        Self { db, places, ledger: Arc::default(), batch: Mutex::default(), reads: Reads::Blocking }
+        Self {
+            db,
+            places,
+            ledger: Arc::default(),
+            format: Arc::default(),
+            batch: Mutex::default(),
+            reads: Reads::Blocking,
+        }
     }
 
     /// Another backend over the same database.
@@ -129,6 +139,7 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
             db: self.db.clone(),
             places: self.places,
             ledger: self.ledger.clone(),
+            format: self.format.clone(),
             batch: Mutex::default(),
             reads,
         })
@@ -294,6 +305,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             error => CommitError::Store(error),
         })?;
         batch.use_reserve(changes.uses_reserve());
+        let marking = self.mark_format(changes, &mut batch).map_err(CommitError::Store)?;
 
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {
@@ -315,6 +327,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
 
         match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
             Ok((seq, batch)) => {
+                if let Some(marking) = marking {
+                    marking.committed();
+                }
                 if is_small {
                     *self.batch.lock() = batch;
                 }

@@ -13,7 +13,6 @@
 //! the keys.
 
 use nokv_core::formats::redis::counters::PREFIX;
-use nokv_core::formats::redis::packed::encode_spaces;
 use nokv_core::formats::redis::value::{OwnedRows, StoredValue};
 use nokv_core::formats::redis::{self, SYSTEM_SPACES};
 use nokv_core::vfs::{IoErrorKind, VfsFile, join};
@@ -22,7 +21,7 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 use nokv_db::Db;
 
 use super::UNSYNCED;
-use super::inspect::{Inspection, NO_SYSTEM_FAMILY, has_head_in, lacks_system_family};
+use super::inspect::{Inspection, NO_SYSTEM_FAMILY, lacks_system_family};
 use super::layout::ColumnFamilies;
 use crate::store::backend::Table;
 use crate::store::check::{Finding, Remedy, Report, Row, Severity, Source};
@@ -75,7 +74,6 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         }
     }
 
-    inspection.restore_format()?;
     if db.engine().repair_losses()?.is_some() {
         // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
         let system = inspection.backend.location_of(Table::System).cf;
@@ -117,27 +115,6 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
             Remedy::Recount => batch.delete(cf(Table::System), &[PREFIX, 0])?,
         }
         self.backend.db.write_replicated(batch, &UNSYNCED).map(drop)
-    }
-
-    /// If the record that the database has the optimized format is lost, writes it again.
-    fn restore_format(&self) -> Result<()> {
-        let db = &self.backend.db;
-        let system = self.backend.location_of(Table::System).cf;
-        let stored = db.get_cf(system, SYSTEM_SPACES)?;
-        if stored.as_ref().is_some_and(|row| redis::packed::is_allowed_by(row)) {
-            return Ok(());
-        }
-        let is_optimized = |space| {
-            has_head_in(db, self.backend.location_of(Table::Keys(space)).cf, |head: &StoredValue<'_>| {
-                head.is_optimized()
-            })
-        };
-        if is_optimized(0)? || is_optimized(1)? {
-            let spaces = stored.and_then(|row| redis::decode_spaces(&row).ok());
-            let spaces = spaces.unwrap_or(std::array::from_fn(|space| space as u8));
-            db.set_cf(system, SYSTEM_SPACES, &encode_spaces(&spaces, true))?;
-        }
-        Ok(())
     }
 }
 

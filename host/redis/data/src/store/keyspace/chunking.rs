@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nokv_core::formats::redis::SYSTEM_CHUNKS;
 
 use super::Keyspace;
-use crate::fail::{Answer, Fail};
-use crate::store::backend::Table;
+use crate::fail::Answer;
+use crate::store::backend::{CommitError, Table};
 
 /// Rewrites of strings up to this length are too cheap to mention.
 const CHEAP_BYTES_MAX: usize = 16 << 10;
@@ -30,38 +30,43 @@ impl Keyspace {
     /// A storage operation failed.
     #[doc(hidden)]
     pub fn chunks_by_default(&self) -> Answer<bool> {
-        let is_optimized = self.allows_packed && !self.is_shared;
-        Ok(is_optimized && self.txn.backend().get(Table::System, SYSTEM_CHUNKS)?.is_some())
+        Ok(!self.is_shared && self.txn.backend().get(Table::System, SYSTEM_CHUNKS)?.is_some())
     }
 
-    /// Checks that the setting can take effect. A cluster passes, because it switches its format by itself.
+    /// Records that this new database splits the large strings of space 0 by default. Call it outside a
+    /// transaction.
     ///
     /// # Errors
-    /// The database does not have the optimized format.
+    /// The commit failed.
     #[doc(hidden)]
-    pub fn check_chunking(&self) -> Answer<()> {
-        const NOT_OPTIMIZED: Fail = Fail::of(
-            "ERR nokv-chunk-all-databases needs the optimized format: start the server once with \
-             --nokv-optimized-format yes, which cannot be undone",
-        );
-        if self.is_shared || self.allows_packed { Ok(()) } else { Err(NOT_OPTIMIZED) }
+    pub fn format_new(&mut self) -> Answer<()> {
+        if self.is_shared {
+            return Ok(());
+        }
+        self.txn.begin();
+        self.txn.set(Table::System, SYSTEM_CHUNKS, Vec::new());
+        let committed = self.txn.commit();
+        self.txn.begin();
+        match committed {
+            Ok(_) => Ok(()),
+            Err(CommitError::Store(error)) => Err(error.into()),
+            Err(CommitError::Conflict) => Err(nokv_core::Error::Conflict.into()),
+        }
     }
 
     /// Records that a string of `bytes` is written whole, although only a part of it or its expiry changes.
     pub(super) fn note_rewrite(&self, space: u8, bytes: usize) {
         if space != 0
+            || self.chunks_all_databases
             || bytes <= CHEAP_BYTES_MAX
             || REWRITES.fetch_add(1, Ordering::Relaxed) != REWRITES_TO_SUGGEST
         {
             return;
         }
-        let advice = if self.chunks_all_databases {
-            "nokv-chunk-all-databases takes effect once all nodes and gateways support cluster version 6"
-        } else if self.check_chunking().is_ok() {
-            "CONFIG SET nokv-chunk-all-databases yes stores them in chunks"
-        } else {
-            "a restart with --nokv-optimized-format yes --nokv-chunk-all-databases yes stores them in chunks"
-        };
-        tracing::warn!(bytes, "small changes rewrite large strings of Redis database 0: {advice}");
+        tracing::warn!(
+            bytes,
+            "small changes rewrite large strings of Redis database 0: CONFIG SET nokv-chunk-all-databases yes \
+             stores them in chunks"
+        );
     }
 }

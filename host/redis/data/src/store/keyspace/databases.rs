@@ -40,11 +40,7 @@ impl Keyspace {
     /// Swaps two databases.
     pub fn swap(&mut self, a: u8, b: u8) {
         self.spaces_now.swap(usize::from(a), usize::from(b));
-        self.txn.set(
-            Table::System,
-            redis::SYSTEM_SPACES,
-            encode_spaces(&self.spaces_now, self.allows_packed),
-        );
+        self.txn.set(Table::System, redis::SYSTEM_SPACES, encode_spaces(&self.spaces_now));
         self.effects.stream.changes += 1;
         self.effects.swapped.push((a, b));
     }

@@ -83,11 +83,6 @@ impl Keyspace {
         self.counts.bytes().map(|total| total.saturating_add_signed(pending))
     }
 
-    /// Encodes the data sizes for a clean shutdown, if they are known.
-    pub fn size_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
-        self.counts.bytes_to_store(seq)
-    }
-
     /// The LRU/LFU statistics.
     pub const fn uses(&mut self) -> &mut Uses {
         &mut self.uses

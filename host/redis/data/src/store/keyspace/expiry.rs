@@ -354,7 +354,7 @@ impl Keyspace {
         let stored = self.txn.expiry_of(table, key)?;
         let has_scores = kind == Kind::SortedSet
             || (kind == Kind::Hash && self.leave_expired_hash(space, key, time)?)
-            || (matches!(kind, Kind::Hash | Kind::Set) && self.may_be_optimized());
+            || matches!(kind, Kind::Hash | Kind::Set);
 
         self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));
         if stored == Some(time) {

@@ -33,7 +33,7 @@ impl Keyspace {
     /// Creates a fork and begins its transaction on `snapshot`, for a request that declares `keys`.
     pub fn fork(&mut self, snapshot: Arc<dyn Backend>, keys: Vec<SpaceKey>, now: u64) -> Self {
         let mut fork = Self::new(Txn::new(snapshot), self.spaces);
-        fork.allows_packed = self.allows_packed;
+        fork.packs = self.packs;
         // Start with no expiry due, so that the fork collects only those that it sets.
         fork.due = Due::from(u64::MAX);
         fork.numbers = self.numbers.lend();

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use nokv_core::Result;
-use nokv_core::formats::redis::packed::is_allowed_by;
 use nokv_core::formats::redis::{self, SPACES};
 
 use self::charges::Counted;
@@ -107,8 +106,8 @@ pub struct Keyspace {
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
     is_shared: bool,
-    /// Whether the stored entry `spaces` allows packed collections, stale rows and chunked strings.
-    allows_packed: bool,
+    /// False only in tests.
+    packs: bool,
     /// The current command's `nokv-chunk-all-databases`.
     chunks_all_databases: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
@@ -128,14 +127,12 @@ impl Keyspace {
         // ORDER: before a recount, which hides that another program has written.
         super::position::forget_if_in_doubt(&backend)?;
         let mut txn = Txn::new(backend);
-        let stored = txn.get(Table::System, redis::SYSTEM_SPACES)?;
-        let allows_packed = stored.as_ref().is_some_and(|stored| is_allowed_by(&stored.value));
-        let spaces = match stored {
+        let spaces = match txn.get(Table::System, redis::SYSTEM_SPACES)? {
             Some(stored) => redis::decode_spaces(&stored.value)?,
             None => std::array::from_fn(|i| i as u8),
         };
         let counts = Counts::open(&mut txn)?;
-        let mut keyspace = Self { now, counts, allows_packed, ..Self::new(txn, spaces) };
+        let mut keyspace = Self { now, counts, ..Self::new(txn, spaces) };
         keyspace.remove_unfinished()?;
         keyspace.load_stale_records()?;
         Ok(keyspace)
@@ -165,7 +162,7 @@ impl Keyspace {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
             is_shared: txn.backend().is_shared(),
-            allows_packed: false,
+            packs: true,
             chunks_all_databases: false,
             origin: None,
             footprint: None,
@@ -255,26 +252,12 @@ impl Keyspace {
         self.spaces
     }
 
-    /// Persists the key counts if the backend does not commit them, and lets the engine drop expired entries
-    /// unless a master controls expiry. Nothing may be written afterwards.
-    ///
-    /// # Errors
-    /// The commit failed. The next open recounts the keys.
-    pub fn close(&mut self, now: u64) -> std::result::Result<(), CommitError> {
-        let seq = self.txn.backend().seq();
-        let mut result = Ok(());
-        if self.txn.backend().counter_store().is_none()
-            && let Some(counts) = self.counts.to_store(seq)
-        {
-            self.begin(now);
-            self.txn.set(Table::System, redis::SYSTEM_COUNTS, counts);
-            result = self.commit().map(drop);
-        }
+    /// Lets the engine drop expired entries, unless a master controls expiry. Nothing may be written afterwards.
+    pub fn close(&mut self) {
         let has_master = self.txn.backend().get(Table::System, redis::SYSTEM_MASTER);
         if matches!(has_master, Ok(None)) {
             self.txn.backend().keep_expired_from(u64::MAX);
         }
-        result
     }
 
     /// The space (physical key space) that holds database `db`. `SWAPDB` changes this mapping.

@@ -49,17 +49,11 @@ impl Collection<'_> {
 }
 
 impl Keyspace {
-    /// Returns whether the store may hold rows of the optimized format.
-    #[doc(hidden)]
-    pub const fn may_be_optimized(&self) -> bool {
-        self.is_shared || self.allows_packed
-    }
-
     pub(super) fn save_order(&mut self, of: &Collection<'_>) -> Result<()> {
         let OrderEdits { may_be_stored, edits } = &of.elements.order;
         let edits = edits.take();
         let is_needed = has_order_row(of.kind, &of.head);
-        if of.is_packed() || !self.may_be_optimized() {
+        if of.is_packed() {
             return Ok(());
         }
 

@@ -112,51 +112,15 @@ impl Collection<'_> {
 }
 
 impl Keyspace {
-    /// Lets an embedded database store packed collections from now on. Earlier releases then refuse to serve
-    /// it. Call it outside a transaction.
-    ///
-    /// # Errors
-    /// The commit failed.
+    /// For tests, which reach the code for rows with small collections.
     #[doc(hidden)]
-    pub fn allow_packing(&mut self) -> Answer<()> {
-        self.switch_format(&[])
-    }
-
-    /// Enables packing like [`Keyspace::allow_packing`], for a new database. That database also splits the
-    /// large strings of space 0 by default.
-    ///
-    /// # Errors
-    /// The commit failed.
-    #[doc(hidden)]
-    pub fn format_new(&mut self) -> Answer<()> {
-        self.switch_format(&[redis::SYSTEM_CHUNKS])
-    }
-
-    /// Commits the optimized format together with the system entries `marks`.
-    fn switch_format(&mut self, marks: &[&[u8]]) -> Answer<()> {
-        if self.allows_packed || self.is_shared {
-            return Ok(());
-        }
-        self.txn.begin();
-        for mark in marks {
-            self.txn.set(Table::System, mark, Vec::new());
-        }
-        self.txn.set(Table::System, redis::SYSTEM_SPACES, packed::encode_spaces(&self.spaces, true));
-        // ORDER: this entry precedes every packed row in the log, so no crash leaves one without it.
-        let committed = self.txn.commit();
-        self.txn.begin();
-        match committed {
-            Ok(_) => self.allows_packed = true,
-            Err(CommitError::Store(error)) => return Err(error.into()),
-            Err(CommitError::Conflict) => return Err(Error::Conflict.into()),
-        }
-        Ok(())
+    pub const fn set_packing(&mut self, is_on: bool) {
+        self.packs = is_on;
     }
 
     /// Returns whether a collection of this kind may become packed.
     pub(in crate::store) fn may_pack(&self, kind: Kind) -> bool {
-        bytes_max(kind) > 0
-            && self.may_be_optimized()
+        bytes_max(kind) > 0 && self.packs
     }
 
     /// Reads an element.
@@ -234,9 +198,6 @@ impl Keyspace {
             None => {
                 let (lower, upper) = of.bounds(Table::Elements);
                 let rows = self.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
-                if !self.may_be_optimized() {
-                    return Ok(rows);
-                }
                 in_redis_order(of.kind, &of.head, rows, || self.txn.get_untracked(Table::Scores, &lower))
             }
         }

@@ -69,12 +69,6 @@ impl Keyspace {
         Self { ranks: Ranks::elsewhere(), ..Self::transient(backend, [0; SPACES], 0..0) }
     }
 
-    /// Takes on the key spaces and the format of the server's keyspace.
-    pub const fn assume(&mut self, spaces: [u8; SPACES], is_optimized: bool) {
-        self.set_spaces(spaces);
-        self.allows_packed = is_optimized;
-    }
-
     /// Starts a transaction like [`Keyspace::begin`], and records its reads for [`Keyspace::take_footprint`].
     pub fn begin_footprint(&mut self, now: u64) {
         self.begin(now);

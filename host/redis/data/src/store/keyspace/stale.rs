@@ -109,8 +109,7 @@ impl Keyspace {
     /// Counts removals. Returns whether they may leave stale rows.
     fn count_removals(&mut self, of: &Collection<'_>, rows: usize) -> bool {
         let name = (of.space, of.head.collection);
-        let may_leave = self.allows_packed
-            && !self.is_shared
+        let may_leave = !self.is_shared
             && self.origin.is_none()
             && of.head.count > 0
             && !of.head.has(Head::HAS_GAPS)

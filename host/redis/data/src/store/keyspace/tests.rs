@@ -180,8 +180,6 @@ fn a_key_of_another_program_counts_from_the_first_write_of_a_client() {
     set(&mut keys, 3_000, "c", 0);
     assert_eq!(expire(&mut keys, 3_000).0, 1);
     assert_eq!((count(&mut keys), live(&mut keys, 3_000)), (1, 1));
-    // Such counts are not handed on.
-    assert!(keys.counts().to_store(1).is_none());
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl Keyspace {
     /// Commits the transaction, rebuilding collections until it fits.
     pub(super) fn commit_rebuilt(&mut self) -> std::result::Result<u64, CommitError> {
         let mut has_misfit = false;
-        let mut may_shrink = self.may_be_optimized();
+        let mut may_shrink = true;
         loop {
             let result = self.txn().commit();
             let (changed, near_key) = match result {
