@@ -100,7 +100,7 @@ fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(
     let cluster =
         client.wait(client.cluster().status(&server.address().to_string())).expect("a status").cluster;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // As a store without the call `Transfer` sends them. An empty piece is the last one.
+    // An empty piece is the last one.
     move |file, pieces: &[(u64, &'static str)]| {
         let piece = |&(offset, text): &(u64, &'static str)| SnapshotPiece {
             cluster,
@@ -114,7 +114,12 @@ fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(
         runtime.block_on(async {
             let mut store =
                 StoreClient::connect(format!("http://{}", server.address())).await.expect("a store");
-            store.snapshot(pieces).await.map_or_else(|status| status.code(), |_| Code::Ok)
+            let acknowledged = async {
+                let mut acks = store.transfer(pieces).await?.into_inner();
+                while acks.message().await?.is_some() {}
+                Ok(())
+            };
+            acknowledged.await.map_or_else(|status: nokv_proto::tonic::Status| status.code(), |()| Code::Ok)
         })
     }
 }

@@ -22,7 +22,7 @@ use nokv_core::vfs::{DirEntry, Vfs, join};
 use nokv_db::internal::RESTORED_FILE;
 use nokv_db::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch, origin};
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{Init, Request, StoreIdentity};
+use nokv_proto::v1::{Init, Request};
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn divide_gives_each_key_and_member_a_program_with_the_marker_and_the_database() {
+    fn divide_gives_each_key_and_member_a_program_with_the_database() {
         let command = |text: &'static str| RedisCommand {
             args: text.split(' ').map(Bytes::from).collect(),
             ..Default::default()
@@ -161,9 +161,7 @@ mod tests {
                 ..Default::default()
             }
         };
-        let encode = |commands: &[&'static str]| {
-            Bytes::from([packing::MARKER, &batch(commands).encode_to_vec()[..]].concat())
-        };
+        let encode = |commands: &[&'static str]| Bytes::from(batch(commands).encode_to_vec());
         let program = encode(&["MGET a b", "HMGET h x y", "EVAL script 1 k", "GET beyond"]);
         let expected = ["MGET a", "MGET b", "HMGET h x", "HMGET h y", "get k"].map(|part| encode(&[part]));
         assert_eq!(Commands.divide(&program, 5).unwrap(), expected);

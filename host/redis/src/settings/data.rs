@@ -1,7 +1,7 @@
 //! The settings of encodings, eviction and keyspace events.
 
 use super::values::{count, memory, number, one_of, parse_bool, show_bool};
-use super::{Setting, also, at_start, live, shared};
+use super::{Setting, also, live, shared};
 use crate::config::CHUNK_ALL_DATABASES;
 use crate::eviction::Policy;
 use crate::notify;

@@ -37,7 +37,7 @@ mod allocator {
 mod allocator {
     use std::time::Duration;
 
-    use super::super::{LOG_TARGET, MIB, glibc};
+    use super::super::{MIB, glibc};
     use super::heap_bytes;
 
     const BUDGET_PER_ARENA: u64 = 48 * MIB;
@@ -58,7 +58,7 @@ mod allocator {
         );
         let thread = std::thread::Builder::new().name("nokv-heap".to_owned());
         if let Err(error) = thread.spawn(move || watch(budget_bytes)) {
-            tracing::warn!(target: LOG_TARGET, %error, "freed memory will not be returned to the system");
+            tracing::warn!(%error, "freed memory will not be returned to the system");
         }
     }
 

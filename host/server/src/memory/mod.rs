@@ -25,8 +25,6 @@ pub mod node;
 #[cfg(all(test, feature = "cluster", feature = "redis"))]
 mod tests;
 
-const LOG_TARGET: &str = "nokv::cli::memory";
-
 const MIB: u64 = 1 << 20;
 /// The memory that is set aside for the program itself and its threads.
 const BASE_BYTES: u64 = 22 * MIB;
@@ -223,7 +221,6 @@ impl Parts {
             let budget = show(total / MIB * MIB);
             let needed = show(self.min());
             tracing::warn!(
-                target: LOG_TARGET,
                 budget,
                 needed,
                 "caches and buffers can exceed the memory budget under heavy load"
@@ -261,7 +258,6 @@ impl Parts {
         let parts: Vec<String> =
             bytes.iter().map(|(part, bytes)| format!("{part:?}={}", show(*bytes))).collect();
         tracing::debug!(
-            target: LOG_TARGET,
             budget = show(total / MIB * MIB),
             parts = parts.join(" "),
             "divided the memory budget"

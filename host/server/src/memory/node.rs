@@ -11,8 +11,6 @@ use nokv_raftstore::limits::{CLIENT_BYTES, CLIENT_BYTES_MIN, CLIENTS};
 use super::{Budget, MIB, Part, Parts, Shares, fraction};
 use crate::Result;
 
-const LOG_TARGET: &str = "nokv::cli::memory::node";
-
 /// The number of client connections that the smallest budget allows.
 const CLIENTS_MIN: usize = 64;
 
@@ -76,7 +74,7 @@ impl Budget {
         }
         if total < min {
             let needed = super::show(min);
-            tracing::warn!(target: LOG_TARGET, needed, "the cluster can exceed the available memory under heavy load");
+            tracing::warn!(needed, "the cluster can exceed the available memory under heavy load");
         }
         let total = total.max(min);
         let own =

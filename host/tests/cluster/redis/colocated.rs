@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use nokv::cluster::backup::{BackupError, Backups, export};
+use nokv::cluster::backup::{Backups, export};
 use nokv::cluster::{NodeOptions, Position, Span, space};
-use nokv_client::{Bytes, Client, ClusterError, ClusterOptions, put};
+use nokv_client::{Bytes, put};
 use nokv_proto::attached;
 use nokv_proto::v1::Scan;
 use nokv_proto::v1::request::Command;

@@ -7,7 +7,7 @@ use nokv_proto::pb::{Context, GetRequest, KvGetRequest, KvScanRequest, RegionEpo
 use serde_json::{Value as Json, json};
 
 use super::colocated::{RedisExt, numbers, too_long};
-use crate::fixture::{Server, World, key, leader, nokv, ok};
+use crate::fixture::{World, key, leader, nokv, ok};
 
 impl World {
     fn cli(&self, args: &[&str]) -> String {

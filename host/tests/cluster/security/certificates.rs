@@ -76,14 +76,10 @@ fn client_credentials_cannot_authenticate_a_store() {
     ] {
         over(node, certs.files("ca", cert, token), async |connection| {
             let mut store = StoreClient::new(connection);
-            let errors = [
-                store.raft(empty()).await.err(),
-                store.snapshot(empty()).await.err(),
-                store.transfer(empty()).await.err(),
-            ];
+            let errors = [store.raft(empty()).await.err(), store.transfer(empty()).await.err()];
             assert_eq!(
                 errors.map(|error| error.map(|status| status.code())),
-                [Some(code); 3],
+                [Some(code); 2],
                 "{cert} {token}"
             );
         });

@@ -11,7 +11,6 @@ use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_db::internal::State;
 use nokv_db::{Db, Error, Options, StdFs};
 use nokv_percolator::FinalStatus;
-use nokv_proto::features::Feature;
 use nokv_proto::v1::{FlushLock, Region, SpaceTombstone, TimeWindow};
 use nokv_raftstore::group::control;
 use nokv_raftstore::internal::{last_flush, tombstones_of_flush};
@@ -24,6 +23,9 @@ use rustix::io::Errno;
 use super::super::{BackupError, Result};
 use super::overlay::Overlay;
 use super::{KeyRange, push_range};
+
+/// The first cluster version at which leaders wrote commit links. The disks of a stopped cluster may be older.
+const LINKS_SINCE_VERSION: u32 = 5;
 
 /// The operation of the I/O error for an unusable scratch directory.
 pub const CREATE_SCRATCH_FILE: &str = "create a scratch file in";
@@ -193,7 +195,7 @@ impl Survivors {
             cluster,
             stores: ids,
             window,
-            has_links: stores.iter().any(|store| Feature::CommitLinks.is_in(store.cluster_version())),
+            has_links: stores.iter().any(|store| store.cluster_version() >= LINKS_SINCE_VERSION),
             _locks: Vec::new(),
         }
         .with_committed_flushes()

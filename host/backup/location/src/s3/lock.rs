@@ -27,7 +27,7 @@ use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use parking_lot::Mutex;
 
 use super::cause::Cause;
-use super::{Bucket, LOG_TARGET, Requested, dir_of};
+use super::{Bucket, Requested, dir_of};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an absent lock object may go unchecked.
@@ -125,7 +125,7 @@ impl Bucket {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("nokv-s3-lock".to_owned()).spawn(watch) {
-            tracing::warn!(target: LOG_TARGET, %error, "the lock of a full bucket is not watched, and may expire");
+            tracing::warn!(%error, "the lock of a full bucket is not watched, and may expire");
         }
     }
 

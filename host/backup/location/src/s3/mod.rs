@@ -46,7 +46,6 @@ use lock::{Held, Lock};
 pub(crate) use object::Object;
 use put::Conditions;
 
-const LOG_TARGET: &str = "nokv::cli::s3";
 const TEMPORARY: &str = ".tmp";
 const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
 

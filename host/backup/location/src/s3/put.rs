@@ -10,8 +10,8 @@ use nokv_core::vfs::IoErrorKind::{AlreadyExists, NotFound};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 
+use super::Bucket;
 use super::cause::Cause;
-use super::{Bucket, LOG_TARGET};
 
 /// A conditional write is repeated if it meets an existing object, a late write, or its own earlier attempt.
 const CONFLICTS_MAX: usize = 8;
@@ -51,7 +51,7 @@ impl Conditions {
 
     fn warn_once(&self, text: &str) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(target: LOG_TARGET, "{text}");
+            tracing::warn!("{text}");
         }
     }
 

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 
-use super::LOG_TARGET;
 use super::cause::Cause;
 
 /// The default of `AWS_MAX_ATTEMPTS`.
@@ -85,7 +84,7 @@ impl Backoff {
             return Err(cause);
         }
         if pause >= PAUSE_LOGGED {
-            tracing::warn!(target: LOG_TARGET, error = %cause.what, "an S3 request failed; retrying");
+            tracing::warn!(error = %cause.what, "an S3 request failed; retrying");
         }
         Ok(pause)
     }

@@ -266,7 +266,6 @@ fn store_keys(
 
     let marked = if result.is_ok() { files.record(keys.txn().backend()) } else { Ok(()) };
 
-    // If the close fails, the next server recounts the keys.
     keys.close();
     store.sync().map_err(refused)?;
     result?;

@@ -11,7 +11,6 @@ use nokv_percolator::{FinalStatus, Lock, MutationKind};
 use nokv_proto::Message;
 use nokv_proto::v1::{OldLock, StoredLock};
 
-use crate::garbage::{Findings, GarbageScan};
 use crate::group::coprocessor::Applied;
 use crate::rows;
 

@@ -150,7 +150,7 @@ fn draw(rng: &mut Rng) -> String {
 }
 
 fn compare(seed: u64) -> Result<(), String> {
-    let (rng, mut worlds) = (&mut Rng::new(seed), [(); 2].map(|()| World::new(seed.is_multiple_of(2))));
+    let (rng, mut worlds) = (&mut Rng::new(seed), [(); 2].map(|()| World::new()));
     // Without active expiry, only the time shows that a result is stale.
     worlds.iter_mut().for_each(|world| world.server.state.config.active_expire = seed % 4 >= 2);
     for step in 0..2500 {

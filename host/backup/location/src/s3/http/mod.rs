@@ -34,7 +34,6 @@ use self::dial::Stream;
 pub(super) use self::dial::{Dialer, Trust};
 use self::redirect::Redirects;
 use self::socket::Socket;
-use super::LOG_TARGET;
 
 mod dial;
 mod redirect;

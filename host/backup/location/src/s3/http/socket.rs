@@ -36,7 +36,7 @@ impl Socket {
         // not limit the bytes in flight. Without it, a slow upload relies on its longer timeout.
         #[cfg(any(target_os = "android", target_os = "linux"))]
         if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(64 << 10) {
-            tracing::debug!(target: super::LOG_TARGET, %error, "cannot limit the unsent bytes of a socket");
+            tracing::debug!(%error, "cannot limit the unsent bytes of a socket");
         }
         let state = State {
             stream: Some(stream),
@@ -66,7 +66,7 @@ impl Socket {
         if let Some(stream) = state.stream.take()
             && let Err(error) = SockRef::from(&stream).set_linger(Some(Duration::ZERO))
         {
-            tracing::debug!(target: super::LOG_TARGET, %error, "cannot reset a connection");
+            tracing::debug!(%error, "cannot reset a connection");
         }
         state.waker.wake_by_ref();
     }

@@ -6,7 +6,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::OldLock;
 
 use super::GC_PAGE_DELETES;
-use crate::data::{Data, Page};
+use crate::data::Data;
 use crate::garbage::{ExpiringKeys, Findings, GarbageScan};
 use crate::planted::{self, Bug};
 

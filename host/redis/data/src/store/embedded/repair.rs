@@ -13,8 +13,8 @@
 //! the keys.
 
 use nokv_core::formats::redis::counters::PREFIX;
-use nokv_core::formats::redis::value::{OwnedRows, StoredValue};
-use nokv_core::formats::redis::{self, SYSTEM_SPACES};
+use nokv_core::formats::redis::value::OwnedRows;
+use nokv_core::formats::redis::{self};
 use nokv_core::vfs::{IoErrorKind, VfsFile, join};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};

@@ -18,7 +18,7 @@ use self::expiry::{Due, Own};
 use self::lookup::found;
 use self::random_key::Surveys;
 use self::stale::Removals;
-use super::backend::{Backend, CommitError, Table};
+use super::backend::{Backend, Table};
 use super::build::Builds;
 use super::counts::Counts;
 use super::effects::{Class, Effects};

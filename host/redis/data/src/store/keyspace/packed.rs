@@ -9,16 +9,16 @@
 //!    module `order` continues that in rows.
 //! 4. Release 0.2.0 packed up to 65 KiB. Such a row is read as it is, and unpacked by its first write.
 
+use nokv_core::Result;
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::packed::{self, Packed};
 use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head, Kind};
 use nokv_core::read::point::Value;
-use nokv_core::{Error, Result};
 
 use super::{Collection, Keyspace, in_redis_order, part_of};
 use crate::budget::ITEM_BYTES;
 use crate::fail::{Answer, Fail};
-use crate::store::backend::{CommitError, Cursor, Stored, Table};
+use crate::store::backend::{Cursor, Stored, Table};
 
 /// A command that sets more elements than this unpacks its hash or set at once, as Redis does.
 const ARGUMENTS_MAX: usize = 512;
