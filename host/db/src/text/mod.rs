@@ -106,7 +106,7 @@ impl Encoding {
 }
 
 /// Returns whether `head` is text in wider code units. Raw data may contain zero bytes too, so the units must
-/// be free of control characters, and either start with ASCII or contain a TAB and a line feed.
+/// be free of control characters, and either start with ASCII or form lines with a TAB.
 fn is_text<const N: usize, U: Into<u32>>(head: &[u8], unit: fn([u8; N]) -> U) -> bool {
     let characters = || head.as_chunks().0.iter().filter_map(|bytes| char::from_u32(unit(*bytes).into()));
     let has = |wanted: char| characters().any(|character| character == wanted);
@@ -114,7 +114,8 @@ fn is_text<const N: usize, U: Into<u32>>(head: &[u8], unit: fn([u8; N]) -> U) ->
     let has_controls = characters().any(|character| character.is_control() && !character.is_whitespace());
     let starts_with_ascii =
         head.as_chunks().0.get(..2).is_some_and(|start| start.iter().all(|bytes| unit(*bytes).into() < 0x80));
-    !has_controls && (starts_with_ascii || (has('\t') && has('\n')))
+    let has_records = has('\t') && (has('\n') || !head.contains(&b'\n'));
+    !has_controls && (starts_with_ascii || has_records)
 }
 
 /// Converts a whole file to UTF-8, without its byte order mark.
@@ -185,6 +186,7 @@ mod tests {
             (b"\0\0\0p\0\0\0o", Unreadable::Utf32),
             (b"p\0o\0r\0t\0", Unreadable::Unmarked),
             (b"\0p\0o\0r\0t", Unreadable::Unmarked),
+            (b"\x2d\x4e\t\0\x87\x65", Unreadable::Unmarked),
             (b"port 1\rtimeout 2\r", Unreadable::LoneCr),
             (b"\xff\xfea\0b", Unreadable::Incomplete { at: 2 }),
         ] {
