@@ -297,7 +297,8 @@ fn https_accepts_only_a_trusted_certificate_also_through_a_proxy() {
 #[test]
 fn plain_http_goes_through_a_proxy() {
     let (proxy, server) = (Mock::start(&[]), Mock::start(&[]));
-    let bucket = server.connect_with(&[("AWS_PROXY_URL", &format!("http://127.0.0.1:{}", proxy.port))]);
-    write(&bucket, b"data").unwrap();
+    let url = format!("http://ann:pw@127.0.0.1:{}", proxy.port);
+    write(&server.connect_with(&[("AWS_PROXY_URL", &url)]), b"data").unwrap();
+    assert_eq!(proxy.state.lock().last_headers["proxy-authorization"], "Basic YW5uOnB3");
     assert_eq!([proxy, server].map(|mock| mock.state.lock().objects.len()), [1, 0]);
 }
