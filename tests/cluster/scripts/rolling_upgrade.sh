@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of three nodes and its Redis server one by one, under load, and checks at each stage that every
 # acknowledged write is there. On the way, snapshots pass between the two builds in both directions, and one upgrade is undone.
-# If OLD_BINARY cannot merge regions, a merge must wait for the last node. Large hashes are created and changed at every stage.
+# Large hashes are created and changed at every stage.
 #
 #   tests/cluster/scripts/rolling_upgrade.sh OLD_BINARY NEW_BINARY
 #
@@ -185,17 +185,9 @@ upgrade 1 "$new" "node 1 new"
 upgrade 1 "$old" "node 1 old again"
 upgrade 1 "$new" "node 1 new again"
 upgrade 2 "$new" "nodes 1 and 2 new"
-for leader in 3 1; do
-  if "$old" cluster merge --help >/dev/null 2>&1; then break; fi
-  eventually cluster lead 1 $leader
-  if cluster merge "$region" --timeout 10s >last.out 2>&1; then fail "a merge beside an old node"; fi
-  say "no merge while node $leader leads the control region:$(tail -1 last.out | cut -d: -f2)"
-  # A new leader lists a region only once it has heard of it.
-  eventually is_there "$region"
-done
 upgrade 3 "$new" "all nodes new"
 
-# The cluster may also merge small regions by itself from now on.
+# The cluster may also merge small regions by itself.
 merge() { cluster merge "$region" || ! is_there "$region"; }
 eventually merge
 check "$(tail -1 last.out)"

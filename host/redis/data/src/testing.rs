@@ -26,7 +26,7 @@ pub fn keyspace(fs: &MemFs) -> Keyspace {
 
 /// The keys of a database.
 pub fn keyspace_with(db: TestDb) -> Keyspace {
-    let backend = Embedded::new(db).expect("the families");
+    let backend = Embedded::new(db).expect("the families").without_mark();
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
     keys.set_packing(false);
     while !keys.counts().are_known().expect("a count") {

@@ -14,12 +14,11 @@ pub(super) const PATHS: [&str; 10] = [
     "pidfile",
     "tls-ca-cert-file",
     "tls-cert-file",
-    TLS_CLIENT_FILES[0],
-    TLS_CLIENT_FILES[1],
+    "tls-client-cert-file",
+    "tls-client-key-file",
     "tls-key-file",
     "unixsocket",
 ];
-const TLS_CLIENT_FILES: [&str; 2] = ["tls-client-cert-file", "tls-client-key-file"];
 
 /// The directory that `dir named` selects, after earlier lines have selected `current`.
 ///
@@ -61,12 +60,10 @@ pub fn resolve_paths(config: &mut Config) {
         config.dir = dir.components().collect();
     }
 
-    let Config { dir, acl_file, log_file, pid_file, unix_socket, tls, noted, .. } = config;
-    let files = [acl_file, log_file, pid_file, unix_socket, &mut tls.ca_cert, &mut tls.cert, &mut tls.key];
-    for file in files.into_iter().flatten() {
+    let Config { dir, acl_file, log_file, pid_file, unix_socket, tls, .. } = config;
+    let files = [acl_file, log_file, pid_file, unix_socket];
+    let of_tls = [&mut tls.ca_cert, &mut tls.cert, &mut tls.key, &mut tls.client_cert, &mut tls.client_key];
+    for file in files.into_iter().chain(of_tls).flatten() {
         *file = dir.join(&*file);
-    }
-    for name in TLS_CLIENT_FILES {
-        noted.entry(name).and_modify(|file| *file = dir.join(&*file).display().to_string());
     }
 }

@@ -149,7 +149,11 @@ fn a_slow_region_deletes_its_keys_apart_from_the_others() {
         assert_eq!(events.count("c"), round);
     }
     lab.clients.run(30_000);
-    assert_eq!(["a", "b"].map(|prefix| events.count(prefix)), [3000; 2]);
+    // The region counts as late once a transaction has timed out there. If that one commits, it has no events.
+    let first = events.count("b10:");
+    assert!([0, 100].contains(&first), "{first}");
+    assert_eq!([events.count("a"), events.count("b") - first], [3000, 2900]);
+    assert_eq!(lab.ask(&redis, "KEYS b1*").expect("a reply").parts().len(), 0);
 }
 
 /// Each gateway has a writer for each region, which sends its next `depth` commands as soon as it has the

@@ -275,6 +275,15 @@ impl Model {
         (0..3).for_each(|_| self.tick().unwrap());
     }
 
+    /// A clock that steps back to `at`, within a downtime, looks like the correction of a start with the clock
+    /// ahead. The moments since then count as misdated.
+    fn forget_promises_after_downtime(&mut self, at: u64) {
+        let changes = self.server.archive().catalog().unwrap().plan.changes;
+        if changes.iter().any(|file| file.to - file.from > 120_000 && (file.from..file.to).contains(&at)) {
+            self.promised.split_off(&at);
+        }
+    }
+
     /// The operator takes the server back to its snapshot, and the state that it leaves is the next one.
     fn roll_back(&mut self) {
         let Some((disk, span)) = self.copy.replace((self.server.disk.kill_clone(), self.spans.len() - 1))
@@ -420,6 +429,7 @@ impl Model {
             23 => self.lose_files(),
             24 => {
                 let ms = self.rng.choose(&[-1, 1]) * self.rng.choose(&[HOUR_MS, 365 * DAY_MS]) as i64;
+                self.forget_promises_after_downtime(self.server.now().wrapping_add_signed(ms));
                 self.step_clock(ms);
                 self.step_clock(-ms);
                 self.rest(1000);

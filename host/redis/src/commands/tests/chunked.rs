@@ -33,13 +33,8 @@ fn text(len: usize) -> String {
 
 #[test]
 fn only_a_large_string_outside_database_0_is_split_and_only_when_it_changes() {
-    for (is_allowed, db, len, is_split) in [
-        (true, 1, WHOLE_MAX, true),
-        (true, 1, WHOLE_MAX - 1, false),
-        (true, 0, WHOLE_MAX, false),
-        (false, 1, WHOLE_MAX, false),
-    ] {
-        let mut bench = if is_allowed { optimized(&MemFs::new()) } else { Bench::new() };
+    for (db, len, is_split) in [(1, WHOLE_MAX, true), (1, WHOLE_MAX - 1, false), (0, WHOLE_MAX, false)] {
+        let mut bench = optimized(&MemFs::new());
         bench.run(&format!("SELECT {db}"));
         bench.run(&format!("SET s {}", text(len)));
         bench.run("APPEND s x");

@@ -16,6 +16,7 @@ const WHOLE_BYTES_MAX: usize = 4 << 10;
 struct Pair {
     fs: MemFs,
     crashing: Bench,
+    is_optimized: bool,
     reference: Bench,
 }
 
@@ -23,7 +24,7 @@ impl Pair {
     fn new(is_optimized: bool) -> Self {
         let fs = MemFs::new();
         let crashing = if is_optimized { optimized(&fs) } else { Bench::on(keyspace(&fs)) };
-        let mut pair = Self { fs, crashing, reference: Bench::new() };
+        let mut pair = Self { fs, is_optimized, crashing, reference: Bench::new() };
         pair.run("SELECT 1");
         pair
     }
@@ -41,6 +42,7 @@ impl Pair {
         self.crashing.check_data();
         self.fs = self.fs.kill_clone();
         self.crashing = Bench::on(keyspace(&self.fs));
+        self.crashing.server.keys.set_packing(self.is_optimized);
         self.run("SELECT 1");
         self.run(read);
     }
@@ -147,7 +149,7 @@ fn a_string_at_its_limit_and_at_the_ends_of_chunks() {
                     StoredValue::decode(stored.kind, &stored.value),
                     Ok(StoredValue::ChunkedString { .. })
                 ),
-                is_optimized && step >= 2,
+                step >= 2,
                 "step {step}"
             );
         }

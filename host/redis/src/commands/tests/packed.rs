@@ -45,6 +45,8 @@ fn seq(bench: &mut Bench) -> u64 {
 #[test]
 fn a_small_collection_is_one_row() {
     let mut bench = packing(&MemFs::new());
+    // The first commit carries the mark of the format.
+    bench.run("SET first 1");
     for command in ["HSET h a 1 b 2 c 3 d 4", "SADD s a b", "ZADD z 1 a 2 b", "RPUSH l a b", "HSET h a 5"] {
         let before = seq(&mut bench);
         bench.run(command);
@@ -187,15 +189,12 @@ fn a_key_that_changed_its_form_expires_with_its_rows() {
 }
 
 #[test]
-fn rows_are_packed_by_a_write_once_that_is_allowed() {
+fn rows_are_packed_by_a_write() {
     let fs = MemFs::new();
     let mut bench = Bench::on(keyspace(&fs));
     bench.run("ZADD z 1 a 2 b");
     assert_eq!(rows(&mut bench), 4);
-    bench.server.keys.set_packing(true);
-    assert_eq!(bench.run("SWAPDB 1 2"), "+OK");
-    // The permission is stored, and survives a swap.
-    let mut bench = Bench::on(keyspace(&fs.kill_clone()));
+    let mut bench = packing(&fs.kill_clone());
     assert_eq!((bench.run("ZADD z 1 a"), rows(&mut bench)), (":0".to_owned(), 4));
     assert_eq!((bench.run("ZADD z 0 c"), rows(&mut bench)), (":1".to_owned(), 0));
     assert_eq!(bench.run("ZRANGE z 0 -1"), "[c a b]");
@@ -303,7 +302,7 @@ fn hashes_and_sets_keep_their_order_within_the_limits_of_redis() {
                 names.sort_by_key(|name| name.parse::<i64>().expect("an integer"));
             }
 
-            let mut bench = Bench::on(keyspace(&fs.kill_clone()));
+            let mut bench = packing(&fs.kill_clone());
             assert_eq!(bench.run("COPY k copy"), ":1");
             assert_eq!(bench.run(&format!("{list} copy")), format!("[{}]", names.join(" ")), "{kind}");
             bench.run("DEL copy");

@@ -165,8 +165,8 @@ fn spop_removes_exactly_the_members_it_returns() {
         left.retain(|member| !popped.contains(&member.as_str()));
         assert_eq!(bench.run("scard s"), format!(":{}", left.len()));
     }
-    left.sort();
     assert_eq!(bench.run("smembers s"), format!("[{}]", left.join(" ")));
+    left.sort();
     let any = bench.run("srandmember s -1000");
     assert_eq!(any.split(' ').count(), 1000);
     assert_eq!(bench.run("srandmember s 1000"), format!("[{}]", left.join(" ")));

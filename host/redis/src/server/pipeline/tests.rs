@@ -29,6 +29,8 @@ impl Pipes {
     fn on(mut bench: Bench) -> Self {
         // As every turn of the clock does: nothing is due.
         bench.server.expire_due(1).expect("no keys");
+        // The first commit carries the mark of the format.
+        bench.server.keys.format_new().expect("a commit");
         let backend = bench.server.keys.txn().backend().clone();
         let syncer = Syncer::start(backend, SyncPolicy::No).expect("a thread");
         let shared = Shared::new(bench.server, syncer.handle(), drop);

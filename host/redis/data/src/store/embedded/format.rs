@@ -36,6 +36,13 @@ impl Marking<'_> {
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
+    /// For tests that depend on the exact rows of a table.
+    #[cfg(test)]
+    pub(crate) fn without_mark(self) -> Self {
+        self.format.is_stored.store(true, Ordering::Release);
+        self
+    }
+
     /// Adds the mark to `batch`, which holds `changes`, unless the database has it.
     pub(super) fn mark_format(
         &self,
@@ -66,5 +73,59 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
         };
         batch.put_bookkeeping(self.location_of(Table::System).cf, SYSTEM_SPACES, &encode_spaces(&spaces))?;
         Ok(Some(marking))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use nokv_vfs_mem::MemFs;
+
+    use super::*;
+    use crate::store::backend::Conditions;
+    use crate::store::changes::Put;
+    use crate::store::keyspace::Keyspace;
+    use crate::testing::database;
+
+    /// A database of release 0.1.0, whose databases 0 and 1 are swapped.
+    fn old_database() -> (Arc<dyn Backend>, [u8; redis::SPACES]) {
+        let db = database(&MemFs::new());
+        let backend = Embedded::new(db.clone()).unwrap();
+        let mut spaces = std::array::from_fn(|space| space as u8);
+        spaces.swap(0, 1);
+        db.set_cf(backend.location_of(Table::System).cf, SYSTEM_SPACES, &spaces).unwrap();
+        (Arc::new(backend), spaces)
+    }
+
+    fn stored(backend: &dyn Backend) -> Vec<u8> {
+        backend.get(Table::System, SYSTEM_SPACES).unwrap().unwrap().value.to_vec()
+    }
+
+    #[test]
+    fn the_first_commit_that_succeeds_carries_the_mark_and_keeps_the_numbering() {
+        let (backend, spaces) = old_database();
+        let mut changes = Changes::default();
+        changes.put(Table::Keys(0), b"key", Put { value: b"value".to_vec(), kind: 0, expires_at: 0 });
+        let mut conflicting = Conditions::default();
+        conflicting.push(Table::System, SYSTEM_SPACES, 0);
+        assert!(backend.commit(&changes, &conflicting).is_err());
+        assert_eq!(stored(&*backend), spaces);
+
+        let before = backend.seq();
+        assert_eq!(backend.commit(&changes, &Conditions::NONE).unwrap(), before + 2);
+        assert_eq!(stored(&*backend), encode_spaces(&spaces));
+        assert_eq!(backend.commit(&changes, &Conditions::NONE).unwrap(), before + 3);
+    }
+
+    #[test]
+    fn the_mark_does_not_undo_a_swap_in_the_first_commit() {
+        let (backend, mut spaces) = old_database();
+        let mut keys = Keyspace::open(backend.clone(), 1_000).unwrap();
+        keys.begin(1_000);
+        keys.swap(2, 3);
+        keys.commit().unwrap();
+        spaces.swap(2, 3);
+        assert_eq!(stored(&*backend), encode_spaces(&spaces));
     }
 }

@@ -20,7 +20,7 @@ fn open() -> (Embedded<AnyFs, nokv_db::BuiltinIndex>, FaultFs<MemFs>) {
         wal_segment_bytes: 4 << 20,
         ..Options::new("db")
     };
-    (Embedded::new(open_db(fs.clone(), options).unwrap()).unwrap(), fs)
+    (Embedded::new(open_db(fs.clone(), options).unwrap()).unwrap().without_mark(), fs)
 }
 
 fn puts(keys: impl IntoIterator<Item = impl AsRef<[u8]>>, value: &[u8], expires_at: u64) -> Changes {

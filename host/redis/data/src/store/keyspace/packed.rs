@@ -112,7 +112,8 @@ impl Collection<'_> {
 }
 
 impl Keyspace {
-    /// For tests, which reach the code for rows with small collections.
+    /// For tests: without packing, each element is one row and is deleted at once. Small collections then reach
+    /// the code for rows, and serve as a reference.
     #[doc(hidden)]
     pub const fn set_packing(&mut self, is_on: bool) {
         self.packs = is_on;

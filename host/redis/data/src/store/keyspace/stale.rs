@@ -109,7 +109,8 @@ impl Keyspace {
     /// Counts removals. Returns whether they may leave stale rows.
     fn count_removals(&mut self, of: &Collection<'_>, rows: usize) -> bool {
         let name = (of.space, of.head.collection);
-        let may_leave = !self.is_shared
+        let may_leave = self.packs
+            && !self.is_shared
             && self.origin.is_none()
             && of.head.count > 0
             && !of.head.has(Head::HAS_GAPS)

@@ -189,6 +189,7 @@ fn two_servers_of_one_store_never_give_two_collections_one_number() {
     let mut numbers = std::collections::BTreeSet::new();
     for n in 0..3_000 {
         let keys = &mut servers[n % 2];
+        keys.set_packing(false);
         keys.begin(1_000);
         let name = format!("set{n}");
         let mut set = keys.new_collection(0, name.as_bytes(), Kind::Set);

@@ -18,6 +18,7 @@ fn part(n: u64) -> Vec<u8> {
 fn open(sizes: Sizes) -> (Keyspace, Arc<dyn Backend>) {
     let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database(&MemFs::new())).expect("the families"));
     let mut keys = Keyspace::open(backend.clone(), 1_000).expect("the keys");
+    keys.set_packing(false);
     keys.ranks_and_txn().0.sizes = sizes;
     (keys, backend)
 }
@@ -180,6 +181,7 @@ fn low_rank_is_scanned_without_the_index_after_many_pending_changes() {
 fn ranks_reflect_commits_of_another_writer() {
     let (mut keys, backend) = open(SMALL);
     let mut other = Keyspace::open(backend, 1_000).expect("the keys");
+    other.set_packing(false);
     let mut model = BTreeSet::new();
     let mut rng = Rng::new(7);
     for step in 0..200 {
