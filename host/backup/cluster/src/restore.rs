@@ -177,15 +177,7 @@ fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>
 
 /// Makes running gateways load the shared state as of `version`, before they run another command.
 fn announce(client: &Client<impl BlockingNet>, version: u64) -> Result<()> {
-    /// Below cluster version 5, gateways poll the shared state once a second.
-    const POLL_WAIT_MS: u64 = 2500;
-    let cluster = client.cluster();
-    Ok(client.wait(async {
-        if !cluster.announce(version).await? {
-            cluster.net().sleep(POLL_WAIT_MS).await;
-        }
-        Ok(())
-    })?)
+    Ok(client.wait(client.cluster().announce(version))?)
 }
 
 fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Result<Vec<Mutation>> {

@@ -211,7 +211,7 @@ impl<V: Vfs> Backups<V> {
                     tables.add(&key, Some(&value))?;
                 }
             } else if old_version < Some(value.version) {
-                // Below cluster version 4, a client of the Go original can commit below the previous backup's
+                // Below cluster version 4, a client of the Go original could commit below the previous backup's
                 // timestamp. The scan omitted that value, so fetch it.
                 let stored = client.wait(client.cluster().stored(at, std::slice::from_ref(&key)))?.pop();
                 let Some(stored) = stored.filter(|stored| !stored.deleted) else {

@@ -65,14 +65,6 @@ pub fn put_identity(batch: &mut WriteBatch, identity: &StoreIdentity) -> Result<
     batch.put(FAMILY, IDENTITY, &identity.encode_to_vec())
 }
 
-/// Adds the disk id of another store to `batch`.
-///
-/// # Errors
-/// See [`put_state`].
-pub fn put_disk(batch: &mut WriteBatch, known: KnownDisk) -> Result<()> {
-    batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
-}
-
 /// Adds a store's disk id and address to `batch`.
 pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()> {
     batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())

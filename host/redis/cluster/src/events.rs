@@ -242,8 +242,7 @@ impl<N: Net> Shared<N> {
                 }
                 Err(_) if self.answers.is_closed() => return,
                 Err(error) => {
-                    // Drop the events if retrying cannot help: stores of earlier releases have no bus, and a
-                    // token may lack access to it.
+                    // Drop the events if retrying cannot help: a token may lack access to it.
                     if matches!(error, ClusterError::Invalid(_) | ClusterError::Denied { .. }) {
                         let outbox = &mut *self.outbox.lock();
                         outbox.posted = Default::default();

@@ -1,6 +1,6 @@
 //! `FLUSHDB` and `FLUSHALL`. A flush is part of its transaction's atomic commit: see `Txn::flush_spaces`.
 //!
-//! A cluster below version 8, and a token that may not write all keys, allow only deletes row by row:
+//! A token that may not write all keys allows only deletes row by row:
 //!
 //! | step | if the gateway dies after it |
 //! |---|---|

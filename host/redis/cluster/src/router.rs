@@ -110,7 +110,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
             match cluster.announce(version).await {
                 // The next gateway with all rights that reads the change announces it.
                 Err(nokv_client::ClusterError::Denied { .. }) => Ok(false),
-                announced => Ok(announced?),
+                announced => Ok(announced.map(|()| true)?),
             }
         })
     }

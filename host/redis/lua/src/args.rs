@@ -121,14 +121,6 @@ impl Args<'_> {
         self.number(at).map(|number| number as i64)
     }
 
-    /// The same, or `otherwise` if there is none.
-    ///
-    /// # Errors
-    /// It is something else.
-    pub fn integer_or(&self, at: usize, otherwise: i64) -> Result<i64, Error> {
-        if self.get(at).is_nil() { Ok(otherwise) } else { self.integer(at) }
-    }
-
     /// A number as Lua's libraries take a position in a string.
     pub(crate) fn long_or(&self, at: usize, otherwise: i64) -> Result<i64, Error> {
         if self.get(at).is_nil() { Ok(otherwise) } else { self.number(at).map(to_long) }

@@ -42,11 +42,6 @@ impl Client {
         }
     }
 
-    /// Moves the next piece of the dump to the output buffer. Returns false if there is none now.
-    pub fn send_dump(&mut self) -> bool {
-        self.has_dump() && self.poll_dump(&mut Context::from_waker(Waker::noop())).is_ready()
-    }
-
     fn has_dump(&self) -> bool {
         self.feed.as_ref().is_some_and(|feed| feed.dump.is_some())
     }

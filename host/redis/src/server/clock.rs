@@ -43,12 +43,6 @@ impl Clock {
         Self { since: Instant::now(), unix_ms: 0, passed: Duration::ZERO, of_store: None }
     }
 
-    /// Shifts the clock by `ms`. Has no effect on a store's time.
-    pub const fn ahead_by(mut self, ms: i64) -> Self {
-        self.unix_ms = self.unix_ms.saturating_add_signed(ms);
-        self
-    }
-
     /// The first sample.
     pub(super) const fn started(&self) -> Instant {
         self.since

@@ -62,7 +62,7 @@ fn clients_of_a_cluster_join_chunks() {
 }
 
 #[test]
-fn promotion_refuses_an_oversized_chunked_string_and_starts_at_the_version_of_the_data() {
+fn promotion_refuses_an_oversized_chunked_string_and_starts_at_the_oldest_version() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().to_str().expect("text");
     let run = |commands: &str| Server::start("--workdir", dir).connect().all(commands);
@@ -72,7 +72,7 @@ fn promotion_refuses_an_oversized_chunked_string_and_starts_at_the_version_of_th
     assert_eq!(run("SELECT 2;DEL huge"), "+OK :1");
     promote(&Options::new(dir), &mut |_| {}).expect("a promotion");
     let node = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the node");
-    assert_eq!(nokv_raftstore::rows::identity(&node).expect("a read").expect("an identity").form, 6);
+    assert_eq!(nokv_raftstore::rows::identity(&node).expect("a read").expect("an identity").form, 8);
 }
 
 fn count_rows(db: &Db, family: &str) -> usize {

@@ -254,7 +254,7 @@ fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() 
 }
 
 #[test]
-fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
+fn a_stream_counts_by_its_rows_and_a_backup_has_format_3() {
     let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let server = world.attaching_server();
     let mut redis = server.connect();
@@ -262,7 +262,7 @@ fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
     assert_eq!(world.rows(), [key("a")]);
     Backups::new(&dir.path().display().to_string()).take(&world.client, &mut |_| {}).expect("a backup");
     let manifest = std::fs::read_to_string(dir.path().join("backup-000001.manifest")).expect("a manifest");
-    assert!(manifest.contains("\"format\":2"), "{manifest}");
+    assert!(manifest.contains("\"format\":3"), "{manifest}");
 
     let has_rows = |name| {
         world.rows().iter().any(|row| attached::split(row).is_some_and(|(owner, _)| owner == key(name)))
@@ -323,7 +323,7 @@ fn large_strings_are_chunked() {
         redis.all("SELECT 1;SETRANGE s 20000 x;SETRANGE s 2047 ab;APPEND s y"),
         "+OK :20001 :20001 :20002"
     );
-    until("a head and ten chunks are left", || (world.rows().len() == 11).then_some(()));
+    until("a head and the three written chunks are left", || (world.rows().len() == 4).then_some(()));
     assert_eq!(redis.all("EXPIRE s 999;RENAME s t;PERSIST t;TYPE t"), ":1 +OK :1 +string");
     assert_eq!(redis.all("GETRANGE t 2047 2048;GETRANGE t -2 -1;BITCOUNT t"), "ab xy :15");
     // More chunks than a command deletes by itself.

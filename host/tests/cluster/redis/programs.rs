@@ -63,17 +63,18 @@ fn send(world: &World, run: &Run) -> String {
 fn a_retried_coprocessor_request_gets_its_first_reply_after_split_failover_and_merge() {
     let world = World::for_redis(3);
     let once = |lines| send(&world, &new_run(&world, lines));
-    let first = new_run(&world, "incr a\nincr z\nrpush l x y\nlpop l");
-    assert_eq!(send(&world, &first), ":1 :1 :2 $1 x ");
+    // The long element keeps the list in rows of its own.
+    let first = new_run(&world, &format!("incr a\nincr z\nrpush l x y {}\nlpop l", "z".repeat(5000)));
+    assert_eq!(send(&world, &first), ":1 :1 :3 $1 x ");
     assert_eq!(once("incr a"), ":2 ");
     world.split("m");
     move_leader(&world.client, &world.addresses, &key("a"));
-    assert_eq!(send(&world, &first), ":1 :1 :2 $1 x ");
+    assert_eq!(send(&world, &first), ":1 :1 :3 $1 x ");
     // A command with a row in another region leaves nothing, and those behind it do not run.
     assert_eq!(once("incr a\nmset a 0 z 0\nincr a"), ":3 declined");
     assert_eq!(once("get a\nlpop l"), "$1 3 declined");
     world.merge("m");
-    assert_eq!(send(&world, &first), ":1 :1 :2 $1 x ");
+    assert_eq!(send(&world, &first), ":1 :1 :3 $1 x ");
     assert_eq!(once("incr z\nlpop l"), ":2 $1 y ");
 
     // The first copy arrives after the second one has found nothing to do.

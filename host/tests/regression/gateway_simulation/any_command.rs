@@ -55,11 +55,8 @@ impl WorkloadState {
         if self.below(2) == 0 {
             steps.push(self.one_of(&GENERIC));
         }
-        let may_swap = self.shares_state().await;
-        let is_skipped = |step: &&str| {
-            ["flush", "SELECT", "CONFIG"].iter().any(|name| step.starts_with(name))
-                || (step.starts_with("SWAPDB") && !may_swap)
-        };
+        let is_skipped =
+            |step: &&str| ["flush", "SELECT", "CONFIG"].iter().any(|name| step.starts_with(name));
         let side = self.below(2) as usize;
         let words = Words {
             key: self.key_of_object(object),

@@ -62,7 +62,7 @@ impl WorkloadState {
         let connections = [self.connect_to(gateway)?, self.connect_to(gateway)?];
         let mut cache = Cache::open(connections, &name, &options).await?;
         // Gateways learn of each other's caches through the message bus.
-        let is_apart = self.below(2) == 0 && self.shares_state().await;
+        let is_apart = self.below(2) == 0;
         for _ in 0..=self.below(3) {
             cache.get().await?;
             if self.below(2) == 0 {

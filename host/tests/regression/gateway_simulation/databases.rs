@@ -46,10 +46,9 @@ impl WorkloadState {
 
     /// Looks for the marker, often right after a swap at another gateway.
     pub async fn use_swapped(&self, redis: &mut Connection) -> Answer<()> {
-        let may_change = self.shares_state().await;
         for _ in 0..self.below(5).saturating_sub(2) {
             let swaps = self.history.lock().swaps;
-            if may_change && !swaps.is_changing && swaps.pair < PAIRS {
+            if !swaps.is_changing && swaps.pair < PAIRS {
                 self.change_pair(&mut self.connect()?, swaps).await?;
             }
         }

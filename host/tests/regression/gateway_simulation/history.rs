@@ -41,8 +41,6 @@ pub struct History {
     pub queues: Queues,
     pub swaps: Swaps,
     pub counters: BTreeMap<u64, Counter>,
-    /// The cluster keeps a version of the shared state.
-    pub shares_state: bool,
     /// The SHA-1 of the script, once a gateway has acknowledged it.
     pub sha: Option<String>,
     /// A gateway has acknowledged the function.

@@ -29,8 +29,6 @@ impl WorkloadState {
         let ways = [Way::Multi, Way::Multi, Way::Eval, Way::EvalSha, Way::Fcall];
         let is_plain = commands.len() == 1 && self.below(5) > 0;
         let way = if is_plain { Way::Plain } else { ways[self.below(ways.len() as u64) as usize] };
-        let needs_shared_state = matches!(way, Way::EvalSha | Way::Fcall);
-        let way = if needs_shared_state && !self.shares_state().await { Way::Eval } else { way };
         let call = match way {
             Way::Plain => return Ok(Unit { way, requests: commands }),
             Way::Multi => {

@@ -108,15 +108,6 @@ impl WorkloadState {
             .ok_or(Failed::Refused)
     }
 
-    /// Whether a change of the shared state holds at all gateways at once. That takes a cluster version which
-    /// a new cluster reaches within seconds, and one with old builds only after their upgrade.
-    pub async fn shares_state(&self) -> bool {
-        if !self.history.lock().shares_state && self.cluster.announce(0).await == Ok(true) {
-            self.history.lock().shares_state = true;
-        }
-        self.history.lock().shares_state
-    }
-
     pub fn report(&self, verdict: Verdict) {
         verdict.unwrap_or_else(|(symptom, details)| self.context.fail(symptom, details));
     }

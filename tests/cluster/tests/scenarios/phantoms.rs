@@ -74,7 +74,7 @@ impl Client {
         let version = self.cluster.shared_version();
         let cluster = self.cluster.under(version);
         match self.random(20) {
-            0 => drop(cluster.announce(version + 1).await?),
+            0 => cluster.announce(version + 1).await?,
             1 => cluster.split_at(format!("\x01p{}", 3 * self.random(4)).into()).await?,
             2..6 => self.insert(0).await?,
             6..8 => {

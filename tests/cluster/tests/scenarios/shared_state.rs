@@ -41,7 +41,7 @@ impl Lab {
     /// Announces version 1, and reads `KEY` under it.
     fn read_under_new_version(&mut self, read_from: ReadFrom) -> Outcome {
         let cluster = self.tapped_with(ClusterOptions { read_from, ..ClusterOptions::default() });
-        same("announced", self.must(&cluster, async |c| c.announce(1).await)?, true)?;
+        self.must(&cluster, async |c| c.announce(1).await)?;
         self.must(&cluster, async |c| c.under(1).get(KEY).await).map(drop)
     }
 
@@ -69,7 +69,7 @@ pub fn the_shared_version_comes_with_timestamps_and_survives_restarts() -> Outco
     let mut lab = Lab::with(left_and_right());
     let (one, other) = (lab.tapped(), lab.tapped());
     for version in [7, 3] {
-        same("announced", lab.must(&one, async move |c| c.announce(version).await)?, true)?;
+        lab.must(&one, async move |c| c.announce(version).await)?;
     }
     (1..=3).for_each(|id| lab.0.world.power_cut(id));
     (1..=3).for_each(|id| lab.0.world.start(id));

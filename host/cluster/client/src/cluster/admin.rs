@@ -110,7 +110,7 @@ impl<N: Net> Cluster<N> {
     /// (milliseconds). `None` restores the default. [`Cluster::overview`] lists the values that are set.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] for an unknown name or a value out of range, and below cluster version 5.
+    /// [`ClusterError::Invalid`] for an unknown name or a value out of range.
     pub async fn configure(&self, name: &str, value: Option<u64>) -> Result<()> {
         self.operate(Command::Configure(Configure { name: name.to_owned(), value })).await.map(drop)
     }

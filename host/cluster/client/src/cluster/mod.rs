@@ -182,11 +182,6 @@ impl<N: Net> Cluster<N> {
         self.inner.id.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Returns the number of regions in the region cache.
-    pub fn known_regions(&self) -> usize {
-        self.inner.region_cache.lock().regions()
-    }
-
     /// Allocates `count` consecutive timestamps and returns the first. They are greater than all timestamps
     /// issued before this call.
     ///

@@ -18,7 +18,7 @@
 //!    Later rounds give a replica about a second for that, so the test depends neither on the write rate nor
 //!    on the size of entries.
 //! 3. A node of an older release reports no log positions. A follower read proves that a replica has caught
-//!    up with or on such a node. Where that is impossible (the control region, and cluster version 1), the
+//!    up with or on such a node. Where that is impossible (the control region), the
 //!    scheduler's last report decides.
 
 use nokv_client::{ClusterError, Sickness as DiskHealth, StoreInfo, StoreState};

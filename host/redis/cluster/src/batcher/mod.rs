@@ -48,8 +48,8 @@ pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
 /// disks.
 const READ_WAVES_MAX: usize = 1;
 const WRITE_WAVES_MAX: usize = 2;
-/// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases
-/// do.
+/// Forwarding is disabled for this long after a store declines a whole request, as one without an evaluator
+/// does.
 const PAUSE_MS: u64 = 1000;
 /// How often queued batches are checked against their deadlines.
 const REAP_MS: u64 = 100;
@@ -408,7 +408,7 @@ impl<N: Net> Batcher<N> {
             reply = cluster.run_coprocessor(key, program, writes, numbers).await?;
         }
 
-        // The store has declined the whole request, as earlier releases do, so stop forwarding for a while.
+        // The store has declined the whole request, as one without an evaluator does, so stop forwarding for a while.
         let Some(reply) = reply else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(Some(vec![RedisReport { declined: true, ..RedisReport::default() }; waiters.len()]));

@@ -146,7 +146,7 @@ impl Task {
             return Ok(());
         }
 
-        // The regions keep no counters at this cluster version, so scan a snapshot on a worker.
+        // This gateway cannot read the regions' counters, so scan a snapshot on a worker.
         let deadline_ms = self.deadline();
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
         self.catch_up(deadline_ms).await?;

@@ -107,14 +107,6 @@ fn push_escaped(line: &mut String, byte: u8) {
 }
 
 impl State {
-    /// Shows a command to the clients of `MONITOR`. The line does not wait for the command's writes to be
-    /// durable.
-    pub fn feed_monitors(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) {
-        let peer = client.borrow().peer.clone();
-        let db = client.borrow().db;
-        self.show(&peer, db, command, args);
-    }
-
     /// As [`State::feed_monitors`], for a command that ran for `peer` in the database `db`.
     pub(crate) fn show(&self, peer: &str, db: u8, command: &Command, args: &[&[u8]]) {
         if self.monitors == 0 || command.flags.has(Flags::SKIP_MONITOR) || command.flags.has(Flags::ADMIN) {

@@ -35,7 +35,7 @@ pub(in crate::cluster) struct Conditions {
     /// Ranges that must not change before the commit. They require two-phase commit.
     pub(in crate::cluster) ranges: Vec<RangeCheck>,
     /// Whether the client itself reads the checked keys at the commit timestamp and enforces the deadline.
-    /// Stores below cluster version 4 do neither. Requires two-phase commit.
+    /// Requires two-phase commit.
     pub(in crate::cluster) reads_checks: bool,
     /// The id of the range lease that the transaction owns; 0 = none.
     pub(in crate::cluster) lease: u64,

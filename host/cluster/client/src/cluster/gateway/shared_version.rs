@@ -27,23 +27,20 @@ impl<N: Net> Cluster<N> {
         self.inner.shared_version.load(Ordering::Acquire)
     }
 
-    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster
-    /// version 5.
+    /// Raises the shared-state version to at least `version`.
     ///
     /// # Errors
     /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In
     /// the second case the version may have been raised.
     #[doc(hidden)]
-    pub async fn announce(&self, version: u64) -> Result<bool> {
+    pub async fn announce(&self, version: u64) -> Result<()> {
         let answer = self.send(&CONTROL, &Command::Announce(Announce { version }), &mut self.backoff()).await;
-        match answer.and_then(|answer| answer.map_err(TxnRefusal::into_error)) {
-            Ok(Answer::Done(_)) => {
+        match answer?.map_err(TxnRefusal::into_error)? {
+            Answer::Done(_) => {
                 self.inner.shared_version.fetch_max(version, Ordering::AcqRel);
-                Ok(true)
+                Ok(())
             }
-            Ok(_) => Err(protocol("the control region", "expected a confirmation")),
-            Err(ClusterError::Invalid(_)) => Ok(false),
-            Err(error) => Err(error),
+            _ => Err(protocol("the control region", "expected a confirmation")),
         }
     }
 

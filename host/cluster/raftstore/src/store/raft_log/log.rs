@@ -330,11 +330,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Some(unneeded)
     }
 
-    /// Returns whether this iteration has log records to write.
-    pub const fn has_to_persist(&self) -> bool {
-        matches!(self.log.in_flight, Some(InFlight { batch: Some(_), .. }))
-    }
-
     /// Takes the batch that [`Store::work_on`] has sealed. There is no other until it is returned.
     #[doc(hidden)]
     pub fn take_log_batch(&mut self) -> Option<LogBatch> {

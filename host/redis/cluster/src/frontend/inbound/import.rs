@@ -28,7 +28,7 @@ const OUTAGE_MS: u64 = 300_000;
 /// bytes.
 ///
 /// # Errors
-/// The cluster has a master, another import or an older gateway; the dump is damaged; the cluster fails.
+/// The cluster has a master or another import; the dump is damaged; the cluster fails.
 /// `loaded` says what was stored.
 pub(crate) fn import<R: Read>(
     cluster: &Arc<dyn Router>,

@@ -1,5 +1,5 @@
 //! The task of the gateway that measures the data and evicts. The size comes from the regions' counters.
-//! Below cluster version 7 it comes from one scan, and then from the differences in the change feed.
+//! If the token may not read those, it comes from one scan, and then from the differences in the change feed.
 //!
 //! It evicts only with a current size, which includes its earlier evictions. Each eviction is a
 //! transaction under the version of the shared state, so none commits after a change of the settings.

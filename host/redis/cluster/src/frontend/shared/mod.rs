@@ -19,9 +19,8 @@
 //! | b. announce the version, and notify idle gateways on the message bus | Every later unit sees the change |
 //! | c. reply | |
 //!
-//! Gateways of earlier releases write no guard, and their nodes keep no version. So a gateway with requests
-//! also reads the guard and the mapping once a second. An idle gateway does that only while it has no message
-//! bus.
+//! A gateway with a restricted token can raise no version. So a gateway with requests also reads the guard and
+//! the mapping once a second. An idle gateway does that only while it has no message bus.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

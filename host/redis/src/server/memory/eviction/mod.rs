@@ -253,15 +253,5 @@ pub fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
     keys.uses().note(config.eviction.noted(), now_ms);
 }
 
-/// Disables LRU/LFU updates for a command that should not count as an access.
-pub fn look_at_uses(keys: &mut Keyspace, command: &Command, client: &ClientRef) {
-    if keys.uses().noted() == Noted::Nothing {
-        return;
-    }
-    if !crate::executor::is_use(command, client.borrow().no_touch) {
-        keys.spare_uses();
-    }
-}
-
 #[cfg(test)]
 mod tests;
