@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
-use crate::store::internal::{Limits, RawStore};
+use crate::store::internal::RawStores;
 
 /// What kind of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -47,6 +47,8 @@ pub enum IoErrorKind {
     Other,
     /// An [anchored](Vfs::anchor) directory, or its lock file, was deleted or replaced.
     Stale,
+    /// The directory belongs to a flash store, which has no files. See [`Vfs::store_medium`].
+    FlashStore,
 }
 
 /// An I/O error. The caller adds the file name.
@@ -79,6 +81,9 @@ impl fmt::Display for IoError {
             IoErrorKind::InvalidInput => "invalid input",
             IoErrorKind::Other => "input/output error",
             IoErrorKind::Stale => "the directory or its lock file was deleted or replaced while in use",
+            IoErrorKind::FlashStore => {
+                "a flash store has no files; a wrapper must forward Vfs::store_medium, and Db needs Store::export"
+            }
         };
         f.write_str(text)?;
         if self.code != 0 { write!(f, " (code {})", self.code) } else { Ok(()) }
@@ -136,6 +141,17 @@ pub struct ReadRequest<'a> {
     pub buf: &'a mut [u8],
 }
 
+/// Where a [`Store`](crate::Store) keeps its keys. See [`Vfs::store_medium`].
+#[derive(Clone, Copy)]
+pub enum StoreMedium<'a> {
+    /// In files, unless this turns out to be a wrapper of a flash chip.
+    Unstated,
+    /// In files, also on a flash chip.
+    Files,
+    /// Directly in the erase blocks of a flash chip.
+    Raw(&'a dyn RawStores),
+}
+
 /// A file system. Cheap to clone; clones are the same file system.
 ///
 /// A port needs only the required methods. The defaults are safe on any storage, and the others make it
@@ -146,20 +162,21 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// A file lock guard, released on drop.
     type Lock: Send + Sync + 'static;
 
-    /// Does [`Store`](crate::Store) use `open_raw_store` in place of files?
+    /// Promises that [`Vfs::store_medium`] is always raw, so that firmware links no code that writes the files
+    /// of a [`Store`](crate::Store).
     #[doc(hidden)]
     const HAS_RAW_STORE: bool = false;
 
-    /// Opens or creates the store named `dir`. A wrapper need not forward it: see `store::channel`.
-    /// `has_files` is unused.
-    #[doc(hidden)]
-    fn open_raw_store(
-        &self,
-        dir: &str,
-        _limits: Limits,
-        _has_files: bool,
-    ) -> crate::Result<Box<dyn RawStore>> {
-        Err(crate::Error::io(crate::error::IoOp::Open.name(), dir, IoError::new(IoErrorKind::Unsupported)))
+    /// Where a [`Store`](crate::Store) keeps its keys. A port keeps the default.
+    ///
+    /// A wrapper should forward the call. A store on a flash chip then works on the chip itself, and makes no
+    /// call through the wrapper. So a wrapper that must see the bytes, such as one that encrypts, returns
+    /// [`StoreMedium::Files`] instead.
+    ///
+    /// If a wrapper of a flash chip does neither, `Store::open` fails with [`IoErrorKind::FlashStore`], unless
+    /// the directory already has the files of a database.
+    fn store_medium(&self) -> StoreMedium<'_> {
+        StoreMedium::Unstated
     }
 
     /// The features that the file system supports. The default assumes none, and that directories need syncs.

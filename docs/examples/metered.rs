@@ -26,6 +26,9 @@ impl<V: Vfs> Vfs for Metered<V> {
     fn capabilities(&self) -> Capabilities {
         Capabilities { maps: false, ..self.inner.capabilities() }
     }
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.inner.store_medium()
+    }
     fn create(&self, path: &str) -> IoResult<Self::File> {
         Ok(self.wrap(self.inner.create(path)?))
     }

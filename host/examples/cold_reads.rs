@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nokv::core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv::core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap};
 use nokv::redis::store::embedded::Embedded;
 use nokv::redis::{Bound, Config};
 use nokv::{CfId, Compression, Db, Options, StdFs};
@@ -40,6 +40,10 @@ struct SlowFile<F>(F);
 impl<V: Vfs> Vfs for SlowFs<V> {
     type File = SlowFile<V::File>;
     type Lock = V::Lock;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.0.store_medium()
+    }
 
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()

@@ -6,6 +6,8 @@
 //! for the part of a short write and for rules that fail [`Rule::afterwards`]. Map stores and loads cannot
 //! fail and are not counted.
 //!
+//! A `Store` on a flash chip uses no files, so no rule reaches it. Inject its faults in the chip's driver.
+//!
 //! A sync that fails here leaves the bytes below unsynced, and a second try can succeed; the three models of
 //! what a real failed sync leaves are in [`crate::MemFs::set_sync_fault`].
 
@@ -17,7 +19,8 @@ use core::ops::Range;
 
 use nokv_core::sync::{Arc, Mutex};
 use nokv_core::vfs::{
-    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap,
+    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, StoreMedium, Vfs, VfsFile,
+    VfsMap,
 };
 
 /// The calls that can fail.
@@ -336,6 +339,10 @@ impl<V: Vfs> FaultFs<V> {
 impl<V: Vfs> Vfs for FaultFs<V> {
     type File = FaultFile<V::File>;
     type Lock = V::Lock;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.inner.store_medium()
+    }
 
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()

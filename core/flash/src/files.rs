@@ -3,8 +3,13 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_core::formats::current;
+use nokv_core::store::internal::PROBE_NAME;
+use nokv_core::vfs::{
+    Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap,
+};
 
+use crate::FlashVfs;
 use crate::entry::{FILE_BYTES_MAX, Kind};
 use crate::names::{Found, fail, normalize, split};
 use crate::shared::Shared;
@@ -28,7 +33,7 @@ impl Shared<Volume> {
     }
 
     /// Opens for writing the file that `choose` finds or makes.
-    fn open_with(&self, path: &str, choose: fn(&mut Volume, &str) -> IoResult<usize>) -> IoResult<File> {
+    fn open_with(&self, path: &str, choose: fn(&mut Volume, &str) -> IoResult<usize>) -> IoResult<FlashFile> {
         let path = normalize(path)?;
         let mut slot = 0;
         self.change(&mut |volume| {
@@ -36,7 +41,7 @@ impl Shared<Volume> {
             volume.entries[slot].handles += 1;
             Ok(())
         })?;
-        Ok(File { shared: self.clone(), slot, mode: OpenMode::ReadWrite })
+        Ok(FlashFile { shared: self.clone(), slot, mode: OpenMode::ReadWrite })
     }
 
     fn rename(&self, from: &str, to: &str, may_replace: bool) -> IoResult<()> {
@@ -46,24 +51,48 @@ impl Shared<Volume> {
     }
 }
 
-/// A `FlashVfs` without `bridge`, so that firmware with only a store does not link that.
-#[derive(Clone)]
-pub(crate) struct Files {
-    pub shared: Shared<Volume>,
+impl FlashVfs {
+    /// Explains why the database in the directory `name` is missing, if a store has that name. Otherwise a
+    /// caller would take the directory for unused.
+    fn explain_missing<T>(&self, name: &str, result: IoResult<T>) -> IoResult<T> {
+        let is_missing = result.as_ref().is_err_and(|error| error.kind == IoErrorKind::NotFound);
+        if is_missing && exists_on_volume(&self.shared, name)? {
+            fail(IoErrorKind::FlashStore)
+        } else {
+            result
+        }
+    }
+
+    /// Runs `work` on the slot of the file at `path`.
+    fn with_file<T>(&self, path: &str, work: impl FnOnce(&mut Volume, usize) -> T) -> IoResult<T> {
+        let path = normalize(path)?;
+        let result = {
+            let volume = &mut *self.shared.lock();
+            volume.find_file(&path).map(|slot| work(volume, slot))
+        };
+        match split(&path) {
+            (dir, current::NAME) => self.explain_missing(dir, result),
+            _ => result,
+        }
+    }
 }
 
-impl Vfs for Files {
-    type File = File;
+impl Vfs for FlashVfs {
+    type File = FlashFile;
     type Lock = FlashLock;
 
-    /// Makes an import read the files without locking them.
+    /// It also makes an import read the files without locking them.
     const HAS_RAW_STORE: bool = true;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        StoreMedium::Raw(self)
+    }
 
     fn capabilities(&self) -> Capabilities {
         Capabilities { maps: false, atomic_rename: true, directory_sync: true, hard_links: false }
     }
 
-    fn create(&self, path: &str) -> IoResult<File> {
+    fn create(&self, path: &str) -> IoResult<FlashFile> {
         let normal = normalize(path)?;
         let dir = split(&normal).0;
         // A store has no directory until a file needs it.
@@ -77,11 +106,11 @@ impl Vfs for Files {
         })
     }
 
-    fn open(&self, path: &str, mode: OpenMode) -> IoResult<File> {
-        let mut volume = self.shared.lock();
-        let slot = volume.find_file(&normalize(path)?)?;
-        volume.entries[slot].handles += 1;
-        Ok(File { shared: self.shared.clone(), slot, mode })
+    fn open(&self, path: &str, mode: OpenMode) -> IoResult<FlashFile> {
+        self.with_file(path, |volume, slot| {
+            volume.entries[slot].handles += 1;
+            FlashFile { shared: self.shared.clone(), slot, mode }
+        })
     }
 
     fn create_dir_all(&self, path: &str) -> IoResult<()> {
@@ -105,20 +134,41 @@ impl Vfs for Files {
     }
 
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        self.shared.lock().list(&normalize(dir)?)
+        // The probe is not normalized, because it may exceed the longest path.
+        if let (parent, PROBE_NAME) = split(dir) {
+            let has_database = self.shared.lock().has_database(&normalize(parent)?);
+            return fail(if has_database { IoErrorKind::NotFound } else { IoErrorKind::FlashStore });
+        }
+
+        let dir = normalize(dir)?;
+        let entries = self.shared.lock().list(&dir);
+        self.explain_missing(&dir, entries)
     }
 
     fn size(&self, path: &str) -> IoResult<u64> {
-        let volume = self.shared.lock();
-        Ok(volume.entries[volume.find_file(&normalize(path)?)?].len as u64)
+        self.with_file(path, |volume, slot| volume.entries[slot].len as u64)
     }
 
     fn sync_dir(&self, dir: &str) -> IoResult<()> {
-        self.shared.lock().find_directory(&normalize(dir)?)?;
+        let dir = normalize(dir)?;
+        let found = self.shared.lock().find_directory(&dir);
+        match found {
+            // A store has no directory until a file needs it.
+            Err(error) if error.kind == IoErrorKind::NotFound && exists_on_volume(&self.shared, &dir)? => {}
+            found => found?,
+        }
         self.shared.sync()
     }
 
     fn lock(&self, path: &str) -> IoResult<FlashLock> {
+        // Every writer of a database takes this lock first, so none writes files beside a store.
+        if let (name, LOCK_NAME) = split(&normalize(path)?) {
+            if exists_on_volume(&self.shared, name)? {
+                return fail(IoErrorKind::FlashStore);
+            }
+            self.shared.finish_export(name)?;
+        }
+
         let file = self.shared.open_with(path, |volume, path| {
             if let (dir, LOCK_NAME) = split(path)
                 && volume.is_store_open(dir)
@@ -145,13 +195,14 @@ impl Vfs for Files {
     }
 }
 
-pub(crate) struct File {
+/// An open file of a [`FlashVfs`]. Files have less than 2 GiB.
+pub struct FlashFile {
     shared: Shared<Volume>,
     slot: usize,
     mode: OpenMode,
 }
 
-impl File {
+impl FlashFile {
     /// Checks that `len` bytes at `offset` may be written, and returns their end.
     fn writable_end(&self, offset: u64, len: u64) -> IoResult<usize> {
         match offset.saturating_add(len) {
@@ -162,7 +213,7 @@ impl File {
     }
 }
 
-impl VfsFile for File {
+impl VfsFile for FlashFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
         let mut volume = self.shared.lock();
         let file_len = volume.entries[self.slot].len;
@@ -206,7 +257,7 @@ impl VfsFile for File {
     }
 }
 
-impl Drop for File {
+impl Drop for FlashFile {
     fn drop(&mut self) {
         let mut volume = self.shared.lock();
         volume.entries[self.slot].handles -= 1;
@@ -214,8 +265,8 @@ impl Drop for File {
     }
 }
 
-/// A lock file of a [`FlashVfs`](crate::FlashVfs). Dropping it releases the lock.
-pub struct FlashLock(File);
+/// A lock file of a [`FlashVfs`]. Dropping it releases the lock.
+pub struct FlashLock(FlashFile);
 
 impl Drop for FlashLock {
     fn drop(&mut self) {

@@ -118,7 +118,7 @@ impl Image {
 
     /// Does the image hold a store named `dir`? One that an earlier release wrote as files does not count.
     pub fn has_store(&self, dir: &str) -> bool {
-        normalize(dir).and_then(|name| exists_on_volume(&self.vfs.files.shared, &name)) == Ok(true)
+        normalize(dir).and_then(|name| exists_on_volume(&self.vfs.shared, &name)) == Ok(true)
     }
 
     /// The `WRITE_SIZE` of the driver that the image is for.

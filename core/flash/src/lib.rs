@@ -30,7 +30,6 @@
 
 extern crate alloc;
 
-mod bridge;
 mod chip;
 mod claim;
 mod data;
@@ -52,7 +51,7 @@ mod volume;
 
 pub use embedded_storage;
 pub use error::MountError;
-pub use files::FlashLock;
+pub use files::{FlashFile, FlashLock};
 pub use image::Image;
 pub use store::{FlashScan, FlashStore, Refused};
-pub use vfs::{FlashFile, FlashVfs};
+pub use vfs::FlashVfs;

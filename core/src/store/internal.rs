@@ -1,12 +1,11 @@
 //! How `nokv-flash` puts its own store behind [`Store`](super::Store). Not part of the public API.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::Batch;
 pub use super::limits::Limits;
-#[cfg(target_has_atomic = "ptr")]
-pub use super::on_files::export;
 pub use super::on_files::import;
 use crate::error::Result;
 
@@ -14,6 +13,9 @@ use crate::error::Result;
 pub const WAL_DIR: &str = "wal";
 /// The directory of its tables.
 pub const TABLE_DIR: &str = "tables";
+/// No directory has this entry. Listing it fails with `IoErrorKind::FlashStore` on a medium that would give
+/// the directory a raw store, which tells such a medium from others through any wrapper.
+pub const PROBE_NAME: &str = ".nokv-raw-store";
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
@@ -42,6 +44,12 @@ impl Cursor {
     pub fn new(start: &[u8], end: Option<&[u8]>) -> Self {
         Self { next: Some(start.to_vec()), end: end.map(<[u8]>::to_vec), ..Self::default() }
     }
+}
+
+/// A medium that holds stores without files. Only `nokv-flash` implements it.
+pub trait RawStores {
+    /// Opens or creates the store named `dir`.
+    fn open_store(&self, dir: &str, limits: Limits) -> Result<Box<dyn RawStore>>;
 }
 
 /// A store that works on its medium without files.

@@ -4,16 +4,15 @@
 //! system it writes the files of the engine, which opens and checks them. It has none of the engine's
 //! concurrency, snapshots, value log or statistics, and a program that uses only `Store` does not link them.
 //!
-//! It reaches a `FlashVfs` below a wrapper through `channel`.
+//! [`Vfs::store_medium`] says which of the two it is.
 
 mod batch;
-#[doc(hidden)]
-pub mod channel;
 #[doc(hidden)]
 pub mod internal;
 mod limits;
 #[cfg_attr(not(target_has_atomic = "ptr"), path = "no_files.rs")]
 mod on_files;
+#[cfg(target_has_atomic = "ptr")]
 mod paging;
 
 use alloc::boxed::Box;
@@ -21,11 +20,11 @@ use alloc::vec::Vec;
 
 pub use batch::Batch;
 
-use self::internal::{Cursor, RawStore};
+use self::internal::{Cursor, PROBE_NAME, RawStore};
 use self::limits::Limits;
 use self::on_files::FileStore;
-use crate::error::Result;
-use crate::vfs::Vfs;
+use crate::error::{Error, IoOp, Result};
+use crate::vfs::{IoErrorKind, StoreMedium, Vfs, join};
 
 /// An open store. Writes are durable when they return, so there is nothing to close.
 ///
@@ -67,29 +66,28 @@ impl<V: Vfs> Store<V> {
     /// that must read it then fail with `TooLarge`.
     ///
     /// # Errors
-    /// [`InvalidArgument`](crate::Error::InvalidArgument) for numbers that are too small,
-    /// [`Corrupt`](crate::Error::Corrupt), [`Locked`](crate::Error::Locked), [`Io`](crate::Error::Io).
-    /// [`Unsupported`](crate::Error::Unsupported) if the engine has stored more than plain keys and values in
-    /// the database.
+    /// [`InvalidArgument`](Error::InvalidArgument) for numbers that are too small,
+    /// [`Corrupt`](Error::Corrupt), [`Locked`](Error::Locked), [`Io`](Error::Io).
+    /// [`Unsupported`](Error::Unsupported) if the engine has stored more than plain keys and values in
+    /// the database. [`IoErrorKind::FlashStore`] if `fs` wraps a flash chip, and does not forward
+    /// [`Vfs::store_medium`].
     pub fn open(fs: V, dir: &str, ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
-        let limits = Limits::new(ram_bytes, storage_bytes, true);
-        let raw = match limits {
-            Ok(limits) if V::HAS_RAW_STORE => Some(fs.open_raw_store(dir, limits, false)?),
-            Ok(_) => channel::connect(&fs, dir, ram_bytes, storage_bytes)?,
-            Err(_) => None,
-        };
-        let limits = Limits::new(ram_bytes, storage_bytes, V::HAS_RAW_STORE || raw.is_some())?;
-        let backend = match raw {
-            Some(raw) => Backend::Raw(raw),
-            None if V::HAS_RAW_STORE => unreachable!(),
-            None => Backend::Files(FileStore::open(&fs, dir, limits, &[])?),
-        };
-        Ok(Self { limits, backend })
+        match fs.store_medium() {
+            StoreMedium::Raw(stores) => {
+                let limits = Limits::new(ram_bytes, storage_bytes, true)?;
+                return Ok(Self { limits, backend: Backend::Raw(stores.open_store(dir, limits)?) });
+            }
+            _ if V::HAS_RAW_STORE => unreachable!(),
+            StoreMedium::Unstated => refuse_hidden_chip(&fs, dir)?,
+            StoreMedium::Files => {}
+        }
+
+        let limits = Limits::new(ram_bytes, storage_bytes, false)?;
+        Ok(Self { limits, backend: Backend::Files(FileStore::open(&fs, dir, limits, &[])?) })
     }
 
     /// Do writes go to files? On flash, that wears the chip several times as much. It happens there only
-    /// below a `Vfs` wrapper: one that transforms or caches bytes, or whose directory already has the files
-    /// of a database.
+    /// below a wrapper that does not forward [`Vfs::store_medium`].
     pub const fn writes_files(&self) -> bool {
         matches!(self.backend, Backend::Files(_))
     }
@@ -97,7 +95,7 @@ impl<V: Vfs> Store<V> {
     /// The value of `key`.
     ///
     /// # Errors
-    /// [`Corrupt`](crate::Error::Corrupt) or [`Io`](crate::Error::Io) if it cannot be read.
+    /// [`Corrupt`](Error::Corrupt) or [`Io`](Error::Io) if it cannot be read.
     /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry
     /// was written with a larger RAM limit and does not fit this one.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -130,13 +128,13 @@ impl<V: Vfs> Store<V> {
     /// Applies all operations of `batch`, or none. Background work that cannot wait any longer is done first.
     ///
     /// # Errors
-    /// - [`is_no_space`](crate::Error::is_no_space): the storage is full and nothing was written. Deletes are
+    /// - [`is_no_space`](Error::is_no_space): the storage is full and nothing was written. Deletes are
     ///   still accepted, and on flash also overwrites with values that are no longer.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) for a key above 1/128 or a value above 1/16 of the RAM, and
     ///   for a batch above 1/4, counting 20 bytes more for each operation. RAM above 1/8 of the storage does
     ///   not count.
-    /// - [`OutcomeUnknown`](crate::Error::OutcomeUnknown) if the batch could not be written. After that or
-    ///   any other I/O error, and on files after corruption, writes give [`ReadOnly`](crate::Error::ReadOnly)
+    /// - [`OutcomeUnknown`](Error::OutcomeUnknown) if the batch could not be written. After that or
+    ///   any other I/O error, and on files after corruption, writes give [`ReadOnly`](Error::ReadOnly)
     ///   until the store is reopened.
     pub fn batch(&mut self, batch: &Batch) -> Result<()> {
         let bytes = self.limits.check_batch(batch)?;
@@ -174,6 +172,29 @@ impl<V: Vfs> Store<V> {
             Backend::Files(_) if V::HAS_RAW_STORE => unreachable!(),
             Backend::Files(files) => files.maintain(),
         }
+    }
+
+    /// Copies all keys into a new database in `dir` of `fs`, durably. `Db` opens that, unlike a store on
+    /// flash. The store stays as it is.
+    ///
+    /// After an error or a crash, `dir` holds no database. Empty it before the next attempt.
+    ///
+    /// # Errors
+    /// As [`Store::get`]. [`InvalidArgument`](Error::InvalidArgument) if `dir` is not empty, and
+    /// [`Io`](Error::Io) if it cannot be written.
+    #[cfg(target_has_atomic = "ptr")]
+    pub fn export(&self, fs: &impl Vfs, dir: &str) -> Result<()> {
+        on_files::write_database(fs, dir, self.limits, &mut self.scan(b"", None)?)
+    }
+}
+
+/// Fails if `fs` wraps a flash chip on which `dir` has, or would get, a raw store.
+fn refuse_hidden_chip(fs: &impl Vfs, dir: &str) -> Result<()> {
+    match fs.list(&join(dir, PROBE_NAME)) {
+        Err(error) if !matches!(error.kind, IoErrorKind::NotFound | IoErrorKind::InvalidInput) => {
+            Err(Error::io(IoOp::Open.name(), dir, error))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -14,12 +14,12 @@ const PAGE_BYTES: usize = 1024;
 /// Gives the first page of a key range.
 type Fetch<'a> = dyn Fn(&[u8], Option<&[u8]>) -> Result<Vec<u8>> + 'a;
 
-pub(super) fn put(out: &mut Vec<u8>, bytes: &[u8]) {
+fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     varint::encode(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-pub(super) fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (len, at) = varint::decode(bytes)?;
     *bytes = &bytes[at..];
     bytes.split_off(..len as usize)

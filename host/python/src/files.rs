@@ -4,9 +4,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::store::internal::{Limits, RawStore};
 use nokv_db::core::vfs::{
-    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap,
+    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, StoreMedium, VfsFile, VfsMap,
 };
 use nokv_db::{StdFs, Vfs};
 
@@ -83,13 +82,8 @@ impl Vfs for Files {
     type File = File;
     type Lock = <StdFs as Vfs>::Lock;
 
-    fn open_raw_store(
-        &self,
-        dir: &str,
-        limits: Limits,
-        has_files: bool,
-    ) -> nokv_db::Result<Box<dyn RawStore>> {
-        self.fs.open_raw_store(dir, limits, has_files)
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.fs.store_medium()
     }
 
     fn create(&self, path: &str) -> IoResult<File> {

@@ -394,32 +394,55 @@ fn db_contents<V: Vfs>(db: &Db<V>, model: &Model) -> Model {
 }
 
 #[test]
-fn db_reads_a_full_store_on_flash_without_changing_it() {
+fn db_reads_the_export_of_a_full_store_on_flash() {
     let (image, mut rng) = (Image::blank(STORAGE as usize, 4096, 4).unwrap(), Rng::new(1));
     let mut store = Store::open(image.vfs(), "db", 128 << 10, STORAGE).unwrap();
     while write(&mut store, &random_change(&mut rng, 10_000, 8000)).is_ok() {}
     let (model, bytes) = (contents(&store).unwrap(), image.to_bytes());
-    drop(store);
-    let mut options = Options::new("db");
-    options.read_only = true;
-    let db = Db::open_on(FaultFs::new(image.vfs()), options).unwrap();
+    let disk = MemFs::new();
+    store.export(&disk, "new/db").unwrap();
+    assert!(matches!(store.export(&disk, "new/db"), Err(Error::InvalidArgument(_))));
+
+    let disk = disk.crash_clone(1, CrashMode::Posix, CrashImage::None);
+    let db = Db::open_on(disk, Options::new("new/db")).unwrap();
     assert!(model.len() > 50 && db_contents(&db, &model) == model && image.to_bytes() == bytes);
+}
+
+#[test]
+fn db_refuses_a_store_on_flash_without_changing_it() {
+    for has_directory in [false, true] {
+        let image = Image::blank(STORAGE as usize, 4096, 4).unwrap();
+        open(&image.vfs()).unwrap().set(b"key", b"value").unwrap();
+        if has_directory {
+            image.vfs().create("db/mine").unwrap().sync().unwrap();
+        }
+
+        let bytes = image.to_bytes();
+        for read_only in [false, true] {
+            let options = Options { read_only, ..Options::new("db") };
+            let error = Db::open_on(FaultFs::new(image.vfs()), options).err().unwrap();
+            assert!(error.to_string().contains("Db needs Store::export"), "{error}");
+        }
+        image.vfs().sync_dir("").unwrap();
+        assert!(image.to_bytes() == bytes);
+    }
 }
 
 #[test]
 fn db_and_store_take_turns_writing_on_flash() {
     let (image, mut rng, mut model) = (Image::blank(8 << 20, 4096, 4).unwrap(), Rng::new(1), Model::new());
-    for changes in [0, 300, 1] {
-        let mut store = open(&image.vfs()).unwrap();
+    for (turn, changes) in [0, 300, 1].into_iter().enumerate() {
+        let (dir, next_dir) = (format!("db{turn}"), format!("db{}", turn + 1));
+        let mut store = Store::open(image.vfs(), &dir, RAM, STORAGE).unwrap();
         for _ in 0..changes {
             let change = random_change(&mut rng, 600, 600);
             write(&mut store, &change).unwrap();
             apply(&mut model, &change);
         }
-        assert!(contents(&store).unwrap() == model && image.has_store("db"));
-        assert!(matches!(Db::open_on(image.vfs(), Options::new("db")), Err(Error::Locked { .. })));
-        drop(store);
-        let db = Db::open_on(image.vfs(), Options::new("db")).unwrap();
+        assert!(contents(&store).unwrap() == model && image.has_store(&dir));
+
+        store.export(&image.vfs(), &next_dir).unwrap();
+        let db = Db::open_on(image.vfs(), Options::new(&next_dir)).unwrap();
         assert!(db_contents(&db, &model) == model);
         db.set(&key(changes), b"from Db").unwrap();
         model.insert(key(changes), b"from Db".to_vec());

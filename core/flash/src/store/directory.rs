@@ -1,5 +1,14 @@
-//! What a directory holds: a store, a database on files, or an interrupted export (`bridge/export.rs`). Names
-//! are normalized.
+//! What a directory holds: a store, a database on files, or an interrupted export. Names are normalized.
+//!
+//! Releases 0.2.0 to 0.8.0 exported a store in place when `Db` opened it, and a chip may have stopped after
+//! any step of that:
+//!
+//! | step | what a power cut after it has left |
+//! |---|---|
+//! | 1. write a database into the staging directory | the store; its next open removes that directory |
+//! | 2. move the files into the store's directory, in one commit | the database; the next open or lock does steps 3 and 4 |
+//! | 3. erase the store | the same |
+//! | 4. remove the staging directory | the database |
 
 use alloc::string::String;
 
@@ -21,7 +30,7 @@ use crate::volume::Volume;
 
 pub(crate) const STAGING_NAME: &str = ".nokv-export";
 
-pub(crate) fn staging_dir(name: &str) -> String {
+fn staging_dir(name: &str) -> String {
     join(name, STAGING_NAME)
 }
 

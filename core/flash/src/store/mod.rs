@@ -38,8 +38,6 @@ use nokv_core::{Error, ErrorKind};
 pub use direct::{FlashScan, FlashStore, Refused};
 pub(crate) use directory::{STAGING_NAME, exists_on_volume};
 pub(crate) use mounted::{LOCK_NAME, open_on_volume};
-#[cfg(target_has_atomic = "ptr")]
-pub(crate) use {directory::staging_dir, mounted::Mounted};
 
 use self::segment::{Flash, Segment, Tail};
 

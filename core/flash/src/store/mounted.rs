@@ -14,9 +14,9 @@ use nokv_core::{Error, Result};
 use super::open::store_id;
 use super::segment::Device;
 use super::{Fault, Tree};
+use crate::FlashVfs;
 use crate::chip::{Chip, Driver};
 use crate::entry::Kind;
-use crate::files::Files;
 use crate::journal::Journal;
 use crate::names::{below, normalize};
 use crate::pool::{AVOIDED, HELD, NEWER, Pool, Prefer, STORE, USED};
@@ -59,19 +59,19 @@ impl Device for Shared<Volume> {
 
 /// An open store on a shared volume. It is unwind-safe: no panic leaves the chip in a state that a power cut
 /// could not.
-pub(crate) struct Mounted {
+struct Mounted {
     tree: AssertUnwindSafe<Tree<Shared<Volume>>>,
     name: String,
 }
 
 /// Opens or creates a store. It imports the files of a database in `dir`.
-pub(crate) fn open_on_volume(files: &Files, dir: &str, limits: Limits) -> Result<Box<dyn RawStore>> {
+pub(crate) fn open_on_volume(files: &FlashVfs, dir: &str, limits: Limits) -> Result<Box<dyn RawStore>> {
     let store = Mounted::open(&files.shared, dir, limits)?;
     if store.tree.is_importing { import(files, dir, limits, store) } else { Ok(store) }
 }
 
 impl Mounted {
-    pub fn open(shared: &Shared<Volume>, dir: &str, limits: Limits) -> Result<Box<Self>> {
+    fn open(shared: &Shared<Volume>, dir: &str, limits: Limits) -> Result<Box<Self>> {
         let name = normalize(dir).at("open", dir)?;
         let id = store_id(&name);
         let has_files = {
@@ -100,19 +100,8 @@ impl Mounted {
         Ok(store)
     }
 
-    /// Packs the leaves densely, unless a copy of the store certainly fits.
-    #[cfg(target_has_atomic = "ptr")]
-    pub fn make_space_for_copy(&mut self) -> Result<()> {
-        if self.tree.spare_blocks() < 2 * self.tree.used_blocks()
-            && let Some(last) = self.tree.leaves.len().checked_sub(1)
-        {
-            self.tree.change(|tree| tree.join(0, last))?;
-        }
-        Ok(())
-    }
-
     /// Removes the files of an incomplete export, and the journal if nothing else needs it.
-    pub fn abort_export(&mut self) -> Result<()> {
+    fn abort_export(&mut self) -> Result<()> {
         let volume = &self.tree.flash.device;
         let name = &self.name;
         if !volume.lock().has_files() {

@@ -68,7 +68,7 @@ fn a_store_deletes_all_keys_on_a_chip_that_others_have_filled() {
 
 #[test]
 fn a_store_on_files_deletes_all_keys_on_a_chip_that_others_have_filled() {
-    [20, 700, 2000].into_iter().for_each(|keys| check_deletes(Mode::Buffers, keys));
+    [20, 700, 2000].into_iter().for_each(|keys| check_deletes(Mode::Files, keys));
 }
 
 /// Earlier releases left chips in this state.

@@ -1,6 +1,5 @@
 //! Stores and files on a strict simulated chip. `NOKV_FLASH_FULL=1` runs the power-cut tests at full volume.
 
-mod bridge;
 mod chip;
 mod damage;
 mod files;
@@ -14,6 +13,7 @@ mod mounting;
 mod sample;
 mod space;
 mod store;
+mod wrapped;
 mod wrapper;
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};

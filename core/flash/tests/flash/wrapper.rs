@@ -1,16 +1,18 @@
-//! A `Vfs` wrapper with only the required methods.
+//! A `Vfs` wrapper.
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Forwards,
-    SplitsWrites,
-    /// Reads into its own buffer, as a cache does.
-    Buffers,
-    /// Only tables and logs.
+    /// Keeps the default of `store_medium`.
+    Forgets,
+    /// Asks for a store on files.
+    Files,
+    /// The same, and encrypts them.
     Encrypts,
-    EncryptsAll,
+    /// Encrypts, and keeps the default of `store_medium`, as the wrappers for release 0.8.0 do.
+    EncryptsAndForgets,
 }
 
 #[derive(Clone)]
@@ -23,13 +25,8 @@ macro_rules! forward {
 }
 
 impl<T> Wrapper<T> {
-    fn wrap<F>(&self, path: &str, file: F) -> Wrapper<F> {
-        let has_keys = path.contains("wal/") || path.contains("tables/");
-        Wrapper(file, if self.1 == Mode::Encrypts && !has_keys { Mode::Forwards } else { self.1 })
-    }
-
     fn cipher(&self, bytes: &mut [u8]) {
-        if matches!(self.1, Mode::Encrypts | Mode::EncryptsAll) {
+        if matches!(self.1, Mode::Encrypts | Mode::EncryptsAndForgets) {
             bytes.iter_mut().for_each(|byte| *byte ^= 0x5a);
         }
     }
@@ -54,12 +51,20 @@ impl<V: Vfs> Vfs for Wrapper<V> {
         allocation_bytes() -> u64;
     }
 
+    fn store_medium(&self) -> StoreMedium<'_> {
+        match self.1 {
+            Mode::Forwards => self.0.store_medium(),
+            Mode::Forgets | Mode::EncryptsAndForgets => StoreMedium::Unstated,
+            Mode::Files | Mode::Encrypts => StoreMedium::Files,
+        }
+    }
+
     fn create(&self, path: &str) -> IoResult<Self::File> {
-        Ok(self.wrap(path, self.0.create(path)?))
+        Ok(Wrapper(self.0.create(path)?, self.1))
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> IoResult<Self::File> {
-        Ok(self.wrap(path, self.0.open(path, mode)?))
+        Ok(Wrapper(self.0.open(path, mode)?, self.1))
     }
 }
 
@@ -73,19 +78,12 @@ impl<F: VfsFile> VfsFile for Wrapper<F> {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
-        if self.1 == Mode::Buffers {
-            buf.fill(0);
-        }
         self.0.read_at(buf, offset).inspect(|len| self.cipher(&mut buf[..*len]))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
         let mut bytes = bytes.to_vec();
         self.cipher(&mut bytes);
-        let step = if self.1 == Mode::SplitsWrites { 7 } else { bytes.len().max(1) };
-        bytes
-            .chunks(step)
-            .zip((offset..).step_by(step))
-            .try_for_each(|(piece, at)| self.0.write_at(piece, at))
+        self.0.write_at(&bytes, offset)
     }
 }

@@ -331,7 +331,13 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let (fs, anchor) = open_dir(fs, dir, may_create)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
 
-        let created = !probe(&fs, dir)?;
+        let has_database = probe(&fs, dir);
+        // A writer has learned of a flash store from its lock.
+        if options.read_only && has_database != Ok(true) {
+            refuse_flash_store(&fs, dir)?;
+        }
+
+        let created = !has_database?;
         if created {
             if !may_create {
                 return Err(Error::io(
@@ -506,6 +512,15 @@ pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, An
         fs.create_dir_all(dir).at("create directory", dir)?;
     }
     fs.anchor(dir).at(IoOp::Open.name(), dir)
+}
+
+/// Fails if `dir` lacks a database because a flash store has its name.
+fn refuse_flash_store<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+    match fs.size(&join(dir, nokv_formats::current::NAME)) {
+        Err(error) if error.kind == IoErrorKind::FlashStore => Err(Error::io(IoOp::Open.name(), dir, error)),
+        // The caller reports why there is no database.
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {

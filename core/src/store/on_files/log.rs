@@ -27,7 +27,7 @@ use crate::wal::batch_log::{SEGMENT_EXT, replay_with_window};
 use crate::wal::tail::write_whole;
 use crate::wal::{BatchLogConfig, BatchLogRecord, RecoverFrom, is_own_file_name};
 
-pub(super) const HEADER: SegmentHeader = SegmentHeader::new(0, 0, 0);
+const HEADER: SegmentHeader = SegmentHeader::new(0, 0, 0);
 /// What a record adds to its batch, with the longest padding.
 const RECORD_OVERHEAD_BYTES: usize = FRAME_OVERHEAD_BYTES + ENVELOPE_BYTES + SECTION_HEAD_BYTES + 8;
 
@@ -145,7 +145,7 @@ impl<V: Vfs> Log<V> {
 }
 
 /// The frame of `batch`, whose seqs follow `last_seq`.
-pub(super) fn record(db_id: u64, at: Position, record_no: u64, last_seq: Seq, batch: &Batch) -> Vec<u8> {
+fn record(db_id: u64, at: Position, record_no: u64, last_seq: Seq, batch: &Batch) -> Vec<u8> {
     let envelope = Envelope {
         part: 0,
         last_part: true,

@@ -311,7 +311,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    pub fn encode_state(&self, files: &Files<V>) -> Result<Vec<u8>> {
+    fn encode_state(&self, files: &Files<V>) -> Result<Vec<u8>> {
         let tree = &self.tree;
         let mut frame =
             Vec::with_capacity(tree.tables().map(|t| 80 + 2 * t.largest.len()).sum::<usize>() + 160);

@@ -12,7 +12,7 @@
 //! 4. A full storage leaves nothing half done. After any other failure of a write the store is read-only
 //!    until it is reopened.
 
-pub mod export;
+mod export;
 mod files;
 mod import;
 mod limits;
@@ -30,6 +30,7 @@ use core::cell::RefCell;
 
 use nokv_formats::Seq;
 
+pub(super) use export::write_database;
 pub use import::import;
 pub(super) use merge::Scan;
 

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use nokv_db::core::store::internal::{Limits, RawStore};
 use nokv_db::core::vfs::{
-    Anchor, Capabilities, DirEntry, IoResult, OpenMode, ReadRequest, Vfs, VfsFile, VfsMap,
+    Anchor, Capabilities, DirEntry, IoResult, OpenMode, ReadRequest, StoreMedium, Vfs, VfsFile, VfsMap,
 };
 
 /// Any [`Vfs`].
@@ -57,7 +56,7 @@ macro_rules! erase {
 }
 
 erase! {
-    fn open_raw_store(dir: &str, limits: Limits, has_files: bool) -> nokv_db::Result<Box<dyn RawStore>>;
+    fn store_medium() -> StoreMedium<'_>;
     fn capabilities() -> Capabilities;
     fn create(path: &str) -> IoResult<AnyFile> => |file| AnyFile(Box::new(file));
     fn open(path: &str, mode: OpenMode) -> IoResult<AnyFile> => |file| AnyFile(Box::new(file));

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use nokv_db::core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_db::core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap};
 
 const PAGE_BYTES: u64 = 4096;
 
@@ -75,6 +75,10 @@ macro_rules! forward {
 impl<V: Vfs> Vfs for ColdFs<V> {
     type File = ColdFile<V::File>;
     type Lock = V::Lock;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.inner.store_medium()
+    }
 
     fn create(&self, path: &str) -> IoResult<Self::File> {
         self.inner.create(path).map(|file| self.wrap(file, path))

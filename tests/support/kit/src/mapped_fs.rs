@@ -2,7 +2,9 @@
 
 use std::sync::OnceLock;
 
-use nokv_db::core::vfs::{Anchor, Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_db::core::vfs::{
+    Anchor, Capabilities, DirEntry, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap,
+};
 
 use crate::any_fs::{AnyFile, AnyFs, forward};
 
@@ -23,6 +25,10 @@ impl MappedFs {
 impl Vfs for MappedFs {
     type File = MappedFile;
     type Lock = <AnyFs as Vfs>::Lock;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.0.store_medium()
+    }
 
     fn create(&self, path: &str) -> IoResult<MappedFile> {
         Ok(MappedFile(self.0.create(path)?, OnceLock::new()))

@@ -4,7 +4,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap};
 
 /// The hash so far, and of how many calls.
 #[derive(Clone, Default)]
@@ -60,6 +60,10 @@ impl<V: Vfs> TracedFs<V> {
 impl<V: Vfs> Vfs for TracedFs<V> {
     type File = TracedFile<V::File>;
     type Lock = V::Lock;
+
+    fn store_medium(&self) -> StoreMedium<'_> {
+        self.fs.store_medium()
+    }
 
     fn capabilities(&self) -> Capabilities {
         self.fs.capabilities()

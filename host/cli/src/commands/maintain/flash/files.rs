@@ -7,10 +7,9 @@ use std::path::Path;
 
 use nokv_core::Store;
 use nokv_core::formats::current;
-use nokv_core::store::Batch;
 use nokv_core::vfs::{DirEntry, IoError, OpenMode, Vfs, VfsFile, join};
 use nokv_db::Error;
-use nokv_flash::{FlashVfs, Image, MountError};
+use nokv_flash::{Image, MountError};
 use nokv_vfs_std::StdFs;
 
 use super::args::Source;
@@ -108,7 +107,8 @@ pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
     if image.has_store(&source.dir) {
         let converted = temporary_dir()?;
         let dir = db::text_of(converted.path())?;
-        convert(&vfs, &source.dir, capacity, dir).map_err(|error| match error {
+        let store = Store::open(vfs.clone(), &source.dir, RAM_BYTES, capacity);
+        store.and_then(|store| store.export(&StdFs::new(), dir)).map_err(|error| match error {
             Error::Corrupt { offset, .. } => {
                 Failure::new(DAMAGED_KEYS, format!("{place} byte {offset}"), READ_AGAIN)
             }
@@ -136,25 +136,6 @@ pub(super) fn temporary_dir() -> Result<tempfile::TempDir> {
         let place = std::env::temp_dir().display().to_string();
         Failure::new(format!("cannot create a temporary directory ({error})"), place, "check TMPDIR")
     })
-}
-
-/// Writes the keys of a store of flash format 2 as a database in the directory `to`.
-fn convert(vfs: &FlashVfs, dir: &str, capacity: u64, to: &str) -> nokv_core::Result<()> {
-    let store = Store::open(vfs.clone(), dir, RAM_BYTES, capacity)?;
-    let mut target = Store::open(StdFs::new(), to, RAM_BYTES, 2 << 30)?;
-    let mut batch = Batch::new();
-    let mut bytes = 0;
-    for pair in store.scan(b"", None)? {
-        let (key, value) = pair?;
-        batch.set(&key, &value);
-        bytes += key.len() + value.len() + 20;
-        if bytes >= 1 << 20 {
-            target.batch(&batch)?;
-            batch = Batch::new();
-            bytes = 0;
-        }
-    }
-    target.batch(&batch)
 }
 
 /// Copies `entries` from `dir` to the directory `to`. Returns the number of files and their bytes.
