@@ -41,7 +41,7 @@
 //! | a write | is a batch of [`mod@write`], which goes to the [`wal`] and a [`memtable`]; its large values go to the [`vlog`] |
 //! | a flush | makes a [`table`], which the [`manifest`] records in a [`level`] |
 //! | a compaction | is chosen and run by [`compact`] |
-//! | a read | is merged from all of these by [`read`] |
+//! | a read | is merged from all of these by [`read`], without what a [`range_set`] of deletes covers |
 //! | for all | [`error`], [`limits`], [`sync`], [`prefetch`], and the stored bytes in [`formats`] |
 //!
 //! Two pairs of names are easy to confuse:
@@ -57,6 +57,8 @@ extern crate alloc;
 
 pub mod error;
 #[doc(hidden)]
+pub mod raw_store;
+#[doc(hidden)]
 pub mod splitmix;
 pub mod store;
 pub mod vfs;
@@ -69,16 +71,20 @@ pub use vfs::{Vfs, VfsFile};
 // The engine needs compare-and-swap.
 //
 // Modules that the table above omits, because they are private or hidden:
+//   access      budgets, overlapped fetches and faults of the reads of data files
 //   buffer      byte buffers that reads fill
 //   frames      streaming reader of the records of logs and manifests
 //   histogram   histograms for statistics
 //   pace        rate limiting of background work
 //   planted     bugs that mutation tests enable
+//   raw_store   the traits of a store that has no files
 //   rewrite     rewrites data that a failed sync may have left only in the page cache
+//   sizes       arithmetic on the sizes of entries and tables
 //   splitmix    the SplitMix64 generator
 //   write_back  sends a large file to the disk while it is written
 cfg_if::cfg_if! {
     if #[cfg(target_has_atomic = "ptr")] {
+        mod access;
         pub mod arena;
         mod buffer;
         pub mod clock;
@@ -100,8 +106,10 @@ cfg_if::cfg_if! {
         #[cfg_attr(not(feature = "planted"), doc(hidden))]
         pub mod planted;
         pub mod prefetch;
+        pub mod range_set;
         pub mod read;
         mod rewrite;
+        mod sizes;
         pub mod sync;
         pub mod table;
         pub mod vlog;

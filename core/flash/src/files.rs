@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use nokv_core::formats::current;
-use nokv_core::store::internal::PROBE_NAME;
+use nokv_core::raw_store::PROBE_NAME;
 use nokv_core::vfs::{
     Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, StoreMedium, Vfs, VfsFile, VfsMap,
 };

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use embedded_storage::nor_flash::{MultiwriteNorFlash, NorFlash};
-use nokv_core::store::internal::{Limits, RawStore, RawStores};
+use nokv_core::raw_store::{Limits, RawStore, RawStores};
 
 use crate::MountError;
 use crate::chip::{Chip, Geometry};

@@ -4,16 +4,11 @@
 //! When that bound would justify a compaction, the engine first samples the table, and keeps the result as a
 //! [`Survey`].
 
-use alloc::vec::Vec;
-
-use nokv_formats::{TableProps, Version as Mvcc};
+use nokv_formats::Version as Mvcc;
 
 use crate::level::{TableInfo, Version};
-
-/// The approximate overhead of an entry in a block, besides its key and value.
-pub(crate) const ENTRY_BYTES: u64 = 8;
-/// The number of points by which a survey describes a table's expiry times.
-const EXPIRY_POINTS: usize = 16;
+use crate::sizes::{raw_bytes, share, sum};
+use crate::table::survey::Survey;
 
 /// Dead bytes, including those of values in the value log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -92,18 +87,6 @@ impl EntryBytes {
     }
 }
 
-/// The garbage that a sample of a table has shown.
-#[derive(Debug)]
-pub(crate) struct Survey {
-    pub(crate) dropped: u64,
-    /// How many column families had been dropped.
-    pub(crate) families_dropped: usize,
-    pub(crate) hidden: u64,
-    /// Whether `hidden` includes values that were replaced by ones of a similar size.
-    pub(crate) has_overwrites: bool,
-    pub(crate) expiries: Expiries,
-}
-
 impl Survey {
     /// Returns the garbage at `now_ms`. With `may_wait`, expired entries do not count while many more are
     /// about to expire.
@@ -111,39 +94,6 @@ impl Survey {
         let waits = may_wait && self.expiries.is_half_near(now_ms);
         let expired = if waits { 0 } else { self.expiries.bytes_at(now_ms) };
         Garbage { expired, dropped: self.dropped, hidden: self.hidden }
-    }
-}
-
-/// Ascending times, each with the bytes that have expired by then.
-#[derive(Debug)]
-pub(crate) struct Expiries(Vec<(u64, u64)>);
-
-impl Expiries {
-    /// Summarizes pairs of an expiry time and a size.
-    pub(crate) fn new(mut entries: Vec<(u64, u64)>) -> Self {
-        entries.sort_unstable();
-        let step = sum(entries.iter().map(|(_, bytes)| *bytes)) / EXPIRY_POINTS as u64;
-        let mut points = Vec::<(u64, u64)>::new();
-        let mut total = 0u64;
-        for (n, (at, bytes)) in entries.iter().enumerate() {
-            total = total.saturating_add(*bytes);
-            if n + 1 == entries.len() || total - points.last().map_or(0, |(_, before)| *before) > step {
-                points.push((*at, total));
-            }
-        }
-        Self(points)
-    }
-
-    fn bytes_at(&self, now_ms: u64) -> u64 {
-        self.0.iter().rfind(|(at, _)| *at <= now_ms).map_or(0, |(_, bytes)| *bytes)
-    }
-
-    /// Whether half of the bytes will soon have expired. Waiting for that rewrites a table of evenly spread
-    /// times once in total, instead of four times.
-    fn is_half_near(&self, now_ms: u64) -> bool {
-        let (Some((first, _)), Some((_, total))) = (self.0.first(), self.0.last()) else { return false };
-        let half = self.0.iter().find(|(_, bytes)| *bytes >= total / 2).map_or(0, |(at, _)| *at);
-        now_ms < half && (half - now_ms) / 4 <= now_ms.saturating_sub(*first)
     }
 }
 
@@ -158,21 +108,7 @@ pub(crate) fn stored_bytes(table: &impl TableInfo) -> u64 {
     table.meta().file_bytes.saturating_add(table.value_bytes())
 }
 
-/// The size of a table's entries before compression.
-pub(crate) fn raw_bytes(props: &TableProps) -> u64 {
-    sum([props.raw_key_bytes, props.raw_value_bytes, props.entries().saturating_mul(ENTRY_BYTES)])
-}
-
 fn mean_entry_bytes(table: &impl TableInfo) -> u64 {
     let props = &table.meta().props;
     raw_bytes(props).saturating_add(table.value_bytes()) / props.entries().max(1)
-}
-
-pub(crate) fn sum(numbers: impl IntoIterator<Item = u64>) -> u64 {
-    numbers.into_iter().fold(0, u64::saturating_add)
-}
-
-/// `part / whole` of `bytes`, and at most all of them.
-pub(crate) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
-    (u128::from(bytes) * u128::from(part.min(whole)) / u128::from(whole.max(1))) as u64
 }

@@ -20,7 +20,7 @@ mod tiers;
 pub use busy::{BusySet, Ticket};
 pub use choice::{Choice, Input, LevelSet, PickOptions, Reason};
 pub use filter::{Fate, Filter, Older};
-pub(crate) use garbage::{Survey, stored_bytes};
+pub(crate) use garbage::stored_bytes;
 pub use heat::LevelHeat;
 pub(crate) use pick::Picker;
 pub(crate) use pick::at_close::{AtClose, is_wasteful};

@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use nokv_formats::{KeyBuf, Kind, ValuePtr};
 
+use crate::access::faults::DataFile;
 use crate::cursor::Cursor;
 use crate::engine::state::Directory;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::level::{self, Install as Installing};
-use crate::read::faults::DataFile;
 use crate::read::view::View;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};

@@ -10,11 +10,11 @@ use alloc::vec::Vec;
 
 use nokv_formats::ValuePtr;
 
+use crate::access::faults::{DataFile, QUIET_NS, is_damage};
 use crate::engine::state::{RefusedWrite, StallStart, is_transient};
 use crate::engine::{Engine, Stall};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::read::faults::{DataFile, QUIET_NS, is_damage};
 use crate::vfs::Vfs;
 
 /// The duration after which a stop of all writes is reported as a problem.

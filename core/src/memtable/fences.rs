@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use nokv_formats::KeyBuf;
 
 use super::Memtable;
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::read::budget::ReadTier;
 use crate::sync::Arc;
 
 /// The number of keys from one fence to the next.

@@ -10,8 +10,8 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::index::MemIndex;
+use crate::range_set::{BatchedDelete, RangeSet};
 use crate::read::dead_spans::DeadSpans;
-use crate::read::range_set::{BatchedDelete, RangeSet};
 
 mod fences;
 mod filter;
@@ -22,8 +22,8 @@ pub(crate) use fences::FENCE_STRIDE;
 use fences::Fences;
 use filter::KeyFilter;
 use preallocated::Preallocated;
+pub(crate) use sample::SampledWrite;
 use sample::WriteSample;
-pub(crate) use sample::{SampledWrite, separated_bytes};
 
 /// Entries not yet in a table. Shared: writers insert, readers read, both at once.
 pub struct Memtable<I> {

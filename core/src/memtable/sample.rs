@@ -5,9 +5,9 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, ValuePtr, Version};
+use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
 
-use crate::compact::garbage::ENTRY_BYTES;
+use crate::sizes::{ENTRY_BYTES, separated_bytes};
 use crate::splitmix::mix;
 use crate::sync::Mutex;
 
@@ -29,15 +29,6 @@ impl SampledWrite {
     pub(crate) fn new(key: KeyRef<'_>, entry: &EntryRef<'_>, weight: u64) -> Self {
         let bytes = (key.user_key.len() + entry.value.len()) as u64 + ENTRY_BYTES + separated_bytes(entry);
         Self { key: key.to_buf(), kind: entry.kind, version: entry.version, seq: entry.seq, bytes, weight }
-    }
-}
-
-/// The stored length of an entry's value, if that is in the value log. Reads and compactions report a
-/// malformed pointer.
-pub(crate) fn separated_bytes(entry: &EntryRef<'_>) -> u64 {
-    match entry.kind {
-        Kind::Pointer => ValuePtr::decode(entry.value).map_or(0, |ptr| ptr.stored_len().into()),
-        _ => 0,
     }
 }
 

@@ -8,11 +8,11 @@ use alloc::vec::Vec;
 
 use nokv_formats::{KeyBuf, KeyRef, Seq};
 
+use crate::access::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
-use crate::read::range_set::RangeSet;
+use crate::range_set::RangeSet;
 use crate::read::scan::ScanRange;
 use crate::read::view::View;
 use crate::sync::Arc;

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 
 use nokv_formats::{EntryRef, KeyRef};
 
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::read::merge::{Direction, Move};
 use crate::read::run::RunPosition;
 use crate::sync::Arc;

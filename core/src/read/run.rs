@@ -5,8 +5,8 @@
 
 use nokv_formats::KeyRef;
 
+use crate::access::budget::ReadTier;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::read::merge::{Direction, Move};
 use crate::sync::Arc;
 use crate::table::{CursorOptions, SeekStep, Table, Walk};

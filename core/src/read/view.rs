@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 
 use nokv_formats::{KeyRef, Seq, TableMeta};
 
+use crate::access::budget::ReadTier;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{TableInfo, Version as TableVersion};
 use crate::memtable::Memtable;
-use crate::read::budget::ReadTier;
-use crate::read::range_set::RangeSet;
+use crate::range_set::RangeSet;
 use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;

@@ -5,6 +5,12 @@ use alloc::vec::Vec;
 use nokv_formats::batch::Op;
 use nokv_formats::{CfId, KeyRef, Kind, NEVER, Version};
 
+use crate::error::{Error, Result};
+use crate::raw_store::Limits;
+
+/// The overhead charged for each operation of a batch: its slot in a list, and what an allocator adds.
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 16;
+
 /// Sets and deletes for [`Store::batch`](super::Store::batch). The last operation on a key decides.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
@@ -12,9 +18,9 @@ pub struct Batch {
     pub(super) encoded: Vec<u8>,
     count: usize,
     /// The length of the longest key. The store checks both lengths before it decodes anything.
-    pub(super) key_bytes_max: usize,
+    key_bytes_max: usize,
     /// The length of the longest value.
-    pub(super) value_bytes_max: usize,
+    value_bytes_max: usize,
 }
 
 impl Batch {
@@ -57,6 +63,15 @@ impl Batch {
     /// The operations of a batch that is within the limits; those always decode.
     #[cfg(target_has_atomic = "ptr")]
     pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
-        nokv_formats::batch::Ops::new(&self.encoded).map_while(Result::ok)
+        nokv_formats::batch::Ops::new(&self.encoded).map_while(core::result::Result::ok)
+    }
+
+    /// Checks the batch against `limits`, and gives an upper bound of the memory that its entries take.
+    pub(super) fn check(&self, limits: &Limits) -> Result<usize> {
+        limits.check_entry(self.key_bytes_max, self.value_bytes_max)?;
+        let count = self.len() as u64;
+        let limit = limits.batch_bytes() as u64;
+        let bytes = self.encoded.len() as u64 + count * ENTRY_OVERHEAD_BYTES as u64;
+        if bytes > limit { Err(Error::BatchTooLarge { bytes, count, limit }) } else { Ok(bytes as usize) }
     }
 }

@@ -9,7 +9,6 @@
 mod batch;
 #[doc(hidden)]
 pub mod internal;
-mod limits;
 #[cfg_attr(not(target_has_atomic = "ptr"), path = "no_files.rs")]
 mod on_files;
 #[cfg(target_has_atomic = "ptr")]
@@ -20,10 +19,9 @@ use alloc::vec::Vec;
 
 pub use batch::Batch;
 
-use self::internal::{Cursor, PROBE_NAME, RawStore};
-use self::limits::Limits;
 use self::on_files::FileStore;
 use crate::error::{Error, IoOp, Result};
+use crate::raw_store::{Cursor, Limits, PROBE_NAME, RawStore};
 use crate::vfs::{IoErrorKind, StoreMedium, Vfs, join};
 
 /// An open store. Writes are durable when they return, so there is nothing to close.
@@ -137,7 +135,7 @@ impl<V: Vfs> Store<V> {
     ///   any other I/O error, and on files after corruption, writes give [`ReadOnly`](Error::ReadOnly)
     ///   until the store is reopened.
     pub fn batch(&mut self, batch: &Batch) -> Result<()> {
-        let bytes = self.limits.check_batch(batch)?;
+        let bytes = batch.check(&self.limits)?;
         if batch.is_empty() {
             return Ok(());
         }

@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::marker::PhantomData;
 
-use super::internal::{ImportTarget, Pair, RawStore};
+use super::internal::ImportTarget;
 use super::{Batch, Limits};
 use crate::error::{Error, Result};
+use crate::raw_store::{Pair, RawStore};
 
 pub(super) struct FileStore<V>(Infallible, PhantomData<V>);
 pub(super) type Scan<'a, V> = core::iter::Map<core::iter::Empty<&'a V>, fn(&V) -> Result<Pair>>;

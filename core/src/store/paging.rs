@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 
 use nokv_formats::varint;
 
-use super::internal::{Cursor, Pair, Pairs};
+use super::internal::Pairs;
 use crate::error::Result;
+use crate::raw_store::{Cursor, Pair};
 
 /// A page ends with the entry that reaches this size.
 const PAGE_BYTES: usize = 1024;

@@ -12,9 +12,9 @@ use super::cache::Eviction;
 use super::index::Partition;
 use super::open::Table;
 use super::slots::BlockSlot;
+use crate::access::budget::ReadTier;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
-use crate::read::budget::ReadTier;
 use crate::sync::Held;
 use crate::vfs::Vfs;
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use hashbrown::HashTable;
 
 use super::TableShared;
-use crate::read::budget::Loader;
+use crate::access::budget::Loader;
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, can_overlap_reads};
 

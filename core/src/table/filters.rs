@@ -24,8 +24,8 @@ use super::compress::Compression;
 use super::lookups::Lookups;
 use super::open::Table;
 use super::ring::{Cached, Ring, Slots};
+use crate::access::budget::ReadTier;
 use crate::error::{Error, Result};
-use crate::read::budget::ReadTier;
 use crate::sync::{AtomicBool, AtomicU32, Mutex, MutexGuard, Ordering};
 use crate::vfs::Vfs;
 

@@ -15,8 +15,8 @@ use super::lookups::Lookups;
 use super::open::Table;
 use super::ring::{Cached, Slots};
 use super::slots::{BlockHint, BlockSlot, BlockSlots};
+use crate::access::budget::ReadTier;
 use crate::error::{Error, Result};
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 /// Blocks per index partition. A partition then takes about as much memory as one block. Unit tests use

@@ -7,9 +7,9 @@
 use alloc::sync::Arc;
 
 use super::open::Table;
+use crate::access::budget::ReadTier;
 use crate::error::Result;
 use crate::prefetch;
-use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
 
 /// The open file of a mapped table.

@@ -13,6 +13,7 @@
 //!    partitions.
 
 mod block;
+pub(crate) mod block_value;
 mod build;
 mod cache;
 pub(crate) mod compress;
@@ -34,6 +35,7 @@ mod ring;
 mod salvage;
 mod sizes;
 mod slots;
+pub(crate) mod survey;
 mod value_sizes;
 pub(crate) mod values;
 mod verify;

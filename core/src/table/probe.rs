@@ -12,9 +12,9 @@ use super::index::{IndexReader, Partition};
 use super::lookups::Lookups;
 use super::open::Table;
 use super::slots::{BlockSlot, Part};
+use crate::access::budget::ReadTier;
 use crate::error::Result;
 use crate::prefetch;
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {

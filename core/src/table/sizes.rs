@@ -7,8 +7,8 @@ use nokv_formats::{CfId, KeyRef};
 
 use super::index::IndexReader;
 use super::open::Table;
+use crate::access::budget::ReadTier;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 /// Adjacent data blocks.

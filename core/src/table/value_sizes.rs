@@ -12,9 +12,8 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{KeyRef, Kind};
 
 use super::{CursorOptions, Table};
-use crate::compact::garbage::{share, stored_bytes};
 use crate::error::Result;
-use crate::memtable::separated_bytes;
+use crate::sizes::{separated_bytes, share};
 use crate::splitmix::mix;
 use crate::sync::Arc;
 use crate::vfs::Vfs;
@@ -138,7 +137,8 @@ impl<V: Vfs> Table<V> {
             let profile = ValueProfile::new(&sample);
             let missed = profile.total().abs_diff(self.value_bytes());
             let is_dear = sample.len() >= CHEAP_BLOCKS && missed <= self.meta().file_bytes;
-            if stride == 1 || is_dear || missed <= stored_bytes(self) / ERROR_SHARE {
+            let stored_bytes = self.meta().file_bytes.saturating_add(self.value_bytes());
+            if stride == 1 || is_dear || missed <= stored_bytes / ERROR_SHARE {
                 return Ok(profile);
             }
             stride = stride.div_ceil(4);

@@ -18,11 +18,11 @@ use nokv_formats::key::key_hash;
 use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::{KeyRef, ValuePtr, Version};
 
+use super::block_value::Value;
 use super::cache::ValueId;
 use super::slots::BlockSlots;
 use super::{Block, TableShared};
 use crate::error::Result;
-use crate::read::point::Value;
 use crate::sync::Lazy;
 
 /// The size of a tag. A buffer with this much spare capacity can be cached without a copy.

@@ -10,9 +10,9 @@ use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, TableProps, ValuePtr, Ve
 use super::cursor::{CursorOptions, TableCursor};
 use super::index::{IndexReader, Open};
 use super::open::{Loaded, Table, checksum};
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::error::{Error, Result};
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {

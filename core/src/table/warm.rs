@@ -13,8 +13,8 @@ use nokv_formats::KeyBuf;
 use super::cache::Eviction;
 use super::index::IndexReader;
 use super::open::Table;
+use crate::access::budget::ReadTier;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 /// A hot block whose keys are spread over more output blocks than this does not show which of them are hot.

@@ -10,8 +10,8 @@ use super::files::segment_path;
 use super::log::{Source, ValueLog};
 use super::sealed::ClosedSegment;
 use super::value::{StoredValue, decode_value, verify};
+use crate::access::budget::{ReadTier, read_closed, read_from_memory};
 use crate::error::{Error, IoContext, Result};
-use crate::read::budget::{ReadTier, read_closed, read_from_memory};
 use crate::table::values::TAG_BYTES;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 

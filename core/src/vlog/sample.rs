@@ -12,8 +12,8 @@ use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HE
 
 use super::log::ValueLog;
 use super::value::decompress;
+use crate::access::budget::ReadTier;
 use crate::error::{IoContext, Result};
-use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
 
 /// Bounds on the read buffer, which otherwise has the size of the sample.

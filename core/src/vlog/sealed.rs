@@ -7,8 +7,8 @@ use alloc::string::String;
 use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
 use super::files::segment_path;
+use crate::access::budget::{FileId, Loader};
 use crate::error::{Error, IoContext, IoOp, Result};
-use crate::read::budget::{FileId, Loader};
 use crate::sync::{Arc, ArcCell, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, can_overlap_reads};
 

@@ -5,8 +5,9 @@ use core::cell::RefCell;
 use core::fmt;
 
 use embedded_storage::nor_flash::{MultiwriteNorFlash, NorFlash};
+use nokv_core::raw_store::{Cursor, Limits};
 use nokv_core::store::Batch;
-use nokv_core::store::internal::{Cursor, Limits, encoded};
+use nokv_core::store::internal::encoded;
 use nokv_core::vfs::IoResult;
 use nokv_core::{Error, Result};
 
@@ -186,8 +187,8 @@ impl<F: NorFlash> FlashStore<F> {
     /// # Errors
     /// As [`Store::batch`](nokv_core::Store::batch).
     pub fn batch(&mut self, batch: &Batch) -> Result<()> {
-        self.0.limits.check_batch(batch)?;
-        self.0.change(|tree| tree.write(encoded(batch)))
+        let encoded = encoded(batch, &self.0.limits)?;
+        self.0.change(|tree| tree.write(encoded))
     }
 
     /// The keys from `start` up to, but not including, `end`, in ascending order with their values.

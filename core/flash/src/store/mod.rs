@@ -31,7 +31,7 @@ mod write;
 
 use alloc::vec::Vec;
 
-use nokv_core::store::internal::Limits;
+use nokv_core::raw_store::Limits;
 use nokv_core::vfs::{IoError, IoErrorKind};
 use nokv_core::{Error, ErrorKind};
 

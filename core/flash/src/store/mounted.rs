@@ -7,7 +7,8 @@ use core::cell::Cell;
 use core::panic::AssertUnwindSafe;
 
 use nokv_core::error::IoContext;
-use nokv_core::store::internal::{Cursor, ImportTarget, Limits, Pair, RawStore, Source, import};
+use nokv_core::raw_store::{Cursor, Limits, Pair, RawStore};
+use nokv_core::store::internal::{ImportTarget, Source, import};
 use nokv_core::vfs::{IoErrorKind, IoResult, join};
 use nokv_core::{Error, Result};
 

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use nokv_core::formats::crc::crc32c;
-use nokv_core::store::internal::Limits;
+use nokv_core::raw_store::Limits;
 
 use super::block::{FRAME_BYTES, Kind, Mark};
 use super::ops::Ops;

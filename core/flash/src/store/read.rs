@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use nokv_core::formats::Reader;
-use nokv_core::store::internal::{Cursor, Pair, Visit};
+use nokv_core::raw_store::{Cursor, Pair};
+use nokv_core::store::internal::Visit;
 
 use super::ops::{Op, Ops, parse};
 use super::page::{Page, entry};

@@ -11,9 +11,10 @@ use nokv_formats::TableId;
 
 use super::{LAST, Picker, Pressure, merge};
 use crate::compact::cuts::is_too_wide;
-use crate::compact::garbage::{share, stored_bytes, sum};
+use crate::compact::garbage::stored_bytes;
 use crate::compact::{BusySet, Choice, LevelSet, PickOptions, Reason, neighbours_to_merge};
 use crate::level::{Source, TableInfo, Version};
+use crate::sizes::{share, sum};
 
 /// The number of small tables that a sorted level may keep.
 const SMALL_TABLES_MAX: usize = 4;

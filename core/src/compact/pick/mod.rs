@@ -31,12 +31,13 @@ use nokv_formats::{KeyRef, Seq, TableMeta};
 use super::busy::BusySet;
 use super::choice::{Choice, Input, LevelSet, PickOptions, Reason};
 use super::cuts::is_too_wide;
-use super::garbage::{Garbage, stored_bytes, sum};
+use super::garbage::{Garbage, stored_bytes};
 use super::heat::LevelHeat;
 use super::score::{Scores, scores};
 use super::tiers::neighbours_to_merge;
 use crate::level::{Source, TableInfo, Version, range_of};
 use crate::limits::LEVELS;
+use crate::sizes::sum;
 
 pub(super) mod at_close;
 mod reclaim;

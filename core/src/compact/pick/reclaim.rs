@@ -13,9 +13,10 @@ use nokv_formats::{TableId, TableMeta};
 
 use super::{LAST, Picker, Pressure, key_span};
 use crate::compact::cuts::overlap_cuts;
-use crate::compact::garbage::{Garbage, sum};
+use crate::compact::garbage::Garbage;
 use crate::compact::{Choice, Input, LevelSet, Reason};
 use crate::level::{Source, TableInfo};
+use crate::sizes::sum;
 
 /// One more output file costs as much as reading this fraction of `base_bytes`.
 const FILE_SHARE: u64 = 128;

@@ -14,7 +14,6 @@ use core::ops::RangeInclusive;
 pub use nokv_formats::names::table as table_name;
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
-use crate::compact::garbage::sum;
 use crate::compact::run::{self, Job, OlderTables, Relocate};
 use crate::compact::{
     BusySet, Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores,
@@ -27,10 +26,11 @@ use crate::engine::tree::{AddedTable, TreeChange};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::pace::Priority;
+use crate::range_set::RangeSet;
 use crate::read::level_cursor::LevelCursor;
-use crate::read::range_set::RangeSet;
 use crate::read::scan::SourceCursor;
 use crate::read::view::{Tables, View};
+use crate::sizes::sum;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;

@@ -5,10 +5,10 @@
 //! times the flushed bytes, however often the writes pause. Afterwards level 0 is small, and the database is
 //! silent.
 
-use crate::compact::garbage::sum;
 use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::read::view::View;
+use crate::sizes::sum;
 use crate::vfs::Vfs;
 
 /// Level 0 counts as large if it has more than `1 / TREE_SHARE` of the bytes of all tables.

@@ -24,6 +24,7 @@ use nokv_formats::names::parse_table as parse_table_name;
 use nokv_formats::walfs::Position;
 use nokv_formats::{Seq, TableId};
 
+use crate::access::faults::ReadFaults;
 use crate::clock::Clock;
 use crate::compact::BusySet;
 use crate::engine::background::timers::{Cadence, Timers};
@@ -46,7 +47,6 @@ use crate::level::Version as TableVersion;
 use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
-use crate::read::faults::ReadFaults;
 use crate::read::view::{Tables, View};
 use crate::sync::{Arc, Ordering};
 use crate::table::{Table, TableShared};

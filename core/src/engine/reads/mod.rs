@@ -5,13 +5,13 @@ use alloc::vec::Vec;
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
+use crate::access::budget::{ReadBudget, ReadTier, spend_value};
 use crate::cursor::Cursor;
 use crate::engine::{Engine, ReadMode, Snapshot};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::prefetch::KEYS_MAX;
 use crate::read::ahead;
-use crate::read::budget::{ReadBudget, ReadTier, spend_value};
 use crate::read::merge::MergeCursor;
 use crate::read::point::{self, Hit, Value};
 use crate::read::resolve::Bounds;
@@ -227,7 +227,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
 
         #[cfg(feature = "std")]
-        crate::read::fetch::overlapped(keys.len(), &mut read)?;
+        crate::access::fetch::overlapped(keys.len(), &mut read)?;
         #[cfg(not(feature = "std"))]
         for at in 0..keys.len() {
             read(at, None)?;

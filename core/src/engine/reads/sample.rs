@@ -10,12 +10,12 @@ use core::ops::Range;
 
 use nokv_formats::{CfId, KeyBuf, KeyRef, Seq, Version};
 
+use crate::access::budget::{ReadTier, spend_rows};
 use crate::cursor::Cursor;
 use crate::engine::{Engine, ReadMode};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::memtable::FENCE_STRIDE;
-use crate::read::budget::{ReadTier, spend_rows};
 use crate::splitmix;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};

@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{Seq, TableId};
 
+use crate::access::budget::ReadTier;
 use crate::compact::BusySet;
 use crate::engine::tree::TreeChange;
 use crate::engine::{Engine, Families};
@@ -22,7 +23,6 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{Source, range_of};
 use crate::planted::{self, Bug};
-use crate::read::budget::ReadTier;
 use crate::read::view::{Tables, View};
 use crate::sync::{Arc, Ordering};
 use crate::table::Table;

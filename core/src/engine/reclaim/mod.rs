@@ -8,13 +8,14 @@ use alloc::vec::Vec;
 
 use nokv_formats::{Kind, Seq, TableId, Version};
 
-use crate::compact::garbage::{EntryBytes, Garbage, shrinkage, stored_bytes, sum};
+use crate::compact::garbage::{EntryBytes, Garbage, shrinkage, stored_bytes};
 use crate::compact::{BusySet, Choice, Picker, Pressure};
 use crate::engine::compaction::Task;
 use crate::engine::{Engine, Families};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::read::view::{Tables, View};
+use crate::sizes::sum;
 use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;

@@ -9,17 +9,19 @@ use core::ops::Range;
 use nokv_formats::key::key_hash;
 use nokv_formats::{EntryRef, KeyRef, Kind, Seq, Version};
 
-use crate::compact::garbage::{ENTRY_BYTES, Expiries, Survey, raw_bytes, share, shrinkage, stored_bytes};
+use crate::access::budget::ReadTier;
+use crate::compact::garbage::{shrinkage, stored_bytes};
 use crate::cursor::Cursor;
 use crate::engine::Families;
 use crate::error::Result;
 use crate::level::Source;
-use crate::memtable::{SampledWrite, separated_bytes};
-use crate::read::budget::ReadTier;
-use crate::read::range_set::Fragment;
+use crate::memtable::SampledWrite;
+use crate::range_set::Fragment;
 use crate::read::view::Tables;
+use crate::sizes::{ENTRY_BYTES, raw_bytes, separated_bytes, share};
 use crate::splitmix::mix;
 use crate::sync::Arc;
+use crate::table::survey::{Expiries, Survey};
 use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
 

@@ -11,7 +11,6 @@ use nokv_formats::key::key_hash;
 use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use super::sample::{TABLE_BLOCKS, TableSource, UNCACHED, VERSIONS_MAX, entry_bytes, strata};
-use crate::compact::garbage::share;
 use crate::compact::run::Relocate;
 use crate::compact::{Input, LevelSet};
 use crate::cursor::Cursor;
@@ -20,6 +19,7 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{Source, range_of};
 use crate::read::view::View;
+use crate::sizes::share;
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 

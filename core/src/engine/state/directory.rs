@@ -7,9 +7,9 @@ use alloc::string::{String, ToString};
 use nokv_formats::names::table as table_name;
 use nokv_formats::{TableId, TableMeta};
 
+use crate::access::faults::ReadFaults;
 use crate::engine::TABLE_DIR;
 use crate::error::{Error, IoContext, Result};
-use crate::read::faults::ReadFaults;
 use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, Vfs, join};

@@ -10,11 +10,12 @@
 
 use alloc::vec::Vec;
 
-use crate::compact::garbage::{stored_bytes, sum};
+use crate::compact::garbage::stored_bytes;
 use crate::engine::Engine;
 use crate::engine::state::is_transient;
 use crate::error::Result;
 use crate::index::MemIndex;
+use crate::sizes::sum;
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 

@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, KeyRef, Kind, Seq, Version};
 
+use crate::access::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::engine::space::{FULLER_THAN_IT_SEEMED, frees_space};
 use crate::engine::state::is_transient;
 use crate::engine::writes::separate::Separator;
@@ -28,7 +29,6 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::prefetch::{self, KEYS_MAX};
 use crate::read::ahead::Few;
-use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::read::point;
 use crate::read::resolve::Bounds;
 use crate::read::view::View;

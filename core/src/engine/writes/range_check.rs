@@ -13,12 +13,12 @@
 use nokv_formats::batch::Op;
 use nokv_formats::{CfId, KeyRef, Kind, Seq};
 
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::engine::{Engine, Member};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::read::budget::ReadTier;
 use crate::read::view::View;
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;

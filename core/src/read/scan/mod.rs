@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
 
+use crate::access::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::covers::Covers;
 use crate::read::merge::Direction::{self, Backward, Forward};
 use crate::read::merge::{FlatMerge, MergeBuffers};

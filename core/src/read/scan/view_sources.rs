@@ -9,11 +9,11 @@ use core::ops::Range;
 use nokv_formats::{EntryRef, KeyRef, Seq, Version};
 
 use super::ScanRange;
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
-use crate::read::budget::ReadTier;
 use crate::read::merge::{Direction, Move, Sources};
 use crate::read::run::RunPosition;
 use crate::read::view::View;

@@ -13,8 +13,9 @@ use super::manifest::{DB_ID, Manifest};
 use super::work::{Output, write};
 use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, open_dir, sync_parents, take_lock};
 use crate::error::{Error, IoContext, Result};
+use crate::raw_store::Pair;
 use crate::store;
-use crate::store::internal::{Pair, Pairs};
+use crate::store::internal::Pairs;
 use crate::vfs::Vfs;
 
 struct Ascending<'a, 'b> {

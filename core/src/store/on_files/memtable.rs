@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::batch::Op;
 
-use crate::store::limits::ENTRY_OVERHEAD_BYTES;
+use crate::store::batch::ENTRY_OVERHEAD_BYTES;
 
 const HEAD_BYTES: usize = 3;
 

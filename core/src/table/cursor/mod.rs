@@ -10,9 +10,9 @@ use nokv_formats::{EntryRef, KeyRef};
 use super::block::Block;
 use super::open::Table;
 use super::slots::Part;
+use crate::access::budget::ReadTier;
 use crate::cursor::Cursor;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 mod prefetcher;

@@ -4,8 +4,8 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::access::budget::ReadTier;
 use crate::error::Result;
-use crate::read::budget::ReadTier;
 use crate::table::open::Table;
 use crate::vfs::Vfs;
 

@@ -397,6 +397,20 @@ fn packages_depend_only_on_lower_layers() {
 }
 
 #[test]
+fn tables_and_the_file_system_use_nothing_above_them() {
+    const ABOVE: [&str; 9] =
+        ["compact", "engine", "level", "manifest", "memtable", "read", "store", "vlog", "wal"];
+    let core = root().join("core/src");
+    let folders = ["access", "raw_store", "table"].into_iter().flat_map(|name| rust_files(&core.join(name)));
+    for path in folders.chain(["range_set.rs", "sizes.rs", "vfs.rs"].map(|name| core.join(name))) {
+        let code = code_of(&read(&path));
+        for module in ABOVE {
+            assert!(!code.contains(&format!("crate::{module}::")), "{} uses {module}", path.display());
+        }
+    }
+}
+
+#[test]
 fn design_dependencies_are_declared_only_by_the_listed_packages() {
     let set: BTreeSet<&str> = SET_DEPENDENCIES.iter().map(|(name, _, _)| *name).collect();
     let mut declared = BTreeSet::new();

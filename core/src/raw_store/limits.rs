@@ -1,14 +1,11 @@
-//! The size limits that follow from the RAM and storage arguments of [`Store::open`](super::Store::open).
+//! The size limits that follow from the RAM and storage arguments of `Store::open`.
 
 use alloc::format;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use super::Batch;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The overhead charged for each operation of a batch: its slot in a list, and what an allocator adds.
-pub(super) const ENTRY_OVERHEAD_BYTES: usize = 16;
 const RAM_BYTES_MIN: u64 = 16 << 10;
 
 /// The validated RAM and storage limits of a store.
@@ -72,14 +69,5 @@ impl Limits {
             }
         }
         Ok(())
-    }
-
-    /// Checks `batch`, and gives an upper bound of the memory that its entries take.
-    pub fn check_batch(&self, batch: &Batch) -> Result<usize> {
-        self.check_entry(batch.key_bytes_max, batch.value_bytes_max)?;
-        let count = batch.len() as u64;
-        let limit = self.batch_bytes() as u64;
-        let bytes = batch.encoded.len() as u64 + count * ENTRY_OVERHEAD_BYTES as u64;
-        if bytes > limit { Err(Error::BatchTooLarge { bytes, count, limit }) } else { Ok(bytes as usize) }
     }
 }
