@@ -71,7 +71,7 @@ pub use vfs::{Vfs, VfsFile};
 // The engine needs compare-and-swap.
 //
 // Modules that the table above omits, because they are private or hidden:
-//   access      budgets, overlapped fetches and faults of the reads of data files
+//   access      open files, budgets, overlapped fetches and faults of the reads of data files
 //   buffer      byte buffers that reads fill
 //   frames      streaming reader of the records of logs and manifests
 //   histogram   histograms for statistics

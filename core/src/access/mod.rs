@@ -5,3 +5,4 @@ pub(crate) mod budget;
 pub(crate) mod faults;
 #[cfg(feature = "std")]
 pub mod fetch;
+pub(crate) mod open_files;

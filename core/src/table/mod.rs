@@ -51,7 +51,6 @@ pub use cache::{BlockCache, CacheStats, HitCount};
 pub use compress::{Compression, is_available};
 pub use cursor::{CursorOptions, TableCursor};
 pub(crate) use cursor::{SeekStep, Walk};
-pub use files::FileCache;
 pub use filters::{FilterCache, FilterStats};
 pub use lookups::Lookups;
 pub use open::Table;
@@ -59,6 +58,7 @@ pub(crate) use open::{read, read_footer, section_body};
 pub(crate) use salvage::{Salvaged, salvage};
 pub(crate) use slots::Part;
 
+pub use crate::access::open_files::FileCache;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// What the tables of a database share: cache, file handles, counters.

@@ -21,6 +21,7 @@ use super::ring::Slots;
 use super::survey::Survey;
 use crate::access::budget::{ReadTier, read_closed, read_from_memory};
 use crate::access::faults::{DataFile, ReadFaults};
+use crate::access::open_files::Shortcut;
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::range_set::RangeSet;
 use crate::sync::Lazy;
@@ -41,7 +42,7 @@ pub struct Table<V: Vfs> {
     /// Where failed reads are reported; `None` outside a database. Not in `shared`, which may serve several.
     faults: Option<Arc<ReadFaults>>,
     key: u64,
-    shortcut: super::files::Shortcut,
+    shortcut: Shortcut,
     level: AtomicU32,
     /// See [`Table::skipped`].
     skipped: AtomicU64,
@@ -159,7 +160,7 @@ impl<V: Vfs> Table<V> {
             shared,
             faults: None,
             key,
-            shortcut: super::files::Shortcut::new(),
+            shortcut: Shortcut::new(),
             level: AtomicU32::new(0),
             skipped: AtomicU64::new(0),
             extra_seeks: AtomicU64::new(0),
