@@ -7,8 +7,9 @@ use crate::resp::reply::Shape;
 use crate::steps;
 use crate::store::effects::Class;
 use crate::store::keyspace::{Collection, part_of};
+use crate::types::combine::{Combine, combine_members};
 use crate::types::elements::{self, COMPACT_INTEGERS_MAX, check_name};
-use crate::types::set::{self, Combine};
+use crate::types::set;
 use nokv_core::formats::redis::Kind;
 
 const GROUP: &str = "set";
@@ -381,7 +382,7 @@ fn sets<'k>(call: &mut Call<'_>, keys: &'k [&'k [u8]]) -> Answer<Vec<Option<Coll
 fn combined(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
     let sets = sets(call, &call.args[1..])?;
     let mut members = Vec::new();
-    set::combine(call.keys, how, &sets, |keys, member| {
+    combine_members(call.keys, how, &sets, |keys, member| {
         members.push(keys.budget().reply(Reply::bulk(member))?);
         Ok(true)
     })?;
@@ -448,7 +449,7 @@ fn sintercard(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let sets = sets(call, keys)?;
     let mut count = 0;
-    set::combine(call.keys, Combine::Inter, &sets, |_, _| {
+    combine_members(call.keys, Combine::Inter, &sets, |_, _| {
         count += 1;
         Ok(count != limit)
     })?;

@@ -23,18 +23,18 @@ pub(super) struct Walk<'a, 'k> {
 }
 
 impl<'a, 'k> Walk<'a, 'k> {
-    /// Starts at the first member. `None` counts as an empty set.
-    pub(super) fn new(keys: &mut Keyspace, of: Option<&'a Collection<'k>>) -> Answer<Self> {
-        let skips_max = match of {
+    /// Starts at the first member.
+    pub(super) fn new(keys: &mut Keyspace, of: &'a Collection<'k>) -> Answer<Self> {
+        let skips_max = if of.is_packed() {
             // A new cursor would sort all its members again.
-            Some(of) if of.is_packed() => u64::MAX,
-            _ if keys.is_shared() => FIRST_SHARED_SKIPS_MAX,
-            _ => FIRST_SKIPS_MAX,
+            u64::MAX
+        } else if keys.is_shared() {
+            FIRST_SHARED_SKIPS_MAX
+        } else {
+            FIRST_SKIPS_MAX
         };
         let mut walk = Self { open: None, skips_max };
-        if let Some(of) = of {
-            walk.open_at(keys, of, &[])?;
-        }
+        walk.open_at(keys, of, &[])?;
         Ok(walk)
     }
 

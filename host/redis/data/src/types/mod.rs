@@ -4,6 +4,7 @@
 //! [`super::store::keyspace::Keyspace::save`].
 
 pub mod bloom;
+pub mod combine;
 pub mod elements;
 pub mod geo;
 pub mod hash;
@@ -16,4 +17,3 @@ pub mod set;
 pub mod spread;
 pub mod stream;
 pub mod zset;
-pub mod zset_combine;

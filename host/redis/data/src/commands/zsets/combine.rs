@@ -4,7 +4,7 @@ use super::ranges::{members, store};
 use super::{ZSET, score};
 use crate::commands::args::{integer, is};
 use crate::commands::{Answer, Call, Command, Fail, Flags, Keys, Reply};
-use crate::types::zset_combine::{Aggregate, Combine, Source, combine};
+use crate::types::combine::{Aggregate, Combine, Source, combine};
 use nokv_core::formats::redis::{Kind, score_to_bits};
 
 const READ: Flags = Flags::READ_VALUES.and(Flags::MOVABLE_KEYS);
