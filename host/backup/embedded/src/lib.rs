@@ -10,7 +10,7 @@
 //! restore     turns it into a database
 //! prune       removes what is older than the retention period
 //! writer      follows an open database
-//! checkpoint  uploads and downloads a single copy of one
+//! checkpoint  downloads a single copy in the format of releases up to 0.8.0
 //! ```
 //! A *base* is a copy of the database's files. A *history* is a chain of change files from one log, with its
 //! bases. No restore uses changes and a base of different histories, so it does not matter what happened to
@@ -39,7 +39,7 @@ pub use self::{
     restore::{Restored, STAGING_DIR, is_target_occupied},
     writer::{
         Claim, Destination, Outcome, Policy, SingleBase, Standing, Timeline, UNMOUNTED, Wait, Writer,
-        is_taken, of_another_database, take_single_base,
+        is_taken, of_another_database, take_checkpoint, take_single_base,
     },
 };
 

@@ -367,8 +367,8 @@ Example:
     /// The copy is an independent database. Immutable files are hard-linked if the file system supports it.
     /// If a Redis server has the database open, use --redis-addr to make the server create the checkpoint.
     ///
-    /// With an s3:// address, the checkpoint is uploaded, and `nokv restore` downloads it. If the upload is
-    /// interrupted, run the command again: it keeps what it has stored.
+    /// With an s3:// address, the checkpoint is uploaded as a backup of one moment, and `nokv restore` downloads
+    /// it. If the upload is interrupted, run the command again: it keeps what it has stored.
     #[command(after_help = "\
 Examples:
   nokv checkpoint --workdir db copy

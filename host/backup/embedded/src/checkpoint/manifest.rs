@@ -20,7 +20,7 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
-    format: u64,
+    pub(super) format: u64,
     /// Relative paths, each after its parent.
     pub(super) directories: Vec<String>,
     pub(super) files: Vec<File>,
@@ -53,10 +53,6 @@ pub(super) fn read(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
 }
 
 impl Manifest {
-    pub(super) const fn empty() -> Self {
-        Self { format: FORMAT, directories: Vec::new(), files: Vec::new() }
-    }
-
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }

@@ -1,10 +1,9 @@
-//! Moves a checkpoint of a database to an object store, and back. Both transfers resume.
+//! Downloads a checkpoint that a release up to 0.8.0 has stored on an object store. Later ones are bases of a
+//! backup.
 
 mod download;
 mod manifest;
 #[cfg(test)]
 mod tests;
-mod upload;
 
 pub use download::download;
-pub use upload::{check_unused, upload};

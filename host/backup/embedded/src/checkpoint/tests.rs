@@ -1,11 +1,10 @@
-//! Transfers between disks in memory. Pieces are small in this build.
+//! Downloads between disks in memory. Pieces are small in this build.
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::download::download;
-use super::manifest::{File, Manifest, NAME};
-use super::upload::upload;
+use super::manifest::{File, Manifest, NAME, PIECE, PIECE_BYTES, hash};
 
 const FILES: [(&str, usize); 4] =
     [("CURRENT", 10), ("MANIFEST-1", 0), ("sst/1.sst", 2500), ("vlog/0/1.vlog", 1000)];
@@ -17,13 +16,20 @@ fn content(bytes: usize) -> Vec<u8> {
 /// A disk with an uploaded checkpoint in `bucket`.
 fn uploaded() -> MemFs {
     let fs = MemFs::new();
-    ["copy/sst", "copy/vlog/0", "bucket"].iter().for_each(|dir| fs.create_dir_all(dir).unwrap());
-    for (name, bytes) in FILES {
-        fs.create(&format!("copy/{name}")).unwrap().write_at(&content(bytes), 0).unwrap();
+    fs.create_dir_all("bucket").unwrap();
+    let store =
+        |name: &str, bytes: &[u8]| fs.create(&format!("bucket/{name}")).unwrap().write_at(bytes, 0).unwrap();
+    let directories = ["sst", "vlog", "vlog/0"].map(String::from).into();
+    let mut manifest = Manifest { format: 1, directories, files: Vec::new() };
+    for (path, bytes) in FILES {
+        let mut pieces = Vec::new();
+        for piece in content(bytes).chunks(PIECE_BYTES as usize) {
+            store(&format!("{}{PIECE}", hash(piece)), piece);
+            pieces.push(hash(piece));
+        }
+        manifest.files.push(File { path: path.to_owned(), bytes: bytes as u64, pieces });
     }
-    fs.create("bucket/stale.piece").unwrap();
-    assert_eq!(upload((&fs, "copy"), (&fs, "bucket"), &mut |_, _| {}), Ok(3510));
-    assert!(fs.size("bucket/stale.piece").is_err());
+    store(NAME, &manifest.encode());
     fs
 }
 
@@ -72,8 +78,9 @@ fn damage_to_any_object_leaves_no_database() {
 #[test]
 fn a_manifest_cannot_name_a_file_outside_the_database() {
     for path in ["../other", "/other", "sst/../../other", ""] {
-        let (bucket, mut manifest) = (MemFs::new(), Manifest::empty());
-        manifest.files.push(File { path: path.to_owned(), bytes: 0, pieces: Vec::new() });
+        let bucket = MemFs::new();
+        let file = File { path: path.to_owned(), bytes: 0, pieces: Vec::new() };
+        let manifest = Manifest { format: 1, directories: Vec::new(), files: vec![file] };
         bucket.create_dir_all("bucket").unwrap();
         bucket.create(&format!("bucket/{NAME}")).unwrap().write_at(&manifest.encode(), 0).unwrap();
         assert!(restore(&bucket, &MemFs::new()).unwrap_err().is_corrupt(), "{path}");

@@ -1,13 +1,13 @@
-//! Who may run `nokv backup` to an address.
+//! Who may run `nokv backup` or `nokv checkpoint` to an address.
 
 use nokv_db::origin::Origin;
-use nokv_db::{Error, Options, Result};
+use nokv_db::{Error, Options, Result, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::cases::{HOURLY, server};
 use super::{Server, options, restore_to};
-use crate::{Archive, take_single_base};
+use crate::{Archive, take_checkpoint, take_single_base};
 
 fn back_up(server: &Server, disk: &MemFs, store: &MemFs, origin: Origin) -> Result<u64> {
     server.clock.advance_ms(1000);
@@ -94,4 +94,31 @@ fn a_killed_server_goes_on_at_once_after_a_single_backup() {
     let mut server = Server::start(disk, store, server.now() + 1000, HOURLY).unwrap();
     server.run_after(1000);
     assert!(server.writer.is_continuous());
+}
+
+fn checkpoint(server: &Server, disk: &MemFs, store: &MemFs) -> Result<u64> {
+    let db = open_db(disk.clone(), Options { clock: Some(server.clock.clone()), ..options() })?;
+    let taken = take_checkpoint(&Archive::new(store.clone(), "backup"), &db, &mut |_, _| {});
+    let taken = db.close().and(taken)?;
+    taken.pruned.map(|_| taken.unix_ms)
+}
+
+#[test]
+fn a_checkpoint_needs_an_unused_address_and_leaves_the_right_to_back_up() {
+    let server = server(HOURLY);
+    let (disk, backups, store) = (server.disk.kill_clone(), MemFs::new(), MemFs::new());
+    let backed_up_at = back_up(&server, &disk, &backups, Origin::Original).unwrap();
+
+    let stale = format!("backup/pieces/{:032}", 0);
+    store.create_dir_all("backup/pieces").unwrap();
+    store.create(&stale).unwrap();
+    let at = checkpoint(&server, &disk, &store).unwrap();
+    assert!(store.size(&stale).is_err());
+    let expected = restore_to(&MemFs::new(), &backups, backed_up_at).unwrap().unwrap();
+    assert!(restore_to(&MemFs::new(), &store, at).unwrap().unwrap() == expected);
+
+    for (used, what) in [(&store, "there is a checkpoint already"), (&backups, "there are backups")] {
+        assert!(checkpoint(&server, &disk, used).unwrap_err().to_string().contains(what));
+    }
+    back_up(&server, &disk, &backups, Origin::Original).unwrap();
 }

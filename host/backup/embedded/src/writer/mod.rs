@@ -16,7 +16,7 @@ use self::oldest::OldestBase;
 use self::records::DESTINATION_FILE;
 pub use self::records::Destination;
 pub use self::rule::Wait;
-pub use self::single::{SingleBase, take_single_base};
+pub use self::single::{SingleBase, take_checkpoint, take_single_base};
 use self::steps::ClockSteps;
 use self::target::Target;
 pub use self::target::of_another_database;

@@ -1,6 +1,6 @@
-//! `nokv backup`: one base of a database that no server has open.
+//! `nokv backup` and `nokv checkpoint`: one base of a database that no server has open.
 //!
-//! It keeps the record of the address's writer as a server does, so that a copy of the database cannot add
+//! A backup keeps the record of the address's writer as a server does, so that a copy of the database cannot add
 //! its data to the backups of the original.
 //!
 //! | step | state after a crash following this step |
@@ -18,10 +18,11 @@ use super::target::Target;
 use super::upload::Upload;
 use super::{Destination, Policy, Timeline, Writer, pin};
 use crate::Progress;
+use crate::files::list;
 use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
 
-/// The result of [`take_single_base`].
+/// The result of [`take_single_base`] or [`take_checkpoint`].
 pub struct SingleBase {
     /// The time of the base.
     pub unix_ms: u64,
@@ -74,6 +75,47 @@ pub fn take_single_base<D: Vfs, V: Vfs>(
         writer.target.archive.set_holder(&Holder { stop: membership.draw_stop(db), ..holder })?;
     }
     Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
+}
+
+/// Takes one base at an unused address, or finishes an interrupted one there. Nothing follows that base, so it
+/// needs no record of a writer, and the database keeps its origin and its right to its own backup address.
+///
+/// # Errors
+/// [`Error::InvalidArgument`] if the address is in use, or if the data is partial.
+pub fn take_checkpoint<D: Vfs, V: Vfs>(
+    archive: &Archive<D>,
+    db: &Db<V>,
+    progress: Progress<'_>,
+) -> Result<SingleBase> {
+    db.require_finished()?;
+    // On an object store, taking the lock stops the present writer. So check before it, and again under it.
+    require_unused(archive)?;
+    let target = Target::open(archive, db.clone(), Destination { address: archive.dir.clone(), keys: 0 })?;
+    require_unused(&target.archive)?;
+
+    let policy = Policy { base_interval_ms: u64::MAX, retention_ms: Some(0) };
+    let mut writer = Writer::on(target, Timeline::default(), policy)?;
+    let unix_ms = writer.upload_base(progress)?;
+    // An interrupted attempt may have left pieces that this base does not need.
+    writer.prune_now()?;
+    Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
+}
+
+/// Fails if the address holds anything but an unfinished checkpoint.
+fn require_unused(archive: &Archive<impl Vfs>) -> Result<()> {
+    let mut names = Vec::from_iter(list(&archive.fs, &archive.dir)?.into_iter().map(|entry| entry.name));
+    names.retain(|name| !["LOCK", "pieces", "changes"].contains(&name.as_str()));
+    let what = if names.is_empty() {
+        // This also refuses pieces that are encrypted.
+        return archive.checked_base_names().map(drop);
+    } else if archive.holder()?.is_some() {
+        "there are backups"
+    } else if names.iter().any(|name| BaseName::parse(name).is_some() || name == "checkpoint.manifest") {
+        "there is a checkpoint already"
+    } else {
+        "there are other files"
+    };
+    Err(Error::InvalidArgument(format!("{what} at this address; each checkpoint needs a new prefix")))
 }
 
 /// Fails unless the database may write to the address. Returns the record that names it as the writer.

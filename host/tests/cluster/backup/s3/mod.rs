@@ -37,7 +37,7 @@ fn unreliable() -> impl FnMut(&str) -> Fault {
     let mut throttled = std::collections::HashSet::new();
     move |line| {
         let is_download =
-            line.starts_with("GET") && [".sst", ".feed", ".piece"].iter().any(|end| line.contains(end));
+            line.starts_with("GET") && [".sst", ".feed", "/pieces/"].iter().any(|end| line.contains(end));
         (requests, downloads) = (requests + 1, downloads + usize::from(is_download));
         match () {
             () if !throttled.remove(line) && requests % 4 == 0 => {
@@ -63,7 +63,7 @@ fn outage_from(nth: usize, text: &'static str) -> impl FnMut(&str) -> Fault {
 #[test]
 fn backups_and_checkpoints_go_to_s3_and_come_back() {
     let Some(server) = Server::start() else { return };
-    a_checkpoint_resumes_in_both_directions(&server);
+    an_interrupted_checkpoint_and_its_restore_are_repeated(&server);
     a_restore_to_a_second_survives_throttling_and_cuts(&server);
     a_late_write_of_a_replaced_command_does_no_harm(&server);
     a_recovered_backup_is_restored(&server);
@@ -98,9 +98,9 @@ fn an_encrypted_backup_is_restored_to_a_second_with_its_key_only(server: &Server
     assert!(target.content(0) == source.content(timestamp(&restored["at"]["timestamp"])));
 }
 
-fn a_checkpoint_resumes_in_both_directions(server: &Server) {
+fn an_interrupted_checkpoint_and_its_restore_are_repeated(server: &Server) {
     let (dir, copy, to) = (server.path("db"), server.path("copy"), "s3://bucket/all of/db+1/");
-    // One file must be large enough for a multipart upload.
+    // One file must have several pieces.
     let db = Db::open(Options { value_log_bucket_count: 1, ..Options::new(&dir) }).unwrap();
     let values: Vec<Vec<u8>> = (0..12).map(|n| Rng::new(n).bytes(1 << 20)).collect();
     (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set(&[n], value).unwrap());
@@ -108,13 +108,13 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
     let (upload, download) = (["checkpoint", "--workdir", &dir, to], ["restore", to, "--workdir", &copy]);
     fails(server.nokv().env("AWS_SECRET_ACCESS_KEY", "wrong"), &upload, "SignatureDoesNotMatch");
 
-    server.set_rule(outage_from(2, "partNumber"));
+    server.set_rule(outage_from(2, "/pieces/"));
     fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &upload, "SlowDown");
-    server.set_rule(outage_from(1, "checkpoint.manifest"));
+    server.set_rule(outage_from(1, ".base"));
     fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &upload, "SlowDown");
-    assert!(server.requests("partNumber") >= 2);
+    assert!(server.requests("/pieces/") >= 2);
     server.set_rule(unreliable());
-    fails(&mut server.nokv(), &download, "is not finished");
+    fails(&mut server.nokv(), &download, "there is no finished backup");
     let uploaded = json(server.nokv(), &upload);
     let bytes = |json: &Json, name: &str| json[name].as_u64().unwrap();
     assert!(
@@ -122,14 +122,13 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
         "{uploaded}"
     );
     fails(&mut server.nokv(), &upload, "there is a checkpoint already");
-    assert!(!std::path::Path::new(&format!("{dir}.nokv-upload")).exists());
 
-    server.set_rule(outage_from(2, ".piece"));
+    server.set_rule(outage_from(2, "/pieces/"));
     fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &download, "SlowDown");
     fails(&mut server.nokv(), &["set", "--workdir", &copy, "key", "value"], "is not finished");
     server.set_rule(unreliable());
     let downloaded = json(server.nokv(), &download);
-    assert!(bytes(&downloaded, "transferred_bytes") < bytes(&uploaded, "bytes"), "{downloaded}");
+    assert_eq!(downloaded["seq"], uploaded["seq"]);
     fails(&mut server.nokv(), &download, "holds a database");
     let db = Db::open(Options::new(&copy)).unwrap();
     assert!(
