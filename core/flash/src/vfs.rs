@@ -38,7 +38,8 @@ fn boxed<F: NorFlash + Send + 'static>(driver: F, is_multiwrite: bool) -> Result
 /// # Wrappers and `Db`
 ///
 /// A `Store` on a wrapper that forwards [`Vfs::store_medium`](nokv_core::Vfs::store_medium), such as
-/// `FaultFs`, opens the same store. It makes no call through the wrapper.
+/// `FaultFs`, opens the same store. It makes no call through the wrapper, but the firmware also links the
+/// store on files: about 45 KiB on a Cortex-M4.
 ///
 /// A wrapper that encrypts or compresses returns `StoreMedium::Files` from that method, and its store uses
 /// files. They wear the chip two to four times as much; `Store::writes_files` tells which you have. A wrapper
