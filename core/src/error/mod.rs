@@ -187,6 +187,7 @@ impl Error {
     }
 
     /// A corruption error for a file that should exist.
+    #[cfg(target_has_atomic = "ptr")]
     pub(crate) fn missing(file: impl ToString, what: impl Into<Cow<'static, str>>) -> Self {
         Self::Corrupt { file: file.to_string(), offset: 0, what: what.into(), is_missing: true }
     }
@@ -236,6 +237,7 @@ impl Error {
     /// Whether the failed call can be rolled back and tried again: it found no space, or it is a write that
     /// was refused. A write that fails with an I/O error is neither. As `write(2)` says, that error may belong
     /// to earlier writes, so it counts as a failed sync.
+    #[cfg(target_has_atomic = "ptr")]
     pub(crate) fn can_be_undone(&self) -> bool {
         let is_refusal =
             matches!(self, Self::Io { source, .. } if source.kind != crate::vfs::IoErrorKind::Other);
