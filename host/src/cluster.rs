@@ -6,7 +6,7 @@
 
 #[cfg(feature = "cluster")]
 #[doc(inline)]
-pub use nokv_backup as backup;
+pub use nokv_backup_cluster as backup;
 pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};
 pub use nokv_net::{CredentialFiles, Credentials};
 #[cfg(feature = "cluster")]

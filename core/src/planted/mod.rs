@@ -2,7 +2,7 @@
 //! the responsible test layer must detect it. Without the feature, [`is`] is a constant `false` and the bugs
 //! are compiled out.
 //!
-//! The engine calls [`is`] at each bug's site, and `nokv-tests` enables them. The setting is process-wide.
+//! The engine calls [`is`] at each bug's site, and `nokv-engine-tests` enables them. The setting is process-wide.
 //!
 //! Each bug is a realistic mistake that shows only under the matching fault. For example, a missing directory
 //! sync needs a power failure, and a retried sync needs a sync error.

@@ -1,4 +1,4 @@
-//! Runs `docs/examples/archive.rs` on a file: `cargo run --release -p nokv-tests --example archive FILE`.
+//! Runs `docs/examples/archive.rs` on a file: `cargo run --release -p nokv-engine-tests --example archive FILE`.
 
 use std::process::ExitCode;
 

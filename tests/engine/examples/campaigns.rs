@@ -1,4 +1,4 @@
-//! `cargo run --release -p nokv-tests --example campaigns -- [--slice] [CAMPAIGN...]` runs the engine's
+//! `cargo run --release -p nokv-engine-tests --example campaigns -- [--slice] [CAMPAIGN...]` runs the engine's
 //! campaigns.
 
 use nokv_harness::{campaign, campaigns};

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use nokv_product_tests::hostile::{Target, target};
+use nokv_program_tests::hostile::{Target, target};
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     target(&std::env::var("NOKV_HOSTILE_TARGET").expect("NOKV_HOSTILE_TARGET names a target"))

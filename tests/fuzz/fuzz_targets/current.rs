@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| nokv_product_tests::hostile::run("current", bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| nokv_program_tests::hostile::run("current", bytes));

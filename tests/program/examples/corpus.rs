@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use nokv_harness::hostile::corpus::{self, INPUT_BYTES_MAX};
-use nokv_product_tests::hostile::{Target, target};
+use nokv_program_tests::hostile::{Target, target};
 
 fn main() -> io::Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,9 +1,9 @@
-//! `cargo run --release -p nokv-product-tests --example product_campaigns -- [--slice] [CAMPAIGN...]` runs
+//! `cargo run --release -p nokv-program-tests --example product_campaigns -- [--slice] [CAMPAIGN...]` runs
 //! the campaigns of the layers above the engine.
 
 use nokv_harness::campaign::{self, Campaign};
 use nokv_harness::hostile::suite::run_targets;
-use nokv_product_tests::{hostile, simulation};
+use nokv_program_tests::{hostile, simulation};
 
 const CAMPAIGNS: &[Campaign] = &[
     Campaign {
@@ -23,5 +23,5 @@ const CAMPAIGNS: &[Campaign] = &[
 ];
 
 fn main() -> std::process::ExitCode {
-    campaign::main("-p nokv-product-tests --example product_campaigns", CAMPAIGNS)
+    campaign::main("-p nokv-program-tests --example product_campaigns", CAMPAIGNS)
 }

@@ -8,7 +8,7 @@ mod meter;
 mod targets;
 
 use nokv_harness::hostile::{corpus, suite};
-use nokv_product_tests::hostile::{TARGETS, all, target};
+use nokv_program_tests::hostile::{TARGETS, all, target};
 
 targets::tests! { deb822, tsv, jsonl, arguments, resp, rdb, aof, redis_packed, redis_conf, jsonpath, lua }
 

@@ -7,7 +7,7 @@
 //! Segments may overlap: on an object store, a follower's last write can land after its successor has read
 //! that file.
 
-use nokv_archive::files::{list, read_ahead};
+use nokv_backup_embedded::files::{list, read_ahead};
 use nokv_client::{Change, ClockOffset, Position, unix_ms};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::Error;

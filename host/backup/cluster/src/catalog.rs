@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use nokv_archive::files::{missing, read_ahead};
-use nokv_archive::plan::{self, Part, Plan, Route, RouteError};
+use nokv_backup_embedded::files::{missing, read_ahead};
+use nokv_backup_embedded::plan::{self, Part, Plan, Route, RouteError};
 use nokv_client::{ClockOffset, unix_ms};
 use nokv_core::vfs::{IoErrorKind, Vfs, join};
 use nokv_db::Error;

@@ -16,7 +16,7 @@
 
 use std::collections::VecDeque;
 
-use nokv_archive::files::idle_interval_ms;
+use nokv_backup_embedded::files::idle_interval_ms;
 use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
 use nokv_core::vfs::{Anchor, Vfs, join};
 use nokv_db::Error;

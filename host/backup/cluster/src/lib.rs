@@ -16,7 +16,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
-use nokv_archive::files::{self, create_dir, lock, read_file, sync_dir, write_file};
+use nokv_backup_embedded::files::{self, create_dir, lock, read_file, sync_dir, write_file};
 use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
 use nokv_core::vfs::{Anchor, Vfs};
 use nokv_db::{Error, StdFs};

@@ -6,8 +6,8 @@
 //! | b. remove the manifests before it, newest first, each durably | whole backups, and files that the next prune removes |
 //! | c. remove their tables, and the segments before its first | fewer of those files |
 
-use nokv_archive::files::{list, remove};
-use nokv_archive::plan::Pruned;
+use nokv_backup_embedded::files::{list, remove};
+use nokv_backup_embedded::plan::Pruned;
 use nokv_core::vfs::{Vfs, join};
 
 use super::manifest::number_of;

@@ -2,8 +2,8 @@
 //!
 //! `now_ms` is this machine's clock, in Unix milliseconds. No single clock is trusted.
 
-use nokv_archive::Policy;
-use nokv_archive::plan::trusted_now_ms;
+use nokv_backup_embedded::Policy;
+use nokv_backup_embedded::plan::trusted_now_ms;
 use nokv_client::Client;
 use nokv_core::vfs::Vfs;
 

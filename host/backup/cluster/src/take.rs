@@ -28,7 +28,7 @@ const CHAIN_MAX: usize = 64;
 
 /// Returns whether a file is corrupt or missing.
 pub fn is_damage(error: &BackupError) -> bool {
-    matches!(error, BackupError::Files(error) if nokv_archive::files::is_damage(error))
+    matches!(error, BackupError::Files(error) if nokv_backup_embedded::files::is_damage(error))
 }
 
 impl<V: Vfs> Backups<V> {

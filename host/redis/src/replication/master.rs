@@ -209,7 +209,7 @@ pub(super) fn start_dump(call: &mut Call<'_>, id: u64, wants_stream: bool) -> An
 
     let dir = state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
-    source.target = replica.target.unwrap_or_else(|| state.config.rdb_target);
+    source.target = replica.target.unwrap_or(state.config.rdb_target);
     // A cluster does not keep a snapshot for as long as a slow reader may take.
     let framing = if replica.knows_marks && !call.keys.is_shared() {
         Framing::Mark

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nokv_archive::{Archive, ENCRYPTED, UNMOUNTED};
+use nokv_backup_embedded::{Archive, ENCRYPTED, UNMOUNTED};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::Error as DbError;
 use nokv_location::{KEY_HINT, Location, is_url};
@@ -36,7 +36,7 @@ impl BackupTarget {
                 "mount it; to start a new one, create the subdirectory pieces there",
             ),
             DbError::Busy(what) => ((*what).to_owned(), "try again later"),
-            error if nokv_archive::files::is_damage(error) => (
+            error if nokv_backup_embedded::files::is_damage(error) => (
                 error.to_string(),
                 "replace the file with a good copy; nokv backups --verify lists what can be restored without it",
             ),

@@ -43,7 +43,8 @@ impl Encrypted {
     /// Fails unless the backups in `dir`, if there are any, are encrypted with a key in `key_file`.
     pub(super) fn new(inner: Location, dir: &str, key_file: &Path) -> Result<Self> {
         let this = Self { inner: Box::new(inner), keys: Arc::new(Keys::load(key_file)?) };
-        let mut probes = this.newest_files(dir, &[".manifest", ".partial", nokv_archive::BASE_SUFFIX])?;
+        let mut probes =
+            this.newest_files(dir, &[".manifest", ".partial", nokv_backup_embedded::BASE_SUFFIX])?;
         if probes.is_empty() {
             probes = this.newest_files(&join(dir, "changes"), &[".feed"])?;
         }

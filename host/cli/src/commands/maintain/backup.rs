@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use nokv_archive::plan::Pruned;
-use nokv_archive::{Catalog, Policy, STAGING_DIR, SingleBase, take_single_base};
+use nokv_backup_embedded::plan::Pruned;
+use nokv_backup_embedded::{Catalog, Policy, STAGING_DIR, SingleBase, take_single_base};
 use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, StdFs};
 use nokv_server::backup::{BackupTarget, require_outside};
@@ -221,10 +221,10 @@ impl<B: Backend> Session<'_, B> {
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,
-            Err(error) if nokv_archive::is_target_occupied(&error) => {
+            Err(error) if nokv_backup_embedded::is_target_occupied(&error) => {
                 return Err(Failure::new(error.to_string(), "--workdir", ""));
             }
-            Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
+            Err(error) if !nokv_backup_embedded::files::is_damage(&error) => return Err(fail(error)),
             // The listing may not show the damage, so the full catalog decides which error to report.
             failed => {
                 let catalog = place.archive.catalog().map_err(fail)?;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nokv_archive::{Archive, checkpoint, take_checkpoint};
+use nokv_backup_embedded::{Archive, checkpoint, take_checkpoint};
 use nokv_db::Error;
 use serde_json::json;
 

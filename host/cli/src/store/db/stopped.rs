@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nokv_backup::internal::CREATE_SCRATCH_FILE;
-use nokv_backup::{BackupError, KeyRange, Survivors};
+use nokv_backup_cluster::internal::CREATE_SCRATCH_FILE;
+use nokv_backup_cluster::{BackupError, KeyRange, Survivors};
 use nokv_client::internal::Chunks;
 use nokv_client::{Value, space};
 use nokv_core::vfs::IoErrorKind;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::client::{Client, ClientRef};
+use super::client::Client;
 use crate::commands::{Command, Flags, Table};
 use crate::resp::reply::Reply;
 use crate::server::state::State;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use nokv_archive::{Claim, Destination, Policy, Timeline};
+use nokv_backup_embedded::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error as DbError, StdFs};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use nokv_archive::{Standing, Writer};
+use nokv_backup_embedded::{Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
 use nokv_location::Location;

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use nokv_archive::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
+use nokv_backup_embedded::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
 use nokv_db::origin::Origin;
 use nokv_db::{Db, StdFs};
 use nokv_location::Location;

@@ -15,7 +15,7 @@ mod program;
 pub use program::main;
 
 /// The Cargo flags that select the program with the engine's campaigns.
-pub const ENGINE_PROGRAM: &str = "-p nokv-tests --example campaigns";
+pub const ENGINE_PROGRAM: &str = "-p nokv-engine-tests --example campaigns";
 
 /// Those of the running program, for commands that replay a case.
 static PROGRAM: OnceLock<&str> = OnceLock::new();

@@ -68,7 +68,7 @@ fn a_failure_names_its_command() {
     let Ended::Failed(text) = ended(&failing, Scale::Slice) else { panic!("it fails") };
     assert!(text.starts_with("2: it is two\n"), "{text}");
     assert!(
-        text.contains("NOKV_CASE='one:2' cargo run --release -p nokv-tests --example campaigns one"),
+        text.contains("NOKV_CASE='one:2' cargo run --release -p nokv-engine-tests --example campaigns one"),
         "{text}"
     );
 }

@@ -66,7 +66,7 @@ const fn directory(name: &'static str, run: fn(&[u8]), bound: Bound, mutations: 
 const LOGS: Bound = Bound { fixed: 1 << 20, per_byte: 16 };
 const ENGINE: Bound = Bound { fixed: 4 << 20, per_byte: 16 };
 
-/// The engine's targets. `nokv-product-tests` has the others.
+/// The engine's targets. `nokv-program-tests` has the others.
 pub const TARGETS: &[Target] = &[
     light("varint", formats::varint),
     light("names", formats::names),

@@ -108,7 +108,7 @@ fn chunk(race: &Race, (by, scheduler): (By, &str), seed: u64) -> u64 {
     match ran {
         Ok(schedules) => schedules as u64,
         Err(panic) => resume_unwind(Box::new(format!(
-            "{}\nagain: NOKV_CASE=races:{}/{scheduler}/{seed} RUSTFLAGS=\"--cfg shuttle\" cargo run --release -p nokv-tests \
+            "{}\nagain: NOKV_CASE=races:{}/{scheduler}/{seed} RUSTFLAGS=\"--cfg shuttle\" cargo run --release -p nokv-engine-tests \
              --no-default-features --features skiplist,art,lz4 --example campaigns -- races",
             text_of(panic),
             race.name,

@@ -83,7 +83,7 @@ pub fn run(seed: u64, count: u64) -> u64 {
         let output = command.output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
         assert!(
             output.status.success(),
-            "run {i} on a full disk: {}\n{}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns \
+            "run {i} on a full disk: {}\n{}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-engine-tests --example campaigns \
              tmpfs-full runs this one first",
             output.status,
             String::from_utf8_lossy(&output.stderr),

@@ -125,7 +125,7 @@ pub fn resources_and_heap(scale: Scale, heap_bytes: fn() -> usize) -> u64 {
             .and_then(|()| check_emptied_copy(&dir, seed, round));
         if let Err(error) = result {
             panic!(
-                "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-tests --example campaigns resources"
+                "round {round}: {error}\n    NOKV_REAL_SEED={seed} cargo run --release -p nokv-engine-tests --example campaigns resources"
             );
         }
     }

@@ -259,7 +259,7 @@ pub fn keep(image: &super::image::Image, model: &Model, n: u64, error: &str) -> 
     let show = dir.display();
     let text = format!(
         "{error}\n    The moment of a kill does not come again, so the files are kept: {show}/db, expected content in \
-         {show}/expected.\n    To check them again, on a copy: cargo run --release -p nokv-tests --example campaigns -- --child \
+         {show}/expected.\n    To check them again, on a copy: cargo run --release -p nokv-engine-tests --example campaigns -- --child \
          verify {show}"
     );
     (dir, text)

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use nokv_archive::{Archive, Claim, Outcome, Policy, Standing, Timeline, Wait, Writer, take_single_base};
+use nokv_backup_embedded::{
+    Archive, Claim, Outcome, Policy, Standing, Timeline, Wait, Writer, take_single_base,
+};
 use nokv_core::clock::ManualClock;
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Options};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nokv_archive::files::{is_damage, list, lock, read_file, remove, write_file};
+use nokv_backup_embedded::files::{is_damage, list, lock, read_file, remove, write_file};
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_db::{Error, Result};
 use tokio_rustls::rustls::ServerConfig;
@@ -74,7 +74,11 @@ fn a_delayed_write_of_the_last_holder_fails_and_replaces_nothing() {
                 let _lock = lock(&new, DIR).unwrap();
                 write(&new, b"new").unwrap();
                 mock.release();
-                assert!(late.join().unwrap().map_or_else(|error| nokv_archive::is_taken(&error), |()| true));
+                assert!(
+                    late.join()
+                        .unwrap()
+                        .map_or_else(|error| nokv_backup_embedded::is_taken(&error), |()| true)
+                );
             });
             assert_eq!(read(&new).unwrap(), b"new");
             assert_eq!(kind_of(write(&old, b"old")), IoErrorKind::WouldBlock);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nokv_backup::internal::last_timestamp_of;
+use nokv_backup_cluster::internal::last_timestamp_of;
 use nokv_client::space::RESTORE_MARK;
 use nokv_client::{Client, ClusterError, SnapshotPin, Wire, unix_ms};
 

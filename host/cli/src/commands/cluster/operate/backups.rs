@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nokv_backup::internal::{Wanted, abandon_restore};
-use nokv_backup::{Backup, BackupError, Backups, Follower, Period};
+use nokv_backup_cluster::internal::{Wanted, abandon_restore};
+use nokv_backup_cluster::{Backup, BackupError, Backups, Follower, Period};
 use nokv_client::{ClusterError, NextStep, Wire};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::Error;
@@ -58,7 +58,11 @@ impl BackupTarget {
     }
 
     /// The state that the flags of `restore` name, and its description.
-    fn wanted(&self, number: Option<u64>, at: Option<Moment>) -> nokv_backup::Result<(Wanted, String)> {
+    fn wanted(
+        &self,
+        number: Option<u64>,
+        at: Option<Moment>,
+    ) -> nokv_backup_cluster::Result<(Wanted, String)> {
         let wall_ms = match (number, at) {
             (Some(number), _) => return Ok((Wanted::Backup(number), format!("backup {number}"))),
             (_, None | Some(Moment::Latest)) => return Ok((Wanted::Latest, "the latest moment".to_owned())),
@@ -305,7 +309,9 @@ impl<B: Backend> Session<'_, B> {
                 .map_err(fail)?;
         let list = Vec::from_iter(catalog.backups.iter().flatten().cloned());
         let periods = catalog.periods();
-        if list.is_empty() && nokv_archive::Archive::new(place.location.clone(), dir).has_base() == Ok(true) {
+        if list.is_empty()
+            && nokv_backup_embedded::Archive::new(place.location.clone(), dir).has_base() == Ok(true)
+        {
             return Err(Failure::new(
                 "these are the backups of a standalone server",
                 dir,

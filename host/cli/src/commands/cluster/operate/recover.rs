@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nokv_backup::{
+use nokv_backup_cluster::{
     BackupError, KeyRange, Losses, PartialTransaction, Recovery, UncheckedTransaction, UndecidedLock,
 };
 use nokv_client::{Bytes, space};

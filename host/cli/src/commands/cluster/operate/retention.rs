@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv_archive::Policy;
-use nokv_archive::plan::Pruned;
-use nokv_backup::Result;
+use nokv_backup_cluster::Result;
+use nokv_backup_embedded::Policy;
+use nokv_backup_embedded::plan::Pruned;
 use nokv_client::Client;
 
 use super::backups::{BackupTarget, pause, text_of};

@@ -126,10 +126,6 @@ impl RegionCache {
         self.stores.clone()
     }
 
-    pub(crate) fn regions(&self) -> usize {
-        self.regions.len()
-    }
-
     pub(crate) fn learn_stores(&mut self, stores: &[StoreInfo]) {
         for store in stores.iter().filter(|store| !store.address.is_empty()) {
             if self.stores.get(&store.id).is_none_or(|cached| **cached != *store.address) {
@@ -294,7 +290,7 @@ mod tests {
         assert_eq!(found(&region_cache, "x"), Some((2, 3)));
         // A merge: the left region takes over the range of the right one.
         assert!(region_cache.learn(region(1, 3, "a", ""), 0));
-        assert_eq!((found(&region_cache, "x"), region_cache.regions()), (Some((1, 2)), 1));
+        assert_eq!((found(&region_cache, "x"), region_cache.regions.len()), (Some((1, 2)), 1));
     }
 
     #[test]
@@ -331,7 +327,7 @@ mod tests {
         let mut region_cache = region_cache();
         assert!(!region_cache.learn(region(1, 1, "m", "a"), 0));
         assert!(!region_cache.learn(Region { peers: Vec::new(), ..region(1, 1, "a", "m") }, 0));
-        assert_eq!(region_cache.regions(), 0);
+        assert_eq!(region_cache.regions.len(), 0);
     }
 
     #[test]

@@ -12,7 +12,6 @@ use crate::server::dispatch::{Deferral, take_multi};
 use crate::server::exec::Server;
 use crate::store::backend::{Backend, CommitError};
 use crate::store::keyspace::Keyspace;
-use crate::store::uses::Noted;
 
 /// The minimum size of a key. Nothing fits under a lower limit.
 const KEY_BYTES_MIN: u64 = 8;
