@@ -1,5 +1,6 @@
 //! The cluster version and a database's format, as `status`, `INFO` and `stats` show them.
 
+use nokv::cluster::{Node, NodeOptions};
 use nokv_proto::features::NEWEST_VERSION;
 use serde_json::{Value as Json, json};
 
@@ -39,4 +40,12 @@ fn status_and_info_show_the_cluster_version() {
     assert_eq!(json!([status["cluster_version"], status["cluster_version_held_back_by"]]), json!([8, []]));
     let server = Server::start("--pd-addr", &nodes.expand("@1"));
     wait_until("INFO has it", || server.connect().ask("INFO server").contains("nokv_cluster_version:8"));
+}
+
+#[test]
+fn a_node_refuses_a_cap_below_the_oldest_version() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = NodeOptions { level: Some(7), ..NodeOptions::new(1, dir.path()) };
+    let error = Node::start(options).err().expect("a refusal").to_string();
+    assert!(error.contains("the lowest cluster version is 8"), "{error}");
 }

@@ -429,6 +429,19 @@ fn db_refuses_a_store_on_flash_without_changing_it() {
 }
 
 #[test]
+fn a_checkpoint_refuses_the_empty_directory_of_a_store_on_flash() {
+    let image = Image::blank(8 << 20, 4096, 4).unwrap();
+    let mut store = Store::open(image.vfs(), "store", RAM, STORAGE).unwrap();
+    store.set(b"key", b"value").unwrap();
+    store.export(&image.vfs(), "db").unwrap();
+    image.vfs().create_dir_all("store").unwrap();
+
+    let error = Db::open_on(image.vfs(), Options::new("db")).unwrap().checkpoint("store").unwrap_err();
+    assert!(error.to_string().contains("Db needs Store::export"), "{error}");
+    assert!(image.vfs().list("store").unwrap().is_empty());
+}
+
+#[test]
 fn db_and_store_take_turns_writing_on_flash() {
     let (image, mut rng, mut model) = (Image::blank(8 << 20, 4096, 4).unwrap(), Rng::new(1), Model::new());
     for (turn, changes) in [0, 300, 1].into_iter().enumerate() {

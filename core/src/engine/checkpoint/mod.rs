@@ -37,6 +37,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         self.health.check_open()?;
         let _alone = self.checkpointing.lock();
+        super::open::refuse_flash_store(self.fs(), target)?;
         if !is_unused(self.fs(), target, &[TABLE_DIR, "vlog"])? {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
         }

@@ -515,7 +515,7 @@ pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, An
 }
 
 /// Fails if `dir` lacks a database because a flash store has its name.
-fn refuse_flash_store<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+pub(super) fn refuse_flash_store<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     match fs.size(&join(dir, nokv_formats::current::NAME)) {
         Err(error) if error.kind == IoErrorKind::FlashStore => Err(Error::io(IoOp::Open.name(), dir, error)),
         // The caller reports why there is no database.

@@ -106,7 +106,8 @@ impl Encoding {
 }
 
 /// Returns whether `head` is text in wider code units. Raw data may contain zero bytes too, so the units must
-/// be free of control characters, and either start with ASCII or form lines with a TAB.
+/// be mostly printable ASCII, or else be free of control characters, and start with ASCII or form lines with a
+/// TAB.
 fn is_text<const N: usize, U: Into<u32>>(head: &[u8], unit: fn([u8; N]) -> U) -> bool {
     let characters = || head.as_chunks().0.iter().filter_map(|bytes| char::from_u32(unit(*bytes).into()));
     let has = |wanted: char| characters().any(|character| character == wanted);
@@ -115,7 +116,9 @@ fn is_text<const N: usize, U: Into<u32>>(head: &[u8], unit: fn([u8; N]) -> U) ->
     let starts_with_ascii =
         head.as_chunks().0.get(..2).is_some_and(|start| start.iter().all(|bytes| unit(*bytes).into() < 0x80));
     let has_records = has('\t') && (has('\n') || !head.contains(&b'\n'));
-    !has_controls && (starts_with_ascii || has_records)
+    let printable = characters().filter(|c| c.is_ascii_graphic() || c.is_ascii_whitespace()).count();
+    let is_mostly_ascii = printable >= 4 && printable * 4 >= head.len() / N * 3;
+    is_mostly_ascii || (!has_controls && (starts_with_ascii || has_records))
 }
 
 /// Converts a whole file to UTF-8, without its byte order mark.
@@ -187,6 +190,7 @@ mod tests {
             (b"p\0o\0r\0t\0", Unreadable::Unmarked),
             (b"\0p\0o\0r\0t", Unreadable::Unmarked),
             (b"\x2d\x4e\t\0\x87\x65", Unreadable::Unmarked),
+            (b"\0a\0\t\0x\0\x1b\0\n", Unreadable::Unmarked),
             (b"port 1\rtimeout 2\r", Unreadable::LoneCr),
             (b"\xff\xfea\0b", Unreadable::Incomplete { at: 2 }),
         ] {

@@ -120,5 +120,7 @@ fn a_checkpoint_needs_an_unused_address_and_leaves_the_right_to_back_up() {
     for (used, what) in [(&store, "there is a checkpoint already"), (&backups, "there are backups")] {
         assert!(checkpoint(&server, &disk, used).unwrap_err().to_string().contains(what));
     }
+    assert!(is_refused(back_up(&server, &disk, &store, Origin::Original)));
+    assert!(Server::start(disk.kill_clone(), store, server.now() + 1000, HOURLY).is_err());
     back_up(&server, &disk, &backups, Origin::Original).unwrap();
 }

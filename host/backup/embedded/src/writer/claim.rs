@@ -553,6 +553,7 @@ impl<V: Vfs> Claim<V> {
             end_at_stop: None,
             databases,
             is_replica: standing.is_replica,
+            is_checkpoint: false,
             replication_ids: standing.replication_ids.clone(),
         }
     }

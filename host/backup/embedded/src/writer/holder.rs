@@ -40,6 +40,9 @@ pub(super) struct Holder {
     /// The ids of the databases that have had the address, the present one first.
     pub databases: Vec<u64>,
     pub is_replica: bool,
+    /// The address holds a checkpoint, and the tenure is nobody's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_checkpoint: bool,
     pub replication_ids: Vec<String>,
 }
 

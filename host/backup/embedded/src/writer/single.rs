@@ -13,6 +13,7 @@
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Result, Vfs};
 
+use super::history::random;
 use super::holder::{Holder, Membership, host_of};
 use super::target::Target;
 use super::upload::Upload;
@@ -77,8 +78,8 @@ pub fn take_single_base<D: Vfs, V: Vfs>(
     Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
 }
 
-/// Takes one base at an unused address, or finishes an interrupted one there. Nothing follows that base, so it
-/// needs no record of a writer, and the database keeps its origin and its right to its own backup address.
+/// Takes one base at an unused address, or finishes an interrupted one there. The address then belongs to
+/// nobody, so no backup adds to it or prunes it. The database keeps its origin and its own backup address.
 ///
 /// # Errors
 /// [`Error::InvalidArgument`] if the address is in use, or if the data is partial.
@@ -96,6 +97,9 @@ pub fn take_checkpoint<D: Vfs, V: Vfs>(
     let policy = Policy { base_interval_ms: u64::MAX, retention_ms: Some(0) };
     let mut writer = Writer::on(target, Timeline::default(), policy)?;
     let unix_ms = writer.upload_base(progress)?;
+    let holder =
+        Holder { host: host_of(db), tenure: random(), unix_ms, is_checkpoint: true, ..Holder::default() };
+    writer.target.archive.set_holder(&holder)?;
     // An interrupted attempt may have left pieces that this base does not need.
     writer.prune_now()?;
     Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
@@ -108,7 +112,7 @@ fn require_unused(archive: &Archive<impl Vfs>) -> Result<()> {
     let what = if names.is_empty() {
         // This also refuses pieces that are encrypted.
         return archive.checked_base_names().map(drop);
-    } else if archive.holder()?.is_some() {
+    } else if archive.holder()?.is_some_and(|holder| !holder.is_checkpoint) {
         "there are backups"
     } else if names.iter().any(|name| BaseName::parse(name).is_some() || name == "checkpoint.manifest") {
         "there is a checkpoint already"

@@ -43,6 +43,7 @@ use std::time::Duration;
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
 use nokv_net::internal::{Connections, StoreLimits};
 use nokv_net::{Authenticator, ConnectionLimits};
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -239,6 +240,11 @@ impl Server {
         options: ServerOptions,
         more: impl FnOnce(Handle, SocketAddr, &LocalCalls) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
+        if options.level < OLDEST_VERSION {
+            let what = format!("the lowest cluster version is {OLDEST_VERSION}, not {}", options.level);
+            return Err(Error::InvalidArgument(what).into());
+        }
+
         let ServerOptions { memory, threads, automatic_splits, .. } = options;
         let listen = |source| StartError::Listen { address: options.listen, source };
         let client_bytes = options.client_bytes.max(limits::CLIENT_BYTES_MIN);

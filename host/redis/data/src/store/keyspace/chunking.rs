@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_core::formats::redis::SYSTEM_CHUNKS;
+use nokv_core::formats::redis::packed::is_allowed_by;
+use nokv_core::formats::redis::{SYSTEM_CHUNKS, SYSTEM_SPACES};
 
 use super::Keyspace;
 use crate::fail::Answer;
@@ -43,6 +44,12 @@ impl Keyspace {
         if self.is_shared {
             return Ok(());
         }
+        // A database that has been written keeps its default, even while it is empty.
+        let spaces = self.txn.backend().get(Table::System, SYSTEM_SPACES)?;
+        if spaces.is_some_and(|row| is_allowed_by(&row.value)) {
+            return Ok(());
+        }
+
         self.txn.begin();
         self.txn.set(Table::System, SYSTEM_CHUNKS, Vec::new());
         let committed = self.txn.commit();
