@@ -75,8 +75,8 @@ done
 stop old
 stop new
 
-"$new" cluster status --wait --pd-addr "$nodes" >status
-grep -q "cluster version 8" status || fail "$(<status)"
+"$new" cluster status --wait --pd-addr "$nodes" >report
+grep -q "cluster version 8" report || fail "$(<report)"
 "$new" scan --pd-addr "$nodes" | sort >found
 [[ -z $(sort acked | comm -23 - found) ]] || fail "acknowledged writes are missing"
 

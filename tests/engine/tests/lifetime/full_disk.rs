@@ -284,7 +284,9 @@ fn deletes_free_any_full_disk_of_a_db_without_threads() {
     assert_deletes_free_the_disk(Host::Inline);
 }
 
+/// The schedule of the threads differs between runs, so any seed can meet the limit that decision 50 names.
 #[test]
+#[ignore = "slow: .ci/full slow"]
 fn deletes_free_any_full_disk_of_a_db_with_threads() {
     assert_deletes_free_the_disk(Host::Threads);
 }
