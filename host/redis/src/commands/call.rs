@@ -24,7 +24,7 @@ pub struct Call<'c> {
     pub client: &'c ClientRef,
     /// The command is inside `EXEC` or a script, so it must not block.
     pub in_exec: bool,
-    /// The key whose write woke this blocked command; see [`Call::candidates`].
+    /// The key whose write woke this blocked command.
     pub ready: Option<&'c [u8]>,
 }
 
