@@ -101,9 +101,6 @@ pub(crate) struct Picker<'a, T> {
     /// Whether the caller cuts its outputs at [`super::cuts::overlap_cuts`], so that a rewrite splits a wide
     /// table.
     splits: bool,
-    /// The size limit of a compaction that only frees garbage. It is skipped if its outputs are expected to
-    /// be larger.
-    output_bytes_max: u64,
 }
 
 fn overlap(meta: &TableMeta, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> bool {
@@ -138,18 +135,7 @@ fn add_older_overlaps<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>)
 
 impl<'a, T: TableInfo> Picker<'a, T> {
     pub(crate) fn new(version: &'a Version<T>, busy: &'a BusySet, opts: &'a PickOptions) -> Self {
-        Self {
-            version,
-            busy,
-            opts,
-            scores: scores(version, busy, opts),
-            splits: true,
-            output_bytes_max: u64::MAX,
-        }
-    }
-
-    pub(crate) fn within(self, output_bytes_max: u64) -> Self {
-        Self { output_bytes_max, ..self }
+        Self { version, busy, opts, scores: scores(version, busy, opts), splits: true }
     }
 
     pub(crate) fn heated(self, heat: &LevelHeat) -> Self {

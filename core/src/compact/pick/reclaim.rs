@@ -53,9 +53,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 if stays { garbage(tables[&input.id]).own() } else { garbage(tables[&input.id]).total() }
             };
             let metas: Vec<_> = inputs.iter().map(|input| tables[&input.id].meta()).collect();
-            let gain = sum(inputs.iter().map(gain));
-            let cost = self.cost(&metas, *to);
-            pays(gain, cost) && cost.saturating_sub(gain) <= self.output_bytes_max
+            pays(sum(inputs.iter().map(gain)), self.cost(&metas, *to))
         };
 
         self.version.sources().find_map(|source| {

@@ -115,7 +115,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
         let options = crate::compact::PickOptions { l0_tables, ..self.pick_options() };
         let picker = Picker::new(&view.tables, busy, &options).heated(&pressure.heat);
-        let picker = if lacks_room { picker.within(self.output_bytes_max()) } else { picker };
         let fits = |choice: &Choice| {
             self.surely_fits(&view.tables, choice) && !self.waits_for_readers(&view.tables, choice)
         };

@@ -177,7 +177,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 estimates.of(table)
             }
         };
-        let may_run = |choice: &Choice| !self.waits_for_readers(tables, choice);
+        // A merge that fails again and again would keep the review from shrinking a table.
+        let lacks_room = self.space.lacks_room_for_merges();
+        let may_run = |choice: &Choice| {
+            !self.waits_for_readers(tables, choice) && (!lacks_room || self.surely_fits(tables, choice))
+        };
         let choice =
             picker.reclaim(pressure, self.gain_percent().saturating_mul(factor), &garbage, &may_run)?;
         let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));

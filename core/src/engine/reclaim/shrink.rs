@@ -1,4 +1,4 @@
-//! Rewrites one table in its place, without the values that newer tables hide.
+//! Rewrites one table in its place, without the values that have expired, or that newer tables hide.
 //!
 //! A merge needs space for all its outputs before it frees anything, and how many tables it takes depends on
 //! the shape of the tree. This step needs space only for the live part of one table, wherever the deletes are
@@ -14,7 +14,7 @@ use super::sample::{TABLE_BLOCKS, TableSource, UNCACHED, VERSIONS_MAX, entry_byt
 use crate::compact::run::Relocate;
 use crate::compact::{Input, LevelSet};
 use crate::cursor::Cursor;
-use crate::engine::Engine;
+use crate::engine::{Engine, Families};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{Source, range_of};
@@ -38,6 +38,9 @@ struct Hidden<'a, V: Vfs, I: MemIndex> {
     oldest: Seq,
     /// The lowest version in any table.
     version_min: Version,
+    /// Any rewrite drops what has expired by this time, and the entries of dropped families.
+    cut_ms: u64,
+    families: &'a Families,
 }
 
 impl<V: Vfs, I: MemIndex> Hidden<'_, V, I> {
@@ -87,7 +90,7 @@ impl<V: Vfs, I: MemIndex> Hidden<'_, V, I> {
         Ok(false)
     }
 
-    /// Samples a table. Returns the hidden percentage of its bytes, with those in the value log.
+    /// Samples a table. Returns the dead percentage of its bytes, with those in the value log.
     fn percent_of(&self, source: &TableSource<'_, V>) -> Result<u64> {
         let table = source.table;
         let mut cursor = table.cursor(UNCACHED);
@@ -102,20 +105,24 @@ impl<V: Vfs, I: MemIndex> Hidden<'_, V, I> {
         let (mut hidden_bytes, mut all_bytes) = (0u64, 0u64);
         for (key, entry, bytes) in strata(0..entries.len(), LOOKUPS).map(|(n, _)| &entries[n]) {
             all_bytes = all_bytes.saturating_add(*bytes);
-            if entry.kind.has_value() && self.contains(key.as_ref(), entry)? {
+            let is_dead = entry.is_expired(self.cut_ms) || self.families.dropped().contains_key(&key.cf);
+            if entry.kind.has_value() && (is_dead || self.contains(key.as_ref(), entry)?) {
                 hidden_bytes = hidden_bytes.saturating_add(*bytes);
             }
         }
         Ok(share(100, hidden_bytes, all_bytes))
     }
 
-    /// Whether the table has values, and there may be newer writes in its range.
+    /// Whether the table may have dead values.
     fn may_be_in(&self, source: &TableSource<'_, V>) -> bool {
         let meta = source.table.meta();
         let is_newer =
             |other: TableSource<'_, V>| other.table.meta().id != meta.id && source.may_be_older_than(&other);
         meta.props.puts + meta.props.pointers > 0
-            && (!self.unflushed.is_empty() || self.view.tables.sources_in(range_of(meta)).any(is_newer))
+            && (!self.unflushed.is_empty()
+                || (1..=self.cut_ms).contains(&meta.props.expiry_min)
+                || self.families.dropped_within(&meta.props).next().is_some()
+                || self.view.tables.sources_in(range_of(meta)).any(is_newer))
     }
 }
 
@@ -140,7 +147,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let horizon = self.snapshots.horizon(&self.publisher);
         let oldest = horizon.seqs.first().copied().unwrap_or_default();
         let view = self.view();
+        let families = self.families();
         let mut hidden = Hidden {
+            cut_ms: horizon.cut_ms,
+            families: &families,
             view: &view,
             unflushed: Seq(self.watermarks.unlogged().0 + 1)..=oldest.min(synced),
             oldest,

@@ -31,20 +31,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Whether a copy of the inputs would fit.
+    /// Whether a copy of the inputs would fit, and leave space for the flushes that run beside the merge.
     pub(in crate::engine) fn surely_fits(&self, tables: &Tables<V>, choice: &Choice) -> bool {
         let Choice::Merge { inputs, .. } = choice else { return true };
         let bytes = inputs
             .iter()
             .filter_map(|input| tables.find(input.id))
             .map(|source| source.table.meta().file_bytes);
-        bytes.sum::<u64>() <= self.output_bytes_max()
-    }
-
-    /// The size limit of a compaction's outputs. It leaves space for the flushes that run beside the
-    /// compaction.
-    pub(in crate::engine) fn output_bytes_max(&self) -> u64 {
-        self.space.last_free_bytes() / 4 * 3
+        bytes.sum::<u64>() <= self.space.last_free_bytes() / 4 * 3
     }
 
     /// Whether a compaction must wait for the space that another step is about to release.

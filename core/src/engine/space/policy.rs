@@ -16,8 +16,9 @@
 //! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps,
 //!    and holds a *reserve file*. The file has at least the *floor*: what makes the accepted writes permanent,
 //!    and then rewrites one file. Only steps and deletes may use that.
-//! 6. If the free space and the file together are below the floor, no new data is taken, even if the WAL has
-//!    room, and deletes wait while anything can be reclaimed.
+//! 6. If the free space and the file together are below the floor and one WAL segment, no new data is taken,
+//!    even if the WAL has room, and deletes wait while anything can be reclaimed. So the segment that they
+//!    need next does not take the floor.
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
@@ -182,7 +183,7 @@ pub(in crate::engine) struct Plan {
     pub held_bytes: u64,
     /// What the reserve file must hold (rule 5); 0 for a database that is too small for a probe.
     pub floor_bytes: u64,
-    /// Whether less than the floor is left (rule 6).
+    /// Whether another WAL segment would take a part of the floor (rule 6).
     pub is_overdrawn: bool,
     /// The size of the reserve file on a disk that has room for it.
     pub reserve_file_bytes: u64,
@@ -275,7 +276,7 @@ impl Plan {
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
             held_bytes: held,
             floor_bytes: floor,
-            is_overdrawn: is_own_admission && free < reserve && held < floor,
+            is_overdrawn: is_own_admission && free < reserve && held < floor + usage.wal_segment,
             reserve_file_bytes: reserve_file,
             reserve_file_bytes_max: reserve_file_max.max(RESERVE_FILE_BYTES_MIN),
         };

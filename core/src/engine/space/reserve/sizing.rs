@@ -132,9 +132,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             self.resize_reserve(probing, |file| file.shrink(self.fs(), bytes));
         } else {
-            // Keeping a part would leave the disk full.
-            let kept_bytes =
-                |growth: &Growth| if growth.refused_bytes.is_none() { bytes } else { growth.from_bytes };
+            // If the disk had less than it seemed, only the floor is worth keeping, and an eighth stays free.
+            let kept_bytes = |growth: &Growth| match growth.refused_bytes {
+                None => bytes,
+                Some(_) => plan.floor_bytes.min(growth.to_bytes / 8 * 7).max(growth.from_bytes),
+            };
             self.grow_reserve(probing, bytes, Fallback::Filler, kept_bytes);
             if probing.file.len() < bytes {
                 // Whatever kept it from growing would do so again.
