@@ -8,7 +8,7 @@ use nokv_redis_data::envelope;
 
 use crate::commands::{Flags, Table};
 use crate::rdb::file::{Outcome, Trouble};
-use crate::replication::apply::LIMITS;
+use crate::replication::decoder::LIMITS;
 use crate::replication::resharding::{Dropped, translate};
 use crate::resp::request::Parser;
 

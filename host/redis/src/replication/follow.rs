@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::{WritePace, within_budget};
-use tokio::io::AsyncReadExt;
 
 use super::apply::{Applied, Master};
 use super::handover::psync;
@@ -33,7 +32,7 @@ pub const SYNC_FILE: &str = "replica.rdb";
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub const ACK_EVERY: Duration = Duration::from_secs(1);
-pub const READ_BYTES: usize = 64 << 10;
+pub(super) const READ_BYTES: usize = 64 << 10;
 /// A larger buffer is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// The polling interval while waiting for a script to end.
@@ -305,10 +304,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let server = &mut *shared.server.borrow_mut();
         let of = &mut server.state.replication;
         debug_assert!(of.is_anchored && of.backlog.is_some());
-        of.link.state = LinkState::Up;
-        of.link.down_since = None;
-        of.link.failure = None;
-        of.link.heard = Some(Instant::now());
+        of.link.set_up();
         let db = *of.db.get_or_insert(0);
         tracing::info!(offset = of.offset, "this replica follows its master");
         server.state.publish_standing(|_| {});
@@ -356,9 +352,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         if is_asked || acked.is_none_or(|last| last.elapsed() >= ACK_EVERY) {
             acked = Some(Instant::now());
             let (offset, durable) = synced.poll_offsets(&mut shared.server.borrow_mut(), is_asked);
-            let offset = offset.to_string();
-            let durable = durable.to_string();
-            wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", durable.as_bytes()]).await?;
+            wire.acknowledge(offset, durable).await?;
         }
 
         if applied.is_more {
@@ -372,27 +366,17 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             continue;
         }
 
-        let has_room = !is_paused || wire.input.len() < within_budget(PAUSED_BYTES_MAX);
-        if !has_room {
+        if is_paused && wire.input.len() >= within_budget(PAUSED_BYTES_MAX) {
             heard = Instant::now();
+            tokio::time::sleep(ACK_EVERY).await;
+            continue;
         }
-        wire.input.reserve(READ_BYTES);
-        tokio::select! {
-            read = wire.stream.read_buf(&mut wire.input), if has_room => match read {
-                Ok(0) => return Err("the master ended the connection".to_owned().into()),
-                Ok(_) => {
-                    heard = Instant::now();
-                    let link = &mut shared.server.borrow_mut().state.replication.link;
-                    link.heard = Some(heard);
-                }
-                Err(error) => return Err(error.to_string().into()),
-            },
-            () = tokio::time::sleep(ACK_EVERY) => {
-                let seconds = shared.server.borrow().state.config.replicated.timeout_seconds;
-                if heard.elapsed() > Duration::from_secs(seconds) {
-                    return Err("the master is silent".to_owned().into());
-                }
-            }
+
+        // `repl-timeout` may have changed.
+        wire.timeout = Duration::from_secs(shared.server.borrow().state.config.replicated.timeout_seconds);
+        if wire.wait_for_stream(heard).await? {
+            heard = Instant::now();
+            shared.server.borrow_mut().state.replication.link.heard = Some(heard);
         }
     }
 }

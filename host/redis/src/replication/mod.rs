@@ -12,6 +12,7 @@
 //!   load        loads that, or a file at startup
 //!   read_ahead  loads the cold keys of the next commands
 //!   room        what a replica does when its disk is full
+//!   decoder     turns the stream into commands
 //!   apply       applies the command stream
 //! master    REPLCONF, PSYNC and WAIT
 //!   replicas    their stages and acknowledgements
@@ -28,6 +29,7 @@
 
 pub mod apply;
 pub mod backlog;
+pub mod decoder;
 pub mod dump;
 pub(crate) mod failover;
 mod feed;
@@ -103,6 +105,16 @@ pub struct Link {
     pub read_offset: u64,
     /// When this connection began a full sync.
     pub copied: Option<Instant>,
+}
+
+impl Link {
+    /// Records that the stream has begun.
+    pub fn set_up(&mut self) {
+        self.state = LinkState::Up;
+        self.heard = Some(Instant::now());
+        self.down_since = None;
+        self.failure = None;
+    }
 }
 
 /// The server's replication state.

@@ -17,7 +17,7 @@ const INVALID: Fail = Fail::of("ERR invalid slot ranges");
 
 /// Replaces a command that has an ordinary equivalent.
 #[inline]
-pub fn translate(mut args: Vec<&[u8]>) -> Vec<&[u8]> {
+pub(crate) fn translate(mut args: Vec<&[u8]>) -> Vec<&[u8]> {
     match args[..] {
         [name, ..] if is(name, "restore-asking") => args[0] = b"RESTORE",
         [name, sub, ..] if is(name, "cluster") && is(sub, "syncslots") => args.clear(),

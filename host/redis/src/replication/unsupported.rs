@@ -40,13 +40,13 @@ pub fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]
 
 /// Skips commands, and logs them.
 #[derive(Default)]
-pub struct Skipper {
+pub(super) struct Skipper {
     logged: HashSet<String>,
 }
 
 impl Skipper {
     /// The command to run instead, which is empty if there is none; `None` if the command is not skipped.
-    pub fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    pub(super) fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
         let of = type_of(args)?;
         let command = shown(args);
         if !self.logged.contains(&command) {

@@ -1,6 +1,6 @@
 //! The transport of a replica's link: TCP or TLS, and the replies of the handshake.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -13,16 +13,17 @@ use crate::server::net::tls_client::TlsClient;
 /// Maximum stream bytes buffered while a full sync loads. The master buffers the rest.
 const AHEAD_BYTES: usize = 128 << 20;
 const LINE_BYTES_MAX: usize = 4096;
+const SILENT: &str = "the master is silent";
 
 /// A TCP or TLS stream.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// The connection.
 pub struct Wire {
-    pub stream: Box<dyn Stream>,
+    pub(super) stream: Box<dyn Stream>,
     pub input: Vec<u8>,
-    pub timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Wire {
@@ -62,7 +63,7 @@ impl Wire {
         })
     }
 
-    pub async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
+    pub(super) async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
         let mut out = Vec::new();
         push_command(&mut out, args);
         self.write(&out).await
@@ -73,14 +74,34 @@ impl Wire {
         self.stream.flush().await.map_err(|error| error.to_string())
     }
 
-    /// Reads some more bytes.
-    pub(super) async fn read(&mut self) -> Followed<()> {
+    /// Reports the offsets that are applied and durable.
+    pub async fn acknowledge(&mut self, applied: u64, durable: u64) -> Followed<()> {
+        let [applied, durable] = [applied, durable].map(|offset| offset.to_string());
+        self.send(&[b"REPLCONF", b"ACK", applied.as_bytes(), b"FACK", durable.as_bytes()]).await
+    }
+
+    /// Reads some more bytes, however long that takes. A cancelled call has read nothing.
+    pub async fn fill(&mut self) -> Followed<()> {
         self.input.reserve(READ_BYTES);
-        match tokio::time::timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
-            Err(_) => Err("the master is silent".to_owned()),
-            Ok(Ok(0)) => Err("the master ended the connection".to_owned()),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
+        match self.stream.read_buf(&mut self.input).await {
+            Ok(0) => Err("the master ended the connection".to_owned()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Reads some more bytes within the timeout.
+    pub(super) async fn read(&mut self) -> Followed<()> {
+        tokio::time::timeout(self.timeout, self.fill()).await.map_err(|_| SILENT)?
+    }
+
+    /// Waits for more of the stream until the next acknowledgement is due, and returns whether any has come.
+    /// The timeout counts from `heard`.
+    pub async fn wait_for_stream(&mut self, heard: Instant) -> Followed<bool> {
+        match tokio::time::timeout(ACK_EVERY, self.fill()).await {
+            Ok(read) => read.map(|()| true),
+            Err(_) if heard.elapsed() > self.timeout => Err(SILENT.to_owned()),
+            Err(_) => Ok(false),
         }
     }
 
@@ -135,14 +156,9 @@ impl Wire {
         let mut life = tokio::time::interval(ACK_EVERY);
         loop {
             let has_room = self.input.len() < within_budget(AHEAD_BYTES);
-            self.input.reserve(READ_BYTES);
             tokio::select! {
                 done = &mut work => return Ok(done),
-                read = self.stream.read_buf(&mut self.input), if has_room => match read {
-                    Ok(0) => return Err("the master ended the connection".to_owned()),
-                    Ok(_) => {}
-                    Err(error) => return Err(error.to_string()),
-                },
+                read = self.fill(), if has_room => read?,
                 _ = life.tick() => {
                     self.write(b"\n").await?;
                 }

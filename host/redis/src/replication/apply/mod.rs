@@ -2,40 +2,34 @@
 //!
 //! 1. A command, a transaction or a run of cheap commands is written in one batch with the replication offset
 //!    after it. A transaction cut off by a disconnect is requested again.
-//! 2. Only the master expires keys, so its commands run at time 0, when nothing has expired. Relative TTLs,
-//!    which masters before Redis 7 send, are made absolute: see [`absolute`].
+//! 2. Only the master expires keys, so its commands run at time 0, when nothing has expired.
 //! 3. A master sends only commands that succeeded there. Any error here, also inside a transaction or script,
 //!    therefore stops the stream before that command or transaction: nothing of it is stored, and the offset
 //!    does not move. After a transient error the replica asks for the same command again. After any other it
 //!    asks for a full sync.
 //! 4. Nothing is applied while a script is paused on the connection thread.
-//! 5. With `nokv-skip-unsupported`, commands that write a type which is not stored here are skipped.
 
 use std::rc::Rc;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
-use nokv_redis_data::envelope;
 pub use nokv_redis_executor::replication::strict::shown;
 
-use super::resharding::{Dropped, translate};
-use super::times::absolute;
-use super::unsupported::{self, Skipper};
+use super::decoder::Decoder;
+use super::resharding::Dropped;
+use super::unsupported;
 use crate::acl::User;
 use crate::commands::args::is;
 use crate::fail::Fail;
-use crate::resp::request::{Limits, Parser};
 use crate::server::clients::client::{Client, ClientRef};
-use crate::server::exec::{Clock, Server, now_ms};
+use crate::server::exec::{Clock, Server};
 use crate::server::pipeline::{Apart, Pipeline};
+use crate::server::state::State;
 
 mod slots;
 
 /// Commands applied before yielding to clients.
 const AT_ONCE: usize = 256;
-
-/// Redis takes more arguments than a client may send here, and passes them on.
-pub(crate) const LIMITS: Limits = Limits { args_max: i32::MAX as usize, ..Limits::USUAL };
 
 /// Codes of errors that say that a command may not run here or now.
 const REFUSALS: &[&str] = &[
@@ -51,15 +45,14 @@ const REFUSALS: &[&str] = &[
     "TRYAGAIN",
 ];
 
-/// The pseudo-client that runs the master's commands, with the state of the stream parser.
+/// The pseudo-client that runs the master's commands, with the state of the decoder.
 pub struct Master {
     pub(super) client: ClientRef,
-    parser: Parser,
+    decoder: Decoder,
     /// Parsed bytes of an open transaction. They stay in the buffer until it ends.
     pub(super) open: usize,
     /// The master sent `REPLCONF GETACK`.
     pub wants_ack: bool,
-    skipper: Skipper,
     /// The stream is an append-only file, whose offsets are no replication position.
     is_file: bool,
 }
@@ -72,22 +65,31 @@ pub struct Applied {
     pub is_more: bool,
 }
 
+/// The commands of one call of [`Master::apply`] that are not committed yet. Offsets are into its input.
+#[derive(Default)]
+struct Uncommitted {
+    /// The cheap commands among them, which share a commit.
+    pipeline: Pipeline,
+    start: usize,
+    end: usize,
+    /// Commands before this offset were rolled back, and run individually.
+    unbatched_until: usize,
+}
+
+/// Creates the client that runs a master's commands, with `db` selected.
+pub fn master_client(state: &State, db: u8) -> ClientRef {
+    let mut client = Client::new(0, "master".to_owned(), String::new(), state.common.clone());
+    client.user = Some(Rc::new(User::everything("master")));
+    client.db = db;
+    client.is_master = true;
+    ClientRef::new(client.into())
+}
+
 impl Master {
-    /// Creates the master's client with `db` selected.
+    /// Begins a stream in which `db` is selected.
     pub fn new(server: &mut Server, db: u8) -> Self {
-        let common = server.state.common.clone();
-        let mut client = Client::new(0, "master".to_owned(), String::new(), common);
-        client.user = Some(Rc::new(User::everything("master")));
-        client.db = db;
-        client.is_master = true;
-        Self {
-            client: ClientRef::new(client.into()),
-            parser: Parser::default(),
-            open: 0,
-            wants_ack: false,
-            skipper: Skipper::default(),
-            is_file: false,
-        }
+        let client = master_client(&server.state, db);
+        Self { client, decoder: Decoder::default(), open: 0, wants_ack: false, is_file: false }
     }
 
     /// As [`Master::new`], for the commands of an append-only file.
@@ -107,119 +109,99 @@ impl Master {
     /// # Errors
     /// A command cannot be parsed or applied, which stops the stream.
     pub fn apply(&mut self, server: &mut Server, bytes: &[u8]) -> Result<Applied, String> {
-        let mut of = Applied { taken: 0, is_more: false };
         if server.is_busy() {
-            return Ok(of);
+            return Ok(Applied { taken: 0, is_more: false });
         }
 
-        let mut at = std::mem::take(&mut self.open);
-        let mut parser = std::mem::take(&mut self.parser);
-        // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit.
-        // Commands before `unbatched_until` were rolled back and run individually.
-        let mut pipeline = Pipeline::default();
-        let mut unbatched_until = 0;
-        let mut result = Ok(());
-        let mut done = 0;
+        let mut decoder = std::mem::take(&mut self.decoder);
+        let mut open = Uncommitted { end: self.open, ..Uncommitted::default() };
+        let is_more = self.apply_some(server, bytes, &mut decoder, &mut open);
+        self.open = open.end - open.start;
+        self.decoder = decoder;
+        server.refresh_clock();
+        Ok(Applied { taken: open.start, is_more: is_more? })
+    }
 
-        while result.is_ok() {
-            let rest = bytes.get(at..).unwrap_or_default();
-            let is_enough = (done >= AT_ONCE || (pipeline.is_empty() && server.are_writes_stopped()))
+    /// Returns whether it has stopped before the last complete command.
+    fn apply_some(
+        &mut self,
+        server: &mut Server,
+        bytes: &[u8],
+        decoder: &mut Decoder,
+        open: &mut Uncommitted,
+    ) -> Result<bool, String> {
+        let mut done = 0;
+        loop {
+            let rest = bytes.get(open.end..).unwrap_or_default();
+            let is_enough = (done >= AT_ONCE || (open.pipeline.is_empty() && server.are_writes_stopped()))
                 && self.client.borrow().queue.is_none();
-            let request = if is_enough { Ok(None) } else { parser.parse(rest, &LIMITS) };
-            let Ok(Some(request)) = request else {
-                if !pipeline.is_empty() {
-                    result = self.commit_pipeline(
-                        server,
-                        &mut pipeline,
-                        bytes,
-                        &mut of.taken,
-                        &mut at,
-                        &mut unbatched_until,
-                    );
-                    if at < unbatched_until {
-                        parser.clear();
+            let skips = server.state.config.skips_unsupported;
+            let decoded = if is_enough { Ok(None) } else { decoder.decode(rest, skips) };
+            let command = match decoded {
+                Ok(Some(command)) => command,
+                _ if !open.pipeline.is_empty() => {
+                    self.commit_pipeline(server, open, bytes)?;
+                    if open.end < open.unbatched_until {
+                        decoder.rewind();
                     }
                     continue;
                 }
-                if let Err(error) = request {
+                Ok(None) => return Ok(is_enough),
+                Err(error) => {
                     let fail = Fail::text(format!("ERR Protocol error: {}", error.0));
-                    result = Err(self.reject(server, "next command", &fail));
+                    return Err(self.reject(server, "next command", &fail));
                 }
-                of.is_more = is_enough;
-                break;
             };
 
-            let sent: Vec<&[u8]> = parser.args(rest).collect();
-            let sent = translate(envelope::open(&sent).unwrap_or(sent));
-            let timed = absolute(&sent, now_ms);
-            let args = timed.as_ref().map_or(sent, |timed| timed.iter().map(Vec::as_slice).collect());
-            let end = at + request.len;
+            let args = command.args();
+            let end = open.end + command.len;
             done += 1;
             server.clock = Clock::before_all();
 
-            let joined = if at >= unbatched_until {
-                server.join(&mut pipeline, &self.client, &args)
+            let joined = if open.end >= open.unbatched_until {
+                server.join(&mut open.pipeline, &self.client, &args)
             } else {
                 Err(Apart::Alone)
             };
             match joined {
-                Ok(()) => at = end,
+                Ok(()) => open.end = end,
                 Err(Apart::Failed) => {
-                    server.undo(&mut pipeline, &self.client);
-                    at = of.taken;
-                    unbatched_until = end;
+                    server.undo(&mut open.pipeline, &self.client);
+                    open.end = open.start;
+                    open.unbatched_until = end;
                 }
-                Err(Apart::Alone) if !pipeline.is_empty() => {
-                    // Commit the pipeline first; this command is then parsed again.
-                    result = self.commit_pipeline(
-                        server,
-                        &mut pipeline,
-                        bytes,
-                        &mut of.taken,
-                        &mut at,
-                        &mut unbatched_until,
-                    );
+                // Commit the pipeline first; this command is then decoded again.
+                Err(Apart::Alone) if !open.pipeline.is_empty() => {
+                    self.commit_pipeline(server, open, bytes)?
                 }
                 Err(Apart::Alone) => {
-                    result = self.run(server, &args, (end - of.taken) as u64);
-                    if result.is_ok() {
-                        at = end;
-                        if self.client.borrow().queue.is_none() {
-                            self.taken(server, &bytes[of.taken..at]);
-                            of.taken = at;
-                        }
+                    self.run(server, &args, (end - open.start) as u64)?;
+                    self.wants_ack |= command.wants_ack;
+                    open.end = end;
+                    if self.client.borrow().queue.is_none() {
+                        self.advance(server, open, bytes);
                     }
                 }
             }
-
-            parser.clear();
         }
-
-        self.open = at - of.taken;
-        self.parser = parser;
-        server.refresh_clock();
-        result.map(|()| of)
     }
 
     /// Commits the pipeline, or rewinds so that its commands rerun individually.
     fn commit_pipeline(
         &self,
         server: &mut Server,
-        pipeline: &mut Pipeline,
+        open: &mut Uncommitted,
         bytes: &[u8],
-        taken: &mut usize,
-        at: &mut usize,
-        unbatched_until: &mut usize,
     ) -> Result<(), String> {
-        let offset = server.state.replication.offset + (*at - *taken) as u64;
+        let offset = server.state.replication.offset + (open.end - open.start) as u64;
         let db = self.client.borrow().db;
         self.follow(server, offset, db);
-        let is_committed = server.commit(pipeline, &self.client);
+        let is_committed = server.commit(&mut open.pipeline, &self.client);
         server.keys.follow(None);
         if !is_committed {
-            server.undo(pipeline, &self.client);
-            *unbatched_until = *at;
-            *at = *taken;
+            server.undo(&mut open.pipeline, &self.client);
+            open.unbatched_until = open.end;
+            open.end = open.start;
             return Ok(());
         }
 
@@ -230,35 +212,26 @@ impl Master {
             return Err(String::from_utf8_lossy(line).into_owned());
         }
 
-        self.taken(server, &bytes[*taken..*at]);
-        *taken = *at;
+        self.advance(server, open, bytes);
         Ok(())
     }
 
     /// Advances the offset past applied bytes and forwards them to the backlog and sub-replicas.
-    fn taken(&self, server: &mut Server, bytes: &[u8]) {
-        server.state.push_stream(bytes);
+    fn advance(&self, server: &mut Server, open: &mut Uncommitted, bytes: &[u8]) {
+        server.state.push_stream(&bytes[open.start..open.end]);
+        open.start = open.end;
         server.state.replication.db = Some(self.client.borrow().db);
         server.serve_waiting();
     }
 
     /// Runs one command, which ends `bytes` after the current replication offset.
-    fn run(&mut self, server: &mut Server, args: &[&[u8]], bytes: u64) -> Result<(), String> {
+    fn run(&self, server: &mut Server, args: &[&[u8]], bytes: u64) -> Result<(), String> {
         let Some(name) = args.first() else { return Ok(()) };
-        if is(name, "replconf") {
-            self.wants_ack |= args.get(1).is_some_and(|word| is(word, "getack"));
-            return Ok(());
-        }
-
         if let Some(slots) = Dropped::by(args) {
             let dropped = slots.and_then(|slots| self.drop_slots(server, &slots));
             return dropped.map_err(|fail| self.reject(server, &shown(args), &fail));
         }
 
-        let skips = server.state.config.skips_unsupported;
-        if skips && let Some(replacement) = self.skipper.replacement(args) {
-            return self.run(server, &replacement, bytes);
-        }
         if let Some(fail) = unsupported::refusal(args) {
             return Err(self.reject(server, &shown(args), &fail));
         }
@@ -278,7 +251,7 @@ impl Master {
 
         let Err(fail) = answer else { return Ok(()) };
         match unsupported::after_failure(args, &fail) {
-            Some(instead) if skips => self.run(server, &instead, bytes),
+            Some(instead) if server.state.config.skips_unsupported => self.run(server, &instead, bytes),
             _ => Err(self.reject(server, &shown(args), &fail)),
         }
     }

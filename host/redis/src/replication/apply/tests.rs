@@ -4,6 +4,7 @@ use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 
 use super::*;
 use crate::replication::replicas::push_command;
+use crate::server::exec::now_ms;
 use crate::store::backend::Table;
 use crate::testing::{Bench, words};
 

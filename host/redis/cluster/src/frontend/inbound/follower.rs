@@ -11,16 +11,15 @@ use nokv_core::formats::redis::{Followed, SPACES};
 use nokv_db::internal::BulkFile;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::replication::LinkState;
-use nokv_redis::replication::follow::{ACK_EVERY, Ended, READ_BYTES, Wire, handshake};
+use nokv_redis::replication::follow::{ACK_EVERY, Ended, Wire, handshake};
 use nokv_redis::replication::pause::Pause;
 use nokv_redis::replication::receive::{not_stored, receive};
 use nokv_redis::store::effects::Effects;
-use tokio::io::AsyncReadExt;
 
 use super::retry::{Retry, is_transient};
 use super::rows::{self, Lease, POLL_MS, Rows, Status, Watch};
 use super::snapshot;
-use super::stream::{self, BATCH_BYTES, Context, Decoder, Unit};
+use super::stream::{self, BATCH_BYTES, Batches, Context, Unit};
 use crate::frontend::Task;
 use crate::frontend::inbound::role::new_lease;
 use crate::services::Loader;
@@ -277,18 +276,12 @@ impl Follower {
         wire: &mut Wire,
         mut position: Followed,
     ) -> Result<Infallible, Ended> {
-        {
-            let link = &mut self.task.server().state.replication.link;
-            link.state = LinkState::Up;
-            link.heard = Some(Instant::now());
-            link.down_since = None;
-            link.failure = None;
-        }
+        self.task.server().state.replication.link.set_up();
         tracing::info!(offset = position.offset, "this gateway follows the cluster's master");
 
         let up_since = Instant::now();
         let mut heard = Instant::now();
-        let mut decoder = Decoder::default();
+        let mut batches = Batches::default();
         let mut units = Vec::new();
         loop {
             let rejected = |error: String, offset: u64| {
@@ -299,33 +292,22 @@ impl Follower {
             };
 
             // The read below reports a broken connection, once all that it has brought is applied.
-            let offset = position.offset.to_string();
-            let _ = wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", offset.as_bytes()]).await;
+            let _ = wire.acknowledge(position.offset, position.offset).await;
 
             loop {
                 read_ready(wire);
                 if units.is_empty() {
-                    decoder.skips = self.task.server().state.config.skips_unsupported;
-                    units = decoder
-                        .next_batch(&mut wire.input)
+                    let skips = self.task.server().state.config.skips_unsupported;
+                    units = batches
+                        .next(&mut wire.input, skips)
                         .map_err(|error| rejected(error, position.offset))?;
                 }
                 self.task.server().state.replication.link.read_offset =
-                    position.offset + decoder.bytes_with(&units) + wire.input.len() as u64;
-                if !units.is_empty() {
+                    position.offset + batches.bytes_with(&units) + wire.input.len() as u64;
+                if !units.is_empty() || !wire.wait_for_stream(heard).await? {
                     break;
                 }
-
-                wire.input.reserve(READ_BYTES);
-                match tokio::time::timeout(ACK_EVERY, wire.stream.read_buf(&mut wire.input)).await {
-                    Ok(Ok(0)) => return Err("the master ended the connection".to_owned().into()),
-                    Ok(Ok(_)) => heard = Instant::now(),
-                    Ok(Err(error)) => return Err(error.to_string().into()),
-                    Err(_) if heard.elapsed() > wire.timeout => {
-                        return Err("the master is silent".to_owned().into());
-                    }
-                    Err(_) => break,
-                }
+                heard = Instant::now();
             }
 
             if units.is_empty() {
@@ -401,10 +383,5 @@ fn read_ready(wire: &mut Wire) {
     if wire.input.is_empty() {
         wire.input.shrink_to(2 * BATCH_BYTES);
     }
-    while wire.input.len() < BATCH_BYTES {
-        wire.input.reserve(READ_BYTES);
-        if !matches!(wire.stream.read_buf(&mut wire.input).now_or_never(), Some(Ok(1..))) {
-            return;
-        }
-    }
+    while wire.input.len() < BATCH_BYTES && wire.fill().now_or_never() == Some(Ok(())) {}
 }

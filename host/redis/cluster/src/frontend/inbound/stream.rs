@@ -1,4 +1,4 @@
-//! Decodes a master's stream, and applies many of its commands in one transaction.
+//! Applies many commands of a master's stream in one transaction.
 //!
 //! 1. A batch ends only between the master's transactions, and commits with its position.
 //! 2. Commands run at time 0, when nothing has expired: only the master expires keys.
@@ -6,30 +6,24 @@
 //!    trips grow with the depth of its reads, not with the number of its commands.
 //! 4. Any error stops the stream before that command or transaction.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
-use nokv_redis::acl::User;
 use nokv_redis::commands::args::is;
 use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::{Request, TRIES, borrowed};
-use nokv_redis::replication::apply::shown;
-use nokv_redis::replication::resharding::translate;
-use nokv_redis::replication::times::absolute;
-use nokv_redis::replication::unsupported::{self, Skipper};
-use nokv_redis::resp::request::{Limits, Parser};
-use nokv_redis::server::clients::client::{Client, ClientRef};
-use nokv_redis::server::exec::now_ms;
+use nokv_redis::replication::apply::{master_client, shown};
+use nokv_redis::replication::decoder::Decoder;
+use nokv_redis::replication::unsupported;
+use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::state::State;
 use nokv_redis::store::backend::{Conditions, Table};
 use nokv_redis::store::effects::{Class, Effects};
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis::store::txn::Txn;
 use nokv_redis_data::commands::Settings;
-use nokv_redis_data::envelope;
 use nokv_redis_data::unit::Args;
 
 use super::retry::Retry;
@@ -49,60 +43,47 @@ pub(super) struct Unit {
     bytes: u64,
 }
 
-/// Cuts the stream into units.
+/// Groups the commands of the stream into units, and those into batches.
 #[derive(Default)]
-pub(super) struct Decoder {
-    parser: Parser,
+pub(super) struct Batches {
+    decoder: Decoder,
     open: Unit,
     in_multi: bool,
-    /// The setting `nokv-skip-unsupported`.
-    pub(super) skips: bool,
-    skipper: Skipper,
 }
 
-impl Decoder {
+impl Batches {
     /// The bytes that were removed from the input for `units` and for the unit that is still incomplete.
     pub(super) fn bytes_with(&self, units: &[Unit]) -> u64 {
         self.open.bytes + units.iter().map(|unit| unit.bytes).sum::<u64>()
     }
 
-    /// Removes the next batch from `input`. It is empty if no unit has arrived completely.
-    pub(super) fn next_batch(&mut self, input: &mut Vec<u8>) -> Result<Vec<Unit>, String> {
+    /// Removes the next batch from `input`. It is empty if no unit has arrived completely. `skips` is the
+    /// setting `nokv-skip-unsupported`.
+    pub(super) fn next(&mut self, input: &mut Vec<u8>, skips: bool) -> Result<Vec<Unit>, String> {
         let mut units = Vec::new();
         let mut at = 0;
         let mut commands = 0;
         while units.is_empty() || (commands < BATCH_COMMANDS && at < BATCH_BYTES) {
-            let rest = &input[at..];
-            let len = match self.parser.parse(rest, &Limits::USUAL) {
-                Ok(Some(request)) => request.len,
-                Ok(None) => break,
+            let command = match self.decoder.decode(&input[at..], skips) {
+                Ok(Some(command)) => command,
                 Err(error) if units.is_empty() => return Err(format!("Protocol error: {}", error.0)),
-                // The next call reports it.
-                Err(_) => {
-                    self.parser.clear();
-                    break;
-                }
+                // The next call reports an error.
+                Ok(None) | Err(_) => break,
             };
 
-            let args: Vec<&[u8]> = self.parser.args(rest).collect();
-            let args = translate(envelope::open(&args).unwrap_or(args));
-            let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
+            let args = command.args();
             match args.first() {
                 Some(name) if is(name, "multi") => self.in_multi = true,
                 Some(name) if is(name, "exec") => self.in_multi = false,
-                Some(name) if !is(name, "ping") && !is(name, "replconf") => {
-                    let timed = absolute(&args, now_ms);
-                    self.open
-                        .commands
-                        .push(timed.unwrap_or_else(|| args.iter().map(|arg| arg.to_vec()).collect()));
+                Some(name) if !is(name, "ping") => {
+                    self.open.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
                 }
                 _ => {}
             }
 
-            self.parser.clear();
-            at += len;
+            at += command.len;
             commands += 1;
-            self.open.bytes += len as u64;
+            self.open.bytes += command.len as u64;
             if !self.in_multi {
                 units.push(std::mem::take(&mut self.open));
             }
@@ -238,11 +219,8 @@ struct Runner<'c> {
 impl<'c> Runner<'c> {
     fn new(context: &'c Context) -> Answer<Self> {
         let state = State::new(Config { busy_after_ms: 0, ..Config::default() }).map_err(Fail::text)?;
-        let mut client = Client::new(0, "master".to_owned(), String::new(), state.common.clone());
-        client.user = Some(Rc::new(User::everything("master")));
-        client.is_master = true;
-        client.db = context.from.db;
-        Ok(Self { state, client: ClientRef::new(client.into()), context })
+        let client = master_client(&state, context.from.db);
+        Ok(Self { state, client, context })
     }
 
     /// Runs the units from the start of the transaction, and returns the selected database. A trial goes on
@@ -299,6 +277,7 @@ impl<'c> Runner<'c> {
 mod tests {
     use super::*;
     use nokv_redis::replication::replicas::push_command;
+    use nokv_redis_data::envelope;
 
     fn stream(lines: &[&str]) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -314,11 +293,11 @@ mod tests {
             [&["PING"][..], &["SET a 1"], &["MULTI", "SELECT 2", "INCR b", "EXEC"], &["REPLCONF GETACK *"]];
         let bytes = stream(&parts.concat());
         for cut in 0..bytes.len() {
-            let mut decoder = Decoder::default();
+            let mut batches = Batches::default();
             let mut input = bytes[..cut].to_vec();
-            let mut units = decoder.next_batch(&mut input).expect("units");
+            let mut units = batches.next(&mut input, false).expect("units");
             input.extend(&bytes[cut..]);
-            units.extend(decoder.next_batch(&mut input).expect("units"));
+            units.extend(batches.next(&mut input, false).expect("units"));
             let shapes: Vec<_> =
                 units.iter().map(|unit| (unit.commands.len(), unit.bytes as usize)).collect();
             let expected: Vec<_> =
@@ -331,7 +310,7 @@ mod tests {
     fn a_command_in_an_envelope_is_applied() {
         let mut input = Vec::new();
         push_command(&mut input, &envelope::seal(&[b"XCFGSET", b"s"]));
-        let units = Decoder::default().next_batch(&mut input).expect("units");
+        let units = Batches::default().next(&mut input, false).expect("units");
         assert_eq!(units[0].commands, [[b"XCFGSET".to_vec(), b"s".to_vec()]]);
     }
 
@@ -341,8 +320,8 @@ mod tests {
         let mut input = stream(&[&["MULTI"][..], &many, &["EXEC"], &many].concat());
         input.extend(b"*1\r\n:");
         input.extend(b"1\r\n");
-        let mut decoder = Decoder::default();
-        let mut next = || decoder.next_batch(&mut input).map(|units| (units.len(), units[0].commands.len()));
+        let mut batches = Batches::default();
+        let mut next = || batches.next(&mut input, false).map(|units| (units.len(), units[0].commands.len()));
         assert_eq!([next(), next(), next()], [(1, many.len()), (BATCH_COMMANDS, 1), (1, 1)].map(Ok));
         assert!(next().is_err());
     }
