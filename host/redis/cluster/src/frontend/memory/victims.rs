@@ -1,28 +1,26 @@
 //! Chooses the keys to evict on a cluster.
 //!
-//! The evictor scans the keys cyclically, as an embedded server does, and samples `maxmemory-samples` keys
-//! for each victim. Every gateway records the uses of its own clients, so the evictor asks all of them about
-//! its candidates. A key is as warm as at the gateway that has used it most. Cold keys that were not needed
-//! stay in a pool, so that a stretch of warm keys is passed over.
+//! The evictor takes `maxmemory-samples` keys from the [`Sampler`] for each victim. Every gateway records the
+//! uses of its own clients, so the evictor asks all of them about its candidates. A key is as warm as at the
+//! gateway that has used it most. Cold keys that were not needed stay in a pool, so that a stretch of warm
+//! keys is passed over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
-use std::sync::Arc;
 
-use nokv_core::formats::redis::split_expiry_key;
 use nokv_redis::eviction::{Eviction, Policy};
 use nokv_redis::fail::Answer;
 use nokv_redis::server::exec::Server;
-use nokv_redis::store::backend::Table;
+use nokv_redis::store::keyspace::{SampleSpec, Sampler};
+use nokv_redis::store::txn::Txn;
 use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::Notify;
 
 use super::evictor::{Evictor, WORKER_FAILED};
 use crate::frontend::signals::Signal;
 use crate::frontend::{Frontend, Task};
-use crate::services::Transaction;
 
 /// The limits of a sample and of the pool. Both together fit one message of the bus.
 const SAMPLE_MIN: usize = 64;
@@ -38,8 +36,7 @@ type Candidate = (u64, SpaceKey);
 #[derive(Default)]
 pub(super) struct Victims {
     policy: Policy,
-    /// The space and the row at which the next sample begins.
-    position: SpaceKey,
+    sampler: Sampler,
     /// The candidates left over from earlier samples, coldest first.
     pool: Vec<Candidate>,
 }
@@ -56,59 +53,6 @@ impl Poll {
     pub(super) fn new(id: u64) -> Self {
         Self { id, coldness: Vec::new(), answers: 0, answered: Rc::default() }
     }
-}
-
-/// Reads up to `count` keys from `position` on, each with its expiry if the policy needs one. Returns the
-/// next position too.
-fn sample(
-    transaction: &Arc<dyn Transaction>,
-    policy: Policy,
-    position: SpaceKey,
-    count: usize,
-) -> Answer<(Vec<(u64, SpaceKey)>, SpaceKey)> {
-    let mut spaces = transaction.nonempty_spaces()?;
-    // `volatile-ttl` needs the earliest expiries, so it does not continue the walk.
-    let (first, from) = if policy == Policy::VolatileTtl { SpaceKey::default() } else { position };
-    // Start at the position and wrap around, ending with the keys before it in the same space.
-    spaces.sort_by_key(|space| space.wrapping_sub(first));
-    let start = |space: u8| if space == first && !from.is_empty() { Some(&from[..]) } else { None };
-    let ranges = spaces.iter().map(|space| (*space, start(*space), None));
-
-    let mut seen = Vec::new();
-    let mut bytes = 0;
-    for (space, lower, upper) in ranges.chain(start(first).map(|from| (first, None, Some(from)))) {
-        let mut cursor = if policy.is_volatile() {
-            let (start, end) = ([space], [space + 1]);
-            transaction.scan(Table::Expiries, lower.unwrap_or(&start), Some(upper.unwrap_or(&end)), false)?
-        } else {
-            transaction.scan_keys(Table::Keys(space), lower.unwrap_or_default(), upper)?
-        };
-
-        let before = seen.len();
-        while cursor.advance()? {
-            // A hash is not volatile because its fields are.
-            if policy.is_volatile()
-                && cursor.entry()?.value[..] == *nokv_redis::store::field_expiry::INDEX_VALUE
-            {
-                continue;
-            }
-
-            if policy == Policy::VolatileTtl {
-                // The keys that expire next are the first ones of each space.
-                if seen.len() - before == count {
-                    break;
-                }
-            } else if seen.len() == count || bytes >= BYTES_MAX {
-                return Ok((seen, (space, cursor.key().to_vec())));
-            }
-
-            let (time, key) =
-                if policy.is_volatile() { split_expiry_key(cursor.key())? } else { (0, cursor.key()) };
-            bytes += key.len();
-            seen.push((time, (space, key.to_vec())));
-        }
-    }
-    Ok((seen, (first, from)))
 }
 
 /// Keeps the coldest candidates that fit the pool.
@@ -171,31 +115,34 @@ impl Task {
 
         let transaction = self.begin_transaction(Vec::new(), self.deadline()).await?;
         transaction.allow_blocking();
-        let position = victims.position.clone();
+        let mut sampler = victims.sampler.clone();
         let worker = self.scheduler.worker(false).await.ok_or(WORKER_FAILED)?;
-        let sampled = worker.run(move || sample(&transaction, policy, position, count)).await;
-        let (mut ranked, position) = sampled.ok_or(WORKER_FAILED)??;
-        victims.position = position;
+        let sampled = worker.run(move || -> Answer<_> {
+            let spaces = transaction.nonempty_spaces()?;
+            let spec = SampleSpec { policy, keys: count, bytes: BYTES_MAX };
+            Ok((sampler.sample(&Txn::new(transaction), spaces, spec)?, sampler))
+        });
+        let (mut keys, sampler) = sampled.await.ok_or(WORKER_FAILED)??;
+        victims.sampler = sampler;
 
-        if goes_by_use {
-            // Keys of the pool may have been used since, so the best ones are ranked again.
-            let best = victims.pool.drain(..victims.pool.len().min(2 * wanted));
-            let keys: BTreeSet<SpaceKey> = ranked.into_iter().chain(best).map(|(_, key)| key).collect();
-            victims.pool.retain(|(_, key)| !keys.contains(key));
-            ranked = self.rank(evictor, keys.into_iter().collect()).await;
-        } else {
-            let random = RandomState::new();
-            for (rank, key) in &mut ranked {
-                *rank = if policy == Policy::VolatileTtl { u64::MAX - *rank } else { random.hash_one(key) };
+        if !goes_by_use {
+            if policy != Policy::VolatileTtl {
+                let random = RandomState::new();
+                keys.sort_by_cached_key(|key| random.hash_one(key));
             }
+            keys.truncate(wanted);
+            return Ok(keys);
         }
+
+        // Keys of the pool may have been used since, so the best ones are ranked again.
+        let best = victims.pool.drain(..victims.pool.len().min(2 * wanted));
+        let keys: BTreeSet<SpaceKey> = keys.into_iter().chain(best.map(|(_, key)| key)).collect();
+        victims.pool.retain(|(_, key)| !keys.contains(key));
+        let mut ranked = self.rank(evictor, keys.into_iter().collect()).await;
 
         ranked.sort_by_key(|(coldness, _)| Reverse(*coldness));
-        let rest = ranked.split_off(wanted.min(ranked.len()));
-        if goes_by_use {
-            victims.pool.extend(rest);
-            trim(&mut victims.pool);
-        }
+        victims.pool.extend(ranked.split_off(wanted.min(ranked.len())));
+        trim(&mut victims.pool);
         Ok(ranked.into_iter().map(|(_, key)| key).collect())
     }
 

@@ -1,8 +1,7 @@
 //! Data size accounting, access tracking and eviction.
 //!
-//! Eviction scans the keys cyclically in key order, or the expiry index for the `volatile-*` policies. It
-//! samples a batch of keys at a time and evicts the coldest, one for every `maxmemory-samples`. This opens
-//! few cursors, needs no in-memory key list, and eventually visits every key.
+//! Eviction takes a batch of keys at a time from the [`Sampler`], and evicts the coldest, one for every
+//! `maxmemory-samples`.
 //!
 //! When that needs the disk, a fork deletes the victims and scans the next samples. Only the server's
 //! keyspace has the access statistics, so it ranks the samples in between.
@@ -15,11 +14,11 @@ use nokv_core::read::point::Value;
 
 use super::super::backend::{Stored, Table};
 use super::super::effects::Class;
-use super::super::field_expiry::{INDEX_VALUE, first_of};
+use super::super::field_expiry::first_of;
 use super::super::sizes;
 use super::super::uses::Uses;
 use super::expiry::read_collection;
-use super::{Found, Keyspace};
+use super::{Found, Keyspace, SampleSpec, Sampler};
 use crate::eviction::Policy;
 use crate::fail::{Answer, Fail};
 
@@ -46,9 +45,7 @@ struct Candidate {
 pub(super) struct Hand {
     /// The policy under which the candidates were chosen.
     policy: Policy,
-    space: u8,
-    /// The key or expiry index row at which the scan resumes.
-    next: Vec<u8>,
+    sampler: Sampler,
     /// Candidates from the last sampling pass, best first.
     found: VecDeque<Candidate>,
     /// Sampling passes that a fork has scanned, and that are not ranked yet.
@@ -306,98 +303,10 @@ impl Keyspace {
 
     /// Samples the next batch of keys. It is empty if no database has a candidate.
     fn sample_keys(&mut self, policy: Policy, samples: usize) -> Answer<Vec<Candidate>> {
-        if policy == Policy::VolatileTtl {
-            return self.sample_next_expiring();
-        }
-        let mut seen = Vec::new();
-        let wanted = samples.saturating_mul(FOUND_MAX);
-        let began = (self.hand.space, self.hand.next.clone());
-        // The last turn wraps around to the first space and covers the keys before the starting position.
-        for turn in 0..=SPACES {
-            let until = (turn == SPACES).then_some(&began.1[..]);
-            let is_through = self
-                .sample_space(policy, until, wanted, &mut seen)
-                .inspect_err(|_| (self.hand.space, self.hand.next) = began.clone())?;
-            if !is_through || (turn + 1 == SPACES && began.1.is_empty()) {
-                break;
-            }
-        }
-        Ok(seen)
-    }
-
-    /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the
-    /// next space.
-    fn sample_space(
-        &mut self,
-        policy: Policy,
-        until: Option<&[u8]>,
-        wanted: usize,
-        seen: &mut Vec<Candidate>,
-    ) -> Answer<bool> {
-        let space = self.hand.space;
-        let from = std::mem::take(&mut self.hand.next);
-        let is_volatile = policy.is_volatile();
-        let mut cursor = if is_volatile {
-            // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
-            let first = if from.is_empty() { self.due.resume_key(space) } else { from.clone() };
-            self.txn.scan(Table::Expiries, &first, Some(until.unwrap_or(&[space + 1])), false)?
-        } else {
-            self.txn.scan(Table::Keys(space), &from, until, false)?
-        };
-
-        let mut first = None;
-        let mut is_through = true;
-        while cursor.advance()? {
-            let row = cursor.key();
-            if seen.len() == wanted {
-                self.hand.next = row.to_vec();
-                is_through = false;
-                break;
-            }
-
-            let key = if is_volatile {
-                let (time, key) = redis::split_expiry_key(row)?;
-                first.get_or_insert_with(|| (time, key.to_vec()));
-                if cursor.entry()?.value[..] == *INDEX_VALUE {
-                    continue;
-                }
-                key
-            } else {
-                row
-            };
-            seen.push(Candidate { space, key: key.to_vec(), coldness: 0 });
-        }
-        drop(cursor);
-
-        if is_volatile && from.is_empty() && until.is_none() && (is_through || first.is_some()) {
-            self.due.move_to(space, first.unwrap_or((u64::MAX, Vec::new())));
-        }
-        if is_through {
-            self.hand.space = (space + 1) % SPACES as u8;
-        }
-        Ok(is_through)
-    }
-
-    /// Looks for the keys that expire next.
-    fn sample_next_expiring(&mut self) -> Answer<Vec<Candidate>> {
-        let mut seen = Vec::new();
-        for space in 0..SPACES as u8 {
-            // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
-            let from = self.due.resume_key(space);
-            let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
-            let mut first = None;
-            let wanted = seen.len() + FOUND_MAX;
-            while seen.len() < wanted && cursor.advance()? {
-                let (time, key) = redis::split_expiry_key(cursor.key())?;
-                first.get_or_insert_with(|| (time, key.to_vec()));
-                if cursor.entry()?.value[..] != *INDEX_VALUE {
-                    seen.push((time, Candidate { space, key: key.to_vec(), coldness: 0 }));
-                }
-            }
-            drop(cursor);
-            self.due.move_to(space, first.unwrap_or((u64::MAX, Vec::new())));
-        }
-        seen.sort_by_key(|(time, _)| *time);
-        Ok(seen.into_iter().take(FOUND_MAX).map(|(_, candidate)| candidate).collect())
+        let keys = if policy == Policy::VolatileTtl { FOUND_MAX } else { samples.saturating_mul(FOUND_MAX) };
+        let spec = SampleSpec { policy, keys, bytes: usize::MAX };
+        let spaces = (0..SPACES as u8).collect();
+        let seen = self.hand.sampler.sample_from(&self.txn, &mut self.due, spaces, spec)?;
+        Ok(seen.into_iter().map(|(space, key)| Candidate { space, key, coldness: 0 }).collect())
     }
 }

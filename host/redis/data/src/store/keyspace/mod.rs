@@ -46,6 +46,7 @@ mod order;
 mod packed;
 mod prepared;
 mod random_key;
+mod sampler;
 mod scans;
 mod stale;
 mod store;
@@ -60,6 +61,7 @@ pub use order::in_redis_order;
 pub use packed::packed_elements;
 #[doc(hidden)]
 pub use prepared::Footprint;
+pub use sampler::{SampleSpec, Sampler};
 #[doc(hidden)]
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};
