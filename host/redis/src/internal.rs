@@ -7,7 +7,6 @@ pub use nokv_redis_data::unit::{Audience, Caller, Unit};
 pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
-pub use crate::replication::load_hints::is_failed_load;
 pub use crate::replication::unconfirmed::Directory;
 pub use crate::server::access::ports::{Demand, Native, NativePort, Ports, open_port};
 pub use crate::server::connection::Shared;

@@ -260,7 +260,7 @@ impl Server {
 
         served.map_err(|error| {
             // The error of a failed load has its own advice, and the database is not at fault.
-            let next = if nokv_redis::internal::is_failed_load(&error) {
+            let next = if matches!(error, nokv_redis::ServeError::Load(_)) {
                 ""
             } else {
                 "run nokv check to see whether the database is damaged; --log info shows more"

@@ -36,7 +36,7 @@ mod writer;
 pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
-    restore::{Restored, STAGING_DIR, is_target_occupied},
+    restore::{RestoreError, Restored, STAGING_DIR},
     writer::{
         Claim, Destination, Outcome, Policy, SingleBase, Standing, Timeline, UNMOUNTED, Wait, Writer,
         is_taken, of_another_database, take_checkpoint, take_single_base,

@@ -42,6 +42,21 @@ pub struct Restored {
     pub changes: u64,
 }
 
+/// Why a restore has failed.
+#[derive(Debug)]
+pub enum RestoreError {
+    /// The target directory holds other files, as the message says. Nothing was changed.
+    Occupied(String),
+    /// Reading the backup or writing the database has failed.
+    Failed(Error),
+}
+
+impl From<Error> for RestoreError {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
 type Attempt<T> = std::result::Result<T, RouteError<Error>>;
 
 fn of_part(part: Part) -> impl Fn(Error) -> RouteError<Error> {
@@ -68,15 +83,8 @@ fn create_parents<'p>(
     dirs.iter().try_for_each(|dir| create_dir(fs, dir)).map(|()| dirs)
 }
 
-const OCCUPIED_TARGET_ADVICE: &str = "restore into a new directory";
-
-/// Whether a restore has failed because its target directory holds other files.
-pub fn is_target_occupied(error: &Error) -> bool {
-    matches!(error, Error::InvalidArgument(what) if what.ends_with(OCCUPIED_TARGET_ADVICE))
-}
-
 /// Fails unless `dir` is empty or holds an unfinished restore.
-fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
+fn check_target(fs: &impl Vfs, dir: &str) -> std::result::Result<(), RestoreError> {
     let names = Vec::from_iter(list(fs, dir)?.into_iter().map(|entry| entry.name));
     let what = match () {
         () if names.iter().any(|name| name.starts_with("CURRENT")) => "holds a database",
@@ -84,7 +92,7 @@ fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
         () if names.iter().all(|name| name == "LOCK" || name == "lost+found") => return Ok(()),
         () => "is not empty",
     };
-    Err(Error::InvalidArgument(format!("{dir} {what}; {OCCUPIED_TARGET_ADVICE}")))
+    Err(RestoreError::Occupied(format!("{dir} {what}; restore into a new directory")))
 }
 
 /// Step a. It also removes the files of an earlier attempt.
@@ -195,7 +203,7 @@ impl<D: Vfs> Archive<D> {
         (fs, dir): (&V, &str),
         options: &Options,
         progress: Progress<'_>,
-    ) -> Result<Option<Restored>> {
+    ) -> std::result::Result<Option<Restored>, RestoreError> {
         if catalog.plan.route(at).is_none() {
             return Ok(None);
         }
@@ -216,7 +224,7 @@ impl<D: Vfs> Archive<D> {
             ..options.clone()
         };
 
-        catalog.plan.clone().try_routes(at, |route| {
+        let restored = catalog.plan.clone().try_routes(at, |route| {
             let name = catalog.bases[route.base];
             let part = Part::Base(route.base);
             let (base, manifest) = self.read_whole_base(name).map_err(of_part(part))?;
@@ -244,7 +252,8 @@ impl<D: Vfs> Archive<D> {
             mark_restored(fs, &staging)?;
             publish(fs, dir)?;
             Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
-        })
+        })?;
+        Ok(restored)
     }
 
     fn download<V: Vfs>(

@@ -9,7 +9,6 @@ pub use crate::read::value_of;
 #[cfg(feature = "server")]
 pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
 pub use crate::store::raft_log::log::LogBatch;
-pub use crate::store::raft_log::sync_counters::is_stale_disk;
 pub use crate::store::reads::read_watch::{ReadWatch, WatchedRead};
 pub use crate::store::replicas::split_policy::AutomaticSplits;
 #[cfg(feature = "server")]

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use super::handover::{self, Handover};
 use super::replicas::{Replica, Stage, push_command};
 use super::role::Role;
+use crate::ServeError;
 use crate::commands::Call;
 use crate::commands::args::{integer, is};
 use crate::fail::{Answer, Fail};
@@ -258,7 +259,7 @@ impl Server {
 
     pub(super) fn give_up_failover(&mut self, why: &str) {
         if let Err(fail) = self.state.abort_failover(&mut self.keys, why) {
-            self.end_for(format!("cannot become a master again: {}", fail.line()));
+            self.end_for(ServeError::Store(format!("cannot become a master again: {}", fail.line())));
         }
     }
 }

@@ -16,10 +16,10 @@ use nokv_redis_data::rdb::producers;
 
 use super::apply::place;
 use super::follow::SYNC_FILE;
-use super::load_hints::{WAY_OF_AOF, WAY_OF_COPY, WAY_OF_DUMP};
 use super::receive::not_stored;
 use super::room::Growth;
 use super::temporary::Temporary;
+use crate::ServeError;
 use crate::aof;
 use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
@@ -36,6 +36,13 @@ use crate::server::exec::{Server, now_ms};
 use crate::server::memory::eviction;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
+
+// How to recover from a failed load.
+const WAY_OF_COPY: &str = "the next start tries again with this file; without the file, a start with replicaof gets the data from \
+                           the master anew";
+const WAY_OF_DUMP: &str =
+    "the next start tries again with this file; without the file, it begins with no keys";
+const WAY_OF_AOF: &str = "the next start tries again with these files; with appendonly no it loads the dump instead, which may be older";
 
 /// Rejects snapshot records that this server could store but not use: a function library that does not load,
 /// a `repl-stream-db` above 15, or damaged idempotent producers.
@@ -108,7 +115,7 @@ pub(super) async fn fill_from(
             return Err(format!("the master's data does not fit, so this replica is empty: {}", fail.line()));
         }
         Err(fail) => {
-            server.end_for(format!("{}; {WAY_OF_COPY}", fail.line()));
+            server.end_for(ServeError::Load(format!("{}; {WAY_OF_COPY}", fail.line())));
             return Err(fail.line().into_owned());
         }
     };
@@ -178,7 +185,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String
         let file = path.clone();
         let checked = tokio::task::spawn_blocking(move || check_dump(&file, skips, &progress.stop)).await;
         if let Err(error) = checked.unwrap_or_else(|error| Err(error.to_string())) {
-            return shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_DUMP}"));
+            return shared.server.borrow_mut().end_for(ServeError::Load(format!("{error}; {WAY_OF_DUMP}")));
         }
     }
 
@@ -198,7 +205,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String
     let server = &mut *shared.server.borrow_mut();
     let is_stopped = server.state.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
     if is_stopped || (is_sound && !lacks_space(&fail)) || !has_other_way {
-        return server.end_for(format!("{}; {way}", fail.line()));
+        return server.end_for(ServeError::Load(format!("{}; {way}", fail.line())));
     }
     server.give_up_load(&path, &fail.line());
 }
@@ -218,7 +225,7 @@ async fn fill_and_recall(shared: &Rc<Shared>, dir: PathBuf, name: String) -> Ans
 
 impl Server {
     /// Ends the server after a failed load. `loading` stays set: the data is incomplete.
-    pub(super) fn end_for(&mut self, failure: String) {
+    pub(super) fn end_for(&mut self, failure: ServeError) {
         self.state.failure = Some(failure);
         self.state.shutdown = true;
         self.state.jobs.done.notify_one();
@@ -239,7 +246,7 @@ impl Server {
                     if is_copy { "the master is asked for its data anew" } else { "the database is empty" };
                 tracing::warn!(error, "a file that was stored in part is given up: {next}");
             }
-            Err(fail) => self.end_for(fail.line().into_owned()),
+            Err(fail) => self.end_for(fail.into()),
         }
     }
 

@@ -39,7 +39,6 @@ mod handover;
 mod idempotence_tests;
 pub(crate) mod kept;
 pub mod load;
-pub(crate) mod load_hints;
 pub mod master;
 pub mod pause;
 mod read_ahead;

@@ -13,6 +13,7 @@ use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 
 use super::apply::place;
 use super::{Link, LinkState};
+use crate::ServeError;
 use crate::fail::Answer;
 use crate::server::exec::Server;
 use crate::server::memory::oom;
@@ -182,7 +183,7 @@ impl Server {
     /// Promotes this replica to master: starts a new replication id and deletes the stored position.
     pub fn promote(&mut self) {
         if let Err(fail) = self.state.set_role(&mut self.keys, Role::Master) {
-            self.end_for(format!("cannot become a master: {}", fail.line()));
+            self.end_for(ServeError::Store(format!("cannot become a master: {}", fail.line())));
         }
     }
 

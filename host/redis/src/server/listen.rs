@@ -107,13 +107,15 @@ pub enum ServeError {
     Io(io::Error),
     /// The store failed, or its data or the configuration is unusable.
     Store(String),
+    /// A dump or the append-only files could not be loaded. The message says how to go on.
+    Load(String),
 }
 
 impl std::fmt::Display for ServeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
-            Self::Store(what) => f.write_str(what),
+            Self::Store(what) | Self::Load(what) => f.write_str(what),
         }
     }
 }
@@ -492,7 +494,7 @@ impl Bound {
             None => server.finish(),
             // Shutdown interrupted the load; the next start retries it.
             Some(_) if is_loading => {}
-            Some(failure) => return Err(ServeError::Store(failure)),
+            Some(failure) => return Err(failure),
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ impl State {
                 (true, _) => {}
                 // A failure during a load would mean that the load has ended.
                 (false, true) if self.loading.is_some() => {}
-                (false, true) => self.failure = Some(error),
+                (false, true) => self.failure = Some(crate::ServeError::Store(error)),
                 (false, false) => return self.cancel_shutdown(),
             }
         }

@@ -131,7 +131,7 @@ pub struct State {
     /// Set while an RDB is loading; keys are inaccessible meanwhile.
     pub loading: Option<Arc<Progress>>,
     /// The fatal error that stops the server.
-    pub failure: Option<String>,
+    pub failure: Option<crate::ServeError>,
     /// The handle of the sync thread.
     pub sync: Option<SyncHandle>,
     /// Bytes of all clients' buffers.

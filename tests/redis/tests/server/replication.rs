@@ -414,7 +414,7 @@ fn full_sync_restarts_if_its_file_is_missing() {
     // Without a master the server says what to do.
     let mut alone = Ours::start(dir, "");
     let ended = alone.thread.take().expect("a thread").join().expect("no panic");
-    let Err(ServeError::Store(why)) = ended else { panic!("{ended:?}") };
+    let Err(ServeError::Load(why)) = ended else { panic!("{ended:?}") };
     assert!(why.contains("replica.rdb cannot be read") && why.contains("start with replicaof"), "{why}");
     alone.db.close().expect("a good end");
 
@@ -583,7 +583,7 @@ fn after_a_failed_load_clients_get_loading_until_the_server_ends() {
         }
     }
     let ended = ours.thread.take().expect("a thread").join().expect("no panic");
-    let Err(ServeError::Store(why)) = ended else { panic!("{ended:?}") };
+    let Err(ServeError::Load(why)) = ended else { panic!("{ended:?}") };
     assert!(why.contains("the file ends early"), "{why}");
     ours.db.close().expect("a good end");
 }

@@ -12,7 +12,7 @@ use nokv_db::{CfId, Db, IterOptions, Options, Result, Vfs, WriteBatch};
 use nokv_testkit::{AnyFs, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
 
-use crate::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer};
+use crate::{Archive, Claim, Outcome, Policy, RestoreError, Standing, Timeline, Writer};
 
 mod bucket;
 mod cases;
@@ -93,7 +93,11 @@ fn restore_to(disk: &MemFs, store: &MemFs, at: u64) -> Result<Option<Content>> {
         (&AnyFs::new(disk.clone()), "db"),
         &options(),
         &mut |_, _| {},
-    )?;
+    );
+    let restored = restored.map_err(|error| match error {
+        RestoreError::Occupied(what) => nokv_db::Error::InvalidArgument(what),
+        RestoreError::Failed(error) => error,
+    })?;
     Ok(restored.map(|_| {
         let db = open_db(disk.clone(), Options { read_only: true, ..options() }).unwrap();
         assert_eq!(db.check_all().unwrap().problems, []);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nokv_backup_embedded::plan::Pruned;
-use nokv_backup_embedded::{Catalog, Policy, STAGING_DIR, SingleBase, take_single_base};
+use nokv_backup_embedded::{Catalog, Policy, RestoreError, STAGING_DIR, SingleBase, take_single_base};
 use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, StdFs};
 use nokv_server::backup::{BackupTarget, require_outside};
@@ -221,15 +221,15 @@ impl<B: Backend> Session<'_, B> {
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,
-            Err(error) if nokv_backup_embedded::is_target_occupied(&error) => {
-                return Err(Failure::new(error.to_string(), "--workdir", ""));
+            Err(RestoreError::Occupied(what)) => return Err(Failure::new(what, "--workdir", "")),
+            Err(RestoreError::Failed(error)) if !nokv_backup_embedded::files::is_damage(&error) => {
+                return Err(fail(error));
             }
-            Err(error) if !nokv_backup_embedded::files::is_damage(&error) => return Err(fail(error)),
             // The listing may not show the damage, so the full catalog decides which error to report.
             failed => {
                 let catalog = place.archive.catalog().map_err(fail)?;
                 return Err(match failed {
-                    Err(error) if catalog.plan.route(at).is_some() => fail(error),
+                    Err(RestoreError::Failed(error)) if catalog.plan.route(at).is_some() => fail(error),
                     _ => not_covered(&place, &catalog, at),
                 });
             }

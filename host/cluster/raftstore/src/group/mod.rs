@@ -48,7 +48,6 @@ use self::raft::{BadMessage, LogPosition, Raft, Role};
 use crate::data::Data;
 use crate::limits;
 use crate::refusal::refused;
-use crate::store::raft_log::sync_counters::OLDER_COPY;
 
 pub(crate) mod background;
 mod call;
@@ -174,6 +173,8 @@ pub struct Group {
     duties: duties::ControlDuties,
     gc: GcState,
     pub(crate) stats: placement::stats::Statistics,
+    /// The log lacks entries that this replica had acknowledged.
+    pub(crate) has_lost_log: bool,
 }
 
 impl Group {
@@ -183,6 +184,7 @@ impl Group {
             raft,
             applied: writes::applied::Applied::new(state, applied),
             mailbox: Default::default(),
+            has_lost_log: false,
             role: role::RoleState::new(vote),
             timestamps: txn::timestamps::Timestamps::new(),
             leader: Default::default(),
@@ -356,11 +358,14 @@ impl Group {
                 }
                 Ok(())
             }
-            Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
-                "region {}: {bad}. This disk is an {OLDER_COPY}: restore the newest directory of the node, or start a new \
-                 node with a new id",
-                self.region().id
-            ))),
+            Err(bad @ BadMessage::LostLog { .. }) => {
+                self.has_lost_log = true;
+                Err(Error::InvalidArgument(format!(
+                    "region {}: {bad}. This disk is an older copy: restore the newest directory of the node, or start a new \
+                     node with a new id",
+                    self.region().id
+                )))
+            }
             Err(bad) => {
                 tracing::warn!(region = self.region().id, %bad, "a Raft message was refused");
                 Ok(())

@@ -452,8 +452,9 @@ impl World {
         if lives && let Err(error) = self.handle(to, due) {
             // A store error is fatal, as it is for a real store process.
             self.log(format!("store {to} exits: {error}"));
-            if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
-                && nokv_raftstore::internal::is_stale_disk(&error)
+            if let Some(node) = self.nodes.get(&to)
+                && node.set_aside.is_some()
+                && node.store.as_ref().is_some_and(|store| store.has_stale_disk())
             {
                 self.counts.refused_disks += 1;
             } else {

@@ -95,7 +95,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // restart, the store might reach only stores that cannot detect the loss.
         let marks = self.log.sync_counters.next(self.db.engine().flushed_seq());
         sync_counters::write(&self.db, &StoredMarks { lost, ..marks })?;
+        self.log.sync_counters.is_own_disk_stale = true;
         Err(sync_counters::refusal(self.options.id, lost))
+    }
+
+    /// Whether this store has failed because its disk has lost synced writes.
+    pub fn has_stale_disk(&self) -> bool {
+        self.log.sync_counters.is_own_disk_stale || self.groups().any(|group| group.has_lost_log)
     }
 
     /// Weighs a batch that accuses this store. Returns whether the evidence so far requires the store to

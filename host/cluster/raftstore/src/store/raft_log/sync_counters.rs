@@ -37,6 +37,8 @@ pub(in crate::store) struct SyncCounters {
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
+    /// The other stores have shown that this store's disk has lost synced writes.
+    pub is_own_disk_stale: bool,
 }
 
 impl SyncCounters {
@@ -47,6 +49,7 @@ impl SyncCounters {
             written: stored.syncs,
             others: others.into_iter().map(|mark| (mark.store, mark)).collect(),
             is_confirmed: false,
+            is_own_disk_stale: false,
         }
     }
 
@@ -118,19 +121,10 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
     known.syncs.saturating_sub(reported.opened)
 }
 
-/// The phrase that every error about a disk that has lost synced writes contains. `is_stale_disk` looks for
-/// it.
-pub(crate) const OLDER_COPY: &str = "older copy";
-
-/// Whether a store has stopped because its disk has lost synced writes.
-pub fn is_stale_disk(error: &Error) -> bool {
-    matches!(error, Error::InvalidArgument(what) if what.contains(OLDER_COPY))
-}
-
 /// Builds the fatal error of a store that has lost the writes of `lost` log syncs.
 pub(in crate::store) fn refusal(store: u64, lost: u64) -> Error {
     Error::InvalidArgument(format!(
-        "the disk of node {store} lacks its last {lost} syncs: it is an {OLDER_COPY}, or its log is damaged. Restore the node's \
+        "the disk of node {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Restore the node's \
          newest directory, or start a new node with a new id"
     ))
 }
