@@ -8,8 +8,8 @@
 
 use super::topology::{self, Address};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
+use crate::server::remote::Peer;
 use crate::server::remote::contact::SUSPECT_MS;
-use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
@@ -170,10 +170,6 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
     let master = elected(call);
     call.state.sentinel.named =
         Some(ReportedMaster { address: master.clone(), is_tls: call.client.borrow().is_tls });
-    if master.run_id != call.state.run_id {
-        // A gateway of 0.3.0 that is cut off disconnects its clients only if it was named.
-        call.state.notify_remote(Event::Order(&[&b"named"[..], master.run_id.as_bytes()]));
-    }
     Some(master)
 }
 

@@ -17,9 +17,7 @@ struct Claim<'a> {
     store: u64,
     node: &'a Answered,
     region: &'a Region,
-    /// The replica's Raft state; `None` on a node of an older release.
-    raft: Option<&'a ReplicaStatus>,
-    leads: bool,
+    raft: &'a ReplicaStatus,
 }
 
 const fn epoch(region: &Region) -> (u64, u64) {
@@ -127,13 +125,11 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
         return StoreView { why_down: Some(why_down(facts, &info.address)), ..known };
     };
 
-    let own = node.member(id).map(|own| (own.sick(), own.free_bytes));
-    let (sick, free) = own.or(row.map(|row| (row.sick(), row.free_bytes))).unwrap_or((DiskHealth::Well, 0));
+    let (sick, free) = node.member(id).map_or((DiskHealth::Well, 0), |own| (own.sick(), own.free_bytes));
     StoreView {
         info: node.status.store.clone().unwrap_or_default(),
         is_stopping: node.member(id).is_some_and(|own| own.stopping),
         is_unreadable: node.member(id).is_some_and(|own| own.unreadable),
-        is_old: node.is_old(),
         recent: node.status.diagnostics.as_deref().cloned(),
         unheard: facts.nodes.keys().copied().filter(|other| !node.hears(*other)).collect(),
         met: node
@@ -163,12 +159,8 @@ fn why_down(facts: &Facts, address: &str) -> String {
 fn regions(facts: &Facts) -> Vec<RegionView> {
     let mut claims: BTreeMap<u64, Vec<Claim<'_>>> = BTreeMap::new();
     for (store, node) in &facts.nodes {
-        let mut led = node.status.led.clone();
-        led.sort_unstable();
-        for (at, region) in node.status.regions.iter().enumerate() {
-            let raft = node.status.replicas.get(at);
-            let leads = raft.map_or_else(|| led.binary_search(&region.id).is_ok(), |raft| raft.serves);
-            claims.entry(region.id).or_default().push(Claim { store: *store, node, region, raft, leads });
+        for (region, raft) in node.status.regions.iter().zip(&node.status.replicas) {
+            claims.entry(region.id).or_default().push(Claim { store: *store, node, region, raft });
         }
     }
     let reports = facts.overview.iter().flat_map(|overview| &overview.regions);
@@ -205,7 +197,7 @@ fn newest<'a>(all: impl Iterator<Item = &'a Region>) -> Vec<&'a Region> {
 /// The Raft roles in `region`, from any source that has this epoch.
 fn members(region: &Region, claims: &[Claim<'_>], report: Option<&RegionOverview>) -> RaftMembers {
     let current = || claims.iter().filter(|claim| epoch(claim.region) == epoch(region));
-    let own = current().find_map(|claim| claim.raft?.members.clone());
+    let own = current().find_map(|claim| claim.raft.members.clone());
     let report = report.filter(|report| report.region.as_ref().map(epoch) == Some(epoch(region)));
     own.or_else(|| report?.report.as_ref()?.members.clone()).unwrap_or_else(|| {
         let votes = |id: &u64| !current().any(|claim| claim.node.status.learners.contains(id));
@@ -217,10 +209,7 @@ fn members(region: &Region, claims: &[Claim<'_>], report: Option<&RegionOverview
 /// Returns the claim of `peer`. It compares peer ids, because the store may still have an earlier replica of
 /// the region.
 fn claim_of<'a>(peer: &Peer, claims: &[Claim<'a>]) -> Option<Claim<'a>> {
-    claims
-        .iter()
-        .copied()
-        .find(|claim| claim.store == peer.store && claim.raft.is_none_or(|raft| raft.peer == peer.id))
+    claims.iter().copied().find(|claim| claim.store == peer.store && claim.raft.peer == peer.id)
 }
 
 /// A replica that claims to lead its region.
@@ -233,10 +222,8 @@ struct Leader<'a> {
 impl Leader<'_> {
     /// Whether the replica of `claim` names this leader, is in its term, and has a link to it.
     fn is_followed_by(&self, facts: &Facts, claim: &Claim<'_>) -> bool {
-        let is_same_term =
-            claim.raft.zip(self.claim.raft).is_none_or(|(own, leader)| own.term == leader.term);
-        claim.raft.is_none_or(|raft| raft.leader == self.peer_id)
-            && is_same_term
+        claim.raft.leader == self.peer_id
+            && claim.raft.term == self.claim.raft.term
             && facts.are_linked(claim.store, self.claim.store)
     }
 }
@@ -260,7 +247,7 @@ fn find_leader<'a>(
     peers
         .iter()
         .filter_map(|peer| claim_of(peer, claims).map(|claim| Leader { peer_id: peer.id, claim }))
-        .filter(|leader| leader.claim.leads)
+        .filter(|leader| leader.claim.raft.serves)
         .filter(|leader| view.has_majority(|replica| is_follower(leader, replica.store)))
         .max_by_key(|leader| report.is_some_and(|report| report.leader == leader.claim.store))
 }
@@ -273,37 +260,21 @@ fn fill_progress(
     peer: &Peer,
     claim: Option<Claim<'_>>,
     leader: Leader<'_>,
-    report: Option<&RegionOverview>,
 ) {
-    if let Some(raft) = leader.claim.raft {
-        let mut missing = leader.claim.region.peers.iter().zip(&raft.missing_log_bytes);
-        replica.missing_log_bytes = missing.find(|(of, _)| of.id == peer.id).map_or(0, |(_, bytes)| *bytes);
-        replica.needs_snapshot = raft.snapshot_peers.contains(&peer.id);
-    }
+    let mut missing = leader.claim.region.peers.iter().zip(&leader.claim.raft.missing_log_bytes);
+    replica.missing_log_bytes = missing.find(|(of, _)| of.id == peer.id).map_or(0, |(_, bytes)| *bytes);
+    replica.needs_snapshot = leader.claim.raft.snapshot_peers.contains(&peer.id);
 
     let Some(claim) = claim else { return };
-    let takes_part = leader.is_followed_by(facts, &claim)
-        && claim.region.version > 0
-        && claim.raft.is_none_or(|raft| !raft.installing);
-    if let (Some(raft), Some(leader_raft)) = (claim.raft, leader.claim.raft) {
-        // Compare with the commit index that the survey saw first. Under load, a replica may never reach the
-        // latest one.
-        let committed = leader_raft.committed;
-        let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
-        replica.has_log = takes_part && raft.last_index >= target;
-        replica.is_caught_up = takes_part && raft.applied >= target;
-        replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(raft.applied) };
-    } else {
-        // The log positions cannot be compared, so rely on a probe or on the leader's report.
-        let is_proven = if region.id != control::REGION {
-            facts.probed.contains(&(region.id, peer.store))
-        } else {
-            let reported = report.and_then(|report| report.report.as_ref());
-            peer.id == leader.peer_id || reported.is_some_and(|report| report.ready.contains(&peer.id))
-        };
-        replica.is_caught_up = takes_part && is_proven;
-        replica.has_log = replica.is_caught_up;
-    }
+    let takes_part =
+        leader.is_followed_by(facts, &claim) && claim.region.version > 0 && !claim.raft.installing;
+    // Compare with the commit index that the survey saw first. Under load, a replica may never reach the
+    // latest one.
+    let committed = leader.claim.raft.committed;
+    let target = facts.targets.get(&region.id).copied().unwrap_or(committed);
+    replica.has_log = takes_part && claim.raft.last_index >= target;
+    replica.is_caught_up = takes_part && claim.raft.applied >= target;
+    replica.lag = if replica.is_caught_up { 0 } else { committed.saturating_sub(claim.raft.applied) };
 }
 
 fn region_view(
@@ -317,9 +288,7 @@ fn region_view(
         store: peer.store,
         votes: [members.voters.contains(&peer.id), members.voters_outgoing.contains(&peer.id)],
         is_up: facts.nodes.contains_key(&peer.store),
-        commands_per_second: claim_of(peer, claims)
-            .and_then(|claim| claim.raft)
-            .map_or(0, |raft| raft.commands_per_second),
+        commands_per_second: claim_of(peer, claims).map_or(0, |claim| claim.raft.commands_per_second),
         ..ReplicaView::default()
     };
     let mut view = RegionView {
@@ -329,7 +298,7 @@ fn region_view(
     };
 
     let leader = find_leader(facts, &view, claims, report);
-    let leader_raft = leader.and_then(|leader| leader.claim.raft);
+    let leader_raft = leader.map(|leader| leader.claim.raft);
     view.leader = leader.map(|leader| leader.claim.store);
     view.committed = leader_raft.map(|raft| raft.committed);
 
@@ -338,13 +307,13 @@ fn region_view(
     view.crossings_per_minute = report.map_or(0, |report| report.crossings_per_minute);
     view.has_automatic_start =
         reported.and_then(|report| report.borders).is_some_and(|borders| borders.automatic);
-    let measured = claims.iter().filter_map(|claim| claim.raft).map(|raft| raft.bytes).max();
+    let measured = claims.iter().map(|claim| claim.raft.bytes).max();
     view.bytes =
         leader_raft.map(|raft| raft.bytes).or(reported.map(|report| report.bytes)).or(measured).unwrap_or(0);
 
     if let Some(leader) = leader {
         for (replica, peer) in view.replicas.iter_mut().zip(&region.peers) {
-            fill_progress(replica, facts, region, peer, claim_of(peer, claims), leader, report);
+            fill_progress(replica, facts, region, peer, claim_of(peer, claims), leader);
         }
     }
 

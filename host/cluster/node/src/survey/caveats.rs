@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nokv_net::internal::units::{plural, whole_seconds};
 
-use super::text::{list, named, size, stores};
+use super::text::{list, named, size};
 use super::{RegionView, Survey};
 
 /// Describes how keys that are used together affect a region.
@@ -63,11 +63,6 @@ impl Survey {
         }
 
         caveats.extend(self.regions.iter().flat_map(affinity_notes));
-        let old = self.ids(|store| store.is_old);
-        if !old.is_empty() {
-            caveats
-                .push(format!("an older release runs on {}: load and lag are unknown there", stores(&old)));
-        }
 
         caveats.extend(self.members().filter(|store| store.shortened_history_ms != 0).map(|store| {
             let history = whole_seconds(store.shortened_history_ms / 1000);

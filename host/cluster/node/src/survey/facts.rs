@@ -1,6 +1,6 @@
 //! The answers that a survey has collected so far.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use nokv_client::{ClusterError, OverviewAnswer, StatusAnswer, StoreInfo};
 use nokv_proto::v1::{MemberStatus, Region};
@@ -13,8 +13,6 @@ pub(super) struct Facts {
     pub nodes: BTreeMap<u64, Answered>,
     /// The addresses that have failed in any round.
     pub errors: BTreeMap<String, ClusterError>,
-    /// Stores that nodes of older releases have named.
-    pub named: BTreeMap<u64, StoreInfo>,
     /// The scheduler's view, if the control region has a leader.
     pub overview: Option<OverviewAnswer>,
     /// The cluster version, if the leader of the control region has reported it.
@@ -23,8 +21,6 @@ pub(super) struct Facts {
     pub located: Vec<Region>,
     /// For each region, the index that a replica must have applied to count as caught up.
     pub targets: BTreeMap<u64, u64>,
-    /// The replicas that have served a follower read, as (region, store).
-    pub probed: BTreeSet<(u64, u64)>,
 }
 
 /// A node's status, and the address at which it has answered.
@@ -35,11 +31,6 @@ pub(super) struct Answered {
 }
 
 impl Answered {
-    /// Whether the node runs a release that ignores the request for details.
-    pub fn is_old(&self) -> bool {
-        self.status.members.is_empty()
-    }
-
     /// The stores that the node knows, including itself.
     pub fn members(&self) -> impl Iterator<Item = (&StoreInfo, &MemberStatus)> {
         self.status.members.iter().filter_map(|member| Some((member.store.as_ref()?, member)))
@@ -49,9 +40,9 @@ impl Answered {
         self.members().find(|(info, _)| info.id == store).map(|(_, member)| member)
     }
 
-    /// Whether heartbeats of `store` reach the node. An older node does not say, and is assumed to hear all.
+    /// Whether heartbeats of `store` reach the node.
     pub fn hears(&self, store: u64) -> bool {
-        self.is_old() || self.member(store).is_some_and(|member| member.heard)
+        self.member(store).is_some_and(|member| member.heard)
     }
 }
 
@@ -60,7 +51,7 @@ impl Facts {
     pub fn mentioned(&self) -> impl Iterator<Item = &StoreInfo> {
         let known = self.nodes.values().flat_map(Answered::members).map(|(info, _)| info);
         let scheduled = self.overview.iter().flat_map(|overview| &overview.stores).flat_map(|row| &row.store);
-        known.chain(self.named.values()).chain(scheduled)
+        known.chain(scheduled)
     }
 
     /// Whether both stores are up and hear each other.

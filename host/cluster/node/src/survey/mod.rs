@@ -17,9 +17,6 @@
 //!    other such replicas, and it has applied all that the leader had committed when the survey first saw it.
 //!    Later rounds give a replica about a second for that, so the test depends neither on the write rate nor
 //!    on the size of entries.
-//! 3. A node of an older release reports no log positions. A follower read proves that a replica has caught
-//!    up with or on such a node. Where that is impossible (the control region), the
-//!    scheduler's last report decides.
 
 use nokv_client::{ClusterError, Sickness as DiskHealth, StoreInfo, StoreState};
 use nokv_proto::v1::{Diagnostics, Region};
@@ -72,8 +69,6 @@ pub struct StoreView {
     pub why_down: Option<String>,
     /// Whether it has been asked to stop, although it still answers.
     pub is_stopping: bool,
-    /// Whether it runs a release that reports no log positions.
-    pub is_old: bool,
     /// The stores that are up, but whose heartbeats do not reach this one.
     pub unheard: Vec<u64>,
     /// The stores that this one has heard from since it started.
@@ -94,7 +89,7 @@ pub struct StoreView {
     pub shortened_history_ms: u64,
     /// Totals over the regions that have a replica on it.
     pub totals: Totals,
-    /// Its latencies, events and busiest keys; `None` if it is down or runs an older release.
+    /// Its latencies, events and busiest keys; `None` if it is down.
     pub recent: Option<Diagnostics>,
 }
 
@@ -128,7 +123,7 @@ pub struct RegionView {
     pub replicas: Vec<ReplicaView>,
     /// The approximate size of one replica.
     pub bytes: u64,
-    /// The leader's commit index, if it reports one.
+    /// The leader's commit index, if there is a leader.
     pub committed: Option<u64>,
     /// The size at which the region is split anyway, if it exceeds the split size because its keys are used
     /// together.

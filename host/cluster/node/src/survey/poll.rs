@@ -7,18 +7,17 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 
 use futures_util::StreamExt;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
-use nokv_client::{Bytes, Cluster, ClusterError, Net, Result, StatusAnswer, StoreInfo};
+use nokv_client::{Bytes, Cluster, ClusterError, Net, Result, StatusAnswer};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Get, Locate, Overview, Post, Refusal, Region, Request, Status};
-use nokv_raftstore::group::control;
+use nokv_proto::v1::{Locate, Overview, Post, Refusal, Region, Request, Status};
 use parking_lot::Mutex;
 
+use super::Survey;
 use super::facts::{Answered, Facts};
-use super::{RegionView, Survey};
 
 /// The pauses between rounds, in milliseconds. Together they are the time that a replica has to catch up.
 const PAUSES_MS: [u64; 5] = [20, 80, 200, 300, 400];
@@ -88,11 +87,8 @@ impl<N: Net> Surveyor<N> {
                 }
             }
 
-            let learned = [
-                self.ask_scheduler(&mut facts, &survey).await,
-                self.probe(&mut facts, &survey).await,
-                self.fill_gaps(&mut facts, &survey).await,
-            ];
+            let learned =
+                [self.ask_scheduler(&mut facts, &survey).await, self.fill_gaps(&mut facts, &survey).await];
             if learned.contains(&true) {
                 survey = Survey::of(&facts);
             }
@@ -155,27 +151,23 @@ impl<N: Net> Surveyor<N> {
         self.call(address, Request { cluster, command, ..Request::default() }).await
     }
 
-    /// Returns a node's status. For an older node, which lists no members there, also returns the stores it
-    /// can name.
-    async fn ask_node(&self, address: &str) -> Result<(StatusAnswer, Vec<StoreInfo>)> {
+    /// Returns a node's status.
+    async fn ask_node(&self, address: &str) -> Result<StatusAnswer> {
         let command = Some(Command::Status(Status {}));
-        let status =
-            match self.call(address, Request { with_details: true, command, ..Request::default() }).await? {
-                Answer::StatusAnswer(status) => status,
-                Answer::Refusal(Refusal { why: Some(Why::Failed(why)) }) => {
-                    return Err(ClusterError::Failed { address: address.to_owned(), why });
-                }
-                _ => return Err(ClusterError::Busy(address.to_owned())),
-            };
-        if !status.members.is_empty() || status.cluster == 0 {
-            return Ok((status, Vec::new()));
+        let answer =
+            self.call(address, Request { with_details: true, command, ..Request::default() }).await?;
+        let address = address.to_owned();
+        match answer {
+            // The details name at least the node itself.
+            Answer::StatusAnswer(status) if status.members.is_empty() => {
+                Err(ClusterError::Protocol { address, what: "the status has no details: upgrade the node" })
+            }
+            Answer::StatusAnswer(status) => Ok(status),
+            Answer::Refusal(Refusal { why: Some(Why::Failed(why)) }) => {
+                Err(ClusterError::Failed { address, why })
+            }
+            _ => Err(ClusterError::Busy(address)),
         }
-        let named = match self.locate(address, status.cluster, vec![control::CONTROL_BYTE].into()).await? {
-            Answer::Location(location) => location.stores,
-            Answer::Refusal(Refusal { why: Some(Why::NotLeader(hint)) }) => hint.store.into_iter().collect(),
-            _ => Vec::new(),
-        };
-        Ok((status, named))
     }
 
     /// One round: asks the `seeds`, and every store that an answer names.
@@ -216,9 +208,7 @@ impl<N: Net> Surveyor<N> {
 
             waiting.remove(&address);
             let is_seed = seeds.contains(&address);
-            if let Err(error) =
-                answer.and_then(|(status, named)| accept(facts, &address, status, named, is_seed))
-            {
+            if let Err(error) = answer.and_then(|status| accept(facts, &address, status, is_seed)) {
                 facts.errors.insert(address, error);
             }
 
@@ -227,12 +217,11 @@ impl<N: Net> Surveyor<N> {
         }
     }
 
-    /// Fetches the scheduler's view, which adds clock offsets and what older nodes do not report. Returns
-    /// whether it is new.
+    /// Fetches the scheduler's view, which adds clock offsets. Returns whether it is new.
     async fn ask_scheduler(&self, facts: &mut Facts, survey: &Survey) -> bool {
         let leader = survey.control_leader().and_then(|store| facts.nodes.get(&store));
         let (Some(leader), Some(view)) = (leader, survey.control()) else { return false };
-        if facts.overview.is_some() && !facts.nodes.values().any(Answered::is_old) {
+        if facts.overview.is_some() {
             return false;
         }
         let request = request_to(facts.cluster, &view.region, Command::Overview(Overview {}));
@@ -247,31 +236,6 @@ impl<N: Net> Surveyor<N> {
             facts.cluster_version = Some(heard.level).filter(|version| *version != 0);
         }
         true
-    }
-
-    /// Sends an empty follower read to each replica whose log position cannot be compared with its leader's.
-    /// A replica answers it only after it has applied all that the leader has committed. Returns whether any
-    /// has.
-    async fn probe(&self, facts: &mut Facts, survey: &Survey) -> bool {
-        let mut probes = Vec::new();
-        let is_served = |view: &&RegionView| view.leader.is_some() && view.region.id != control::REGION;
-        for view in survey.regions.iter().filter(is_served) {
-            for replica in &view.replicas {
-                let key = (view.region.id, replica.store);
-                let Some(node) = facts.nodes.get(&replica.store) else { continue };
-                if (node.is_old() || view.committed.is_none()) && !facts.probed.contains(&key) {
-                    let read = request_to(facts.cluster, &view.region, Command::Get(Get::default()));
-                    let address = node.address.clone();
-                    let read = Request { any_replica: true, ..read };
-                    probes.push(async move {
-                        matches!(self.call(&address, read).await, Ok(Answer::Values(_))).then_some(key)
-                    });
-                }
-            }
-        }
-        let before = facts.probed.len();
-        facts.probed.extend(join_all(probes).await.into_iter().flatten());
-        facts.probed.len() > before
     }
 
     /// Looks up in the cluster map the regions whose replicas are all down. Returns whether it has found any.
@@ -331,21 +295,14 @@ fn request_to(cluster: u64, region: &Region, command: Command) -> Request {
 /// Whether a node at `address` is worth the whole timeout: no member has answered yet, or one that has may
 /// hear it.
 fn is_expected(facts: &Facts, address: &str) -> bool {
-    let hears = |node: &Answered| {
-        node.is_old() || node.members().any(|(info, member)| member.heard && info.address == address)
-    };
+    let hears =
+        |node: &Answered| node.members().any(|(info, member)| member.heard && info.address == address);
     facts.cluster == 0 || facts.nodes.is_empty() || facts.nodes.values().any(hears)
 }
 
 /// Records a node's answer, unless the node belongs to another cluster. Only a seed can decide the cluster
 /// id, because the addresses that a new node names are mere hints.
-fn accept(
-    facts: &mut Facts,
-    address: &str,
-    status: StatusAnswer,
-    named: Vec<StoreInfo>,
-    is_seed: bool,
-) -> Result<()> {
+fn accept(facts: &mut Facts, address: &str, status: StatusAnswer, is_seed: bool) -> Result<()> {
     // The first member decides the cluster, so the nodes that answered before it must be checked again.
     if facts.cluster == 0 && status.cluster != 0 && is_seed {
         facts.cluster = status.cluster;
@@ -363,7 +320,6 @@ fn accept(
         return Err(ClusterError::Protocol { address, what: "expected a node id" });
     };
 
-    facts.named.extend(named.into_iter().map(|store| (store.id, store)));
     facts.nodes.insert(id, Answered { address, status });
     Ok(())
 }
