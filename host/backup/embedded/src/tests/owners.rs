@@ -424,7 +424,7 @@ fn a_successor_that_restarts_while_it_waits_gets_the_directory() {
 }
 
 #[test]
-fn a_successor_of_release_0_7_counts_as_gone_after_two_minutes() {
+fn a_successor_without_its_lock_counts_as_gone_after_two_minutes() {
     let mut world = world_with_waiting_successor();
     let (mut holder, _) = world.processes[0].archive.read::<serde_json::Value>("backup", "WRITER").unwrap();
     holder.as_object_mut().unwrap().remove("has_successor_lock").unwrap();
@@ -480,20 +480,6 @@ fn a_copy_waits_for_the_operator_if_the_last_writer_gives_no_sign_of_life() {
     assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
     world.processes[0].standing.requests += 1;
     world.settle(1);
-}
-
-#[test]
-fn a_successor_removes_the_predecessor_file_if_the_writer_is_of_release_0_7() {
-    let mut world = World::new(1);
-    assert!(world.bucket.files.size("backup/PREDECESSOR").is_ok());
-    let (mut holder, _) = world.processes[0].archive.read::<serde_json::Value>("backup", "WRITER").unwrap();
-    holder.as_object_mut().unwrap().remove("marks_handover").unwrap();
-    let record = encode(Format::First, "WRITER".to_owned(), &holder, &[]);
-    write_file(&world.bucket.files, "backup", "WRITER", &record).unwrap();
-
-    world.promote_replica();
-    world.processes[0].run(usize::MAX);
-    assert!(world.bucket.files.size("backup/PREDECESSOR").is_err());
 }
 
 #[test]

@@ -202,10 +202,6 @@ impl<V: Vfs> Claim<V> {
                 Ok(Outcome::Writer(Box::new(writer)))
             }
             Err(error) if is_taken(&error) && verdict == Verdict::Succeed => {
-                // An earlier writer may have left the file.
-                if self.holder.as_ref().is_some_and(|last| !last.marks_handover && !last.awaits_lock) {
-                    archive.remove_predecessor_file()?;
-                }
                 // ORDER: the lock comes before the record, or this server would pass for dead.
                 let has_successor_lock = self.handover.join(archive, Side::Successor)?;
                 let holder = Holder {
@@ -472,7 +468,7 @@ impl<V: Vfs> Claim<V> {
         }
 
         match has_successor_lock {
-            // A writer of release 0.7 may still run.
+            // A writer that could not create the file gives no sign of life, and may still run.
             Some(_) if !archive.has_predecessor_file()? => Ok(Activity::Live),
             // If the successor is lost, the writer that has made way for it comes first.
             Some(_) if self.handover.has_other(archive, Side::Predecessor)? => Ok(Activity::Live),

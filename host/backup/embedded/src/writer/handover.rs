@@ -1,8 +1,8 @@
 //! The handover of a directory to a successor. For a moment neither server has the directory's lock. So each
 //! locks a file of its own, by which others can tell whether it still lives.
 //!
-//! A writer creates `PREDECESSOR` when it starts. Without that file, the last writer is of release 0.7, which
-//! gives no sign of life once it has made way.
+//! A writer creates `PREDECESSOR` when it starts. If that has failed, it gives no sign of life once it has made
+//! way.
 //!
 //! | step | state after the loss of that server following this step |
 //! |---|---|
@@ -16,7 +16,7 @@ use std::time::Duration;
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_db::{Error, Result, Vfs};
 
-use crate::files::{list, remove, sync_dir};
+use crate::files::{list, sync_dir};
 use crate::format::Archive;
 
 const PREDECESSOR: &str = "PREDECESSOR";
@@ -86,11 +86,6 @@ impl<D: Vfs> Archive<D> {
 
     pub(super) fn create_predecessor_file(&self) -> Result<()> {
         try_lock(self, Side::Predecessor)?;
-        sync_dir(&self.fs, &self.dir)
-    }
-
-    pub(super) fn remove_predecessor_file(&self) -> Result<()> {
-        remove(&self.fs, &join(&self.dir, PREDECESSOR))?;
         sync_dir(&self.fs, &self.dir)
     }
 }

@@ -24,10 +24,10 @@ pub(super) struct Holder {
     pub tenure: u64,
     /// It waits for the previous writer to unlock the directory.
     pub awaits_lock: bool,
-    /// It has the [successor's lock](super::handover) while it waits. Release 0.7 does not take that.
+    /// It has the [successor's lock](super::handover) while it waits.
     #[serde(default)]
     pub has_successor_lock: bool,
-    /// As a writer it takes the predecessor's lock when it makes way. Release 0.7 does not.
+    /// Only written. Without it, a successor of release 0.8.0 deletes the file of the predecessor's lock.
     #[serde(default)]
     pub marks_handover: bool,
     /// It changes with each write, so a writer that stores no changes can show that it lives.
