@@ -96,8 +96,7 @@ impl Server for ServerHost<'_> {
         // An earlier `SELECT` in this transaction reaches the client only at the commit, so apply it
         // temporarily.
         let own_db = in_exec.then(|| std::mem::replace(&mut client.borrow_mut().db, db));
-        let result =
-            (command.handler)(&mut Call { args, command, db, keys, state, client, in_exec, ready: None });
+        let result = (command.handler)(&mut Call { args, command, db, keys, state, client, in_exec });
 
         if let Some(own_db) = own_db {
             client.borrow_mut().db = own_db;

@@ -76,7 +76,7 @@ impl Call<'_> {
             session: &mut session,
             host: &ServerHost { state: self.state, client: self.client },
             in_exec: self.in_exec,
-            ready: self.ready,
+            ready: None,
         });
 
         debug_assert!(session.wait.is_none(), "a server command runs no code that blocks");

@@ -24,8 +24,6 @@ pub struct Call<'c> {
     pub client: &'c ClientRef,
     /// The command is inside `EXEC` or a script, so it must not block.
     pub in_exec: bool,
-    /// The key whose write woke this blocked command.
-    pub ready: Option<&'c [u8]>,
 }
 
 impl Call<'_> {

@@ -170,7 +170,6 @@ fn encoding(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<String>> {
         state: &mut *call.state,
         client: call.client,
         in_exec: true,
-        ready: None,
     };
     Ok(match ask.in_session(object, object.handler)? {
         Reply::Text(name) => Some(name.to_owned()),

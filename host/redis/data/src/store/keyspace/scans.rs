@@ -20,15 +20,6 @@ impl Keyspace {
         Ok(false)
     }
 
-    /// A cursor over the keys of a database from `from` on, including expired ones. Use it with
-    /// [`Keyspace::next_live`].
-    ///
-    /// # Errors
-    /// Returns an error if a storage operation fails.
-    pub fn all_keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
-        self.txn.scan(Table::Keys(self.space(db)), from, None, false)
-    }
-
     /// A cursor over the keys of a database from `from` on.
     ///
     /// # Errors
@@ -38,9 +29,9 @@ impl Keyspace {
         Ok(Box::new(Live { all, now: self.now }))
     }
 
-    /// Opens a cursor like [`Keyspace::all_keys`], but only over the keys that start with `prefix`. On a
-    /// cluster it neither reads the regions after them, nor conflicts with writes there. Unless
-    /// `needs_values`, the backend may omit the values.
+    /// A cursor over the keys with `prefix` from `from` on, including expired ones. Use it with
+    /// [`Keyspace::next_live`]. On a cluster it neither reads the regions after them, nor conflicts with writes
+    /// there. Unless `needs_values`, the backend may omit the values.
     pub(crate) fn all_keys_with(
         &self,
         db: u8,
