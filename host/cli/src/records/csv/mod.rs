@@ -135,7 +135,10 @@ impl<R: BufRead> Reader<R> {
                 other => unreachable!("a flexible reader of bytes fails only to read: {other:?}"),
             })?;
         self.raw = std::mem::take(&mut self.parser.get_mut().row);
-        let Some(line) = self.raw.line.filter(|_| is_row) else { return Ok(None) };
+        if !is_row {
+            return Ok(None);
+        }
+        let Some(line) = self.raw.line else { return Ok(None) };
 
         let quotes = &self.raw.quotes;
         if quotes.is_open() || (quotes.has_stray && quotes.spans_lines) {

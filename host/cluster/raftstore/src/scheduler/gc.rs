@@ -117,7 +117,7 @@ impl Scheduler {
         // stays true across splits and merges. The minimum holds for the whole cluster only if the reports
         // cover every key.
         let settled = regions().map(|status| status.report.settled).min();
-        let outcomes_from = settled.filter(|_| self.knows_all_regions()).unwrap_or(0);
+        let outcomes_from = if self.knows_all_regions() { settled.unwrap_or(0) } else { 0 };
 
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));
         self.operators

@@ -83,7 +83,10 @@ impl Dialer {
 
     /// The credentials of the proxy that reads a request for `uri`. A tunnel has sent them already.
     pub(super) fn proxy_credentials(&self, uri: &Uri) -> Option<HeaderValue> {
-        self.proxies.intercept(uri).filter(|_| !is_https(uri))?.basic_auth().cloned()
+        if is_https(uri) {
+            return None;
+        }
+        self.proxies.intercept(uri)?.basic_auth().cloned()
     }
 
     pub(super) async fn dial(self: Arc<Self>, uri: Uri) -> Result<TokioIo<Box<dyn Stream>>> {

@@ -34,9 +34,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// Returns the engine's error if the write fails.
     pub fn raise_old_version(&mut self) -> Result<()> {
-        let Some(identity) = self.identity.filter(|_| self.cluster_version < OLDEST_VERSION) else {
+        let Some(identity) = self.identity else { return Ok(()) };
+        if self.cluster_version >= OLDEST_VERSION {
             return Ok(());
-        };
+        }
+
         let mut batch = WriteBatch::new();
         rows::put_identity(&mut batch, &StoreIdentity { form: OLDEST_VERSION, ..identity })?;
         self.db.apply(batch)?;
