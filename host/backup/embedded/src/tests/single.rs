@@ -124,3 +124,33 @@ fn a_checkpoint_needs_an_unused_address_and_leaves_the_right_to_back_up() {
     assert!(Server::start(disk.kill_clone(), store, server.now() + 1000, HOURLY).is_err());
     back_up(&server, &disk, &backups, Origin::Original).unwrap();
 }
+
+#[test]
+fn a_crash_at_any_call_leaves_a_checkpoint_that_is_protected_or_can_be_repeated() {
+    let server = server(HOURLY);
+    let (disk, store) = (server.disk.kill_clone(), MemFs::new());
+    let images = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    let (taken, hooked) = (images.clone(), store.clone());
+    store.set_call_hook(Box::new(move |_, call, _| {
+        if call == "rename" || call == "sync_dir" {
+            let kept = [CrashImage::None, CrashImage::All];
+            taken.lock().unwrap().extend(kept.map(|kept| hooked.crash_clone(0, CrashMode::Posix, kept)));
+        }
+    }));
+    let at = checkpoint(&server, &disk, &store).unwrap();
+    store.clear_call_hook();
+    let expected = restore_to(&MemFs::new(), &store, at).unwrap().unwrap();
+
+    let images = std::mem::take(&mut *images.lock().unwrap());
+    let has_base = |store: &MemFs| Archive::new(store.clone(), "backup").has_base().unwrap();
+    let (finished, unfinished): (Vec<_>, Vec<_>) = images.into_iter().partition(has_base);
+    assert!(!finished.is_empty() && !unfinished.is_empty());
+    for store in &unfinished {
+        assert_eq!(checkpoint(&server, &disk, store), Ok(at));
+    }
+    for store in finished.into_iter().chain(unfinished) {
+        assert!(restore_to(&MemFs::new(), &store, at).unwrap().unwrap() == expected);
+        assert!(is_refused(back_up(&server, &disk.kill_clone(), &store, Origin::Original)));
+        assert!(Server::start(disk.kill_clone(), store, server.now() + 1000, HOURLY).is_err());
+    }
+}

@@ -11,7 +11,7 @@ use super::records;
 use crate::files::{is_damage, write_file};
 use crate::format::{Archive, BaseName, Format, SHARD_RUN, SHARDS, encode};
 
-const HOLDER_FILE: &str = "WRITER";
+pub(super) const HOLDER_FILE: &str = "WRITER";
 const MEMBERSHIP_FILE: &str = "BACKUP-WRITER";
 const DATABASES_MAX: usize = 64;
 const TENURES_MAX: usize = 256;

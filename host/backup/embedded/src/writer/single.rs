@@ -14,7 +14,7 @@ use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Result, Vfs};
 
 use super::history::random;
-use super::holder::{Holder, Membership, host_of};
+use super::holder::{HOLDER_FILE, Holder, Membership, host_of};
 use super::target::Target;
 use super::upload::Upload;
 use super::{Destination, Policy, Timeline, Writer, pin};
@@ -96,10 +96,16 @@ pub fn take_checkpoint<D: Vfs, V: Vfs>(
 
     let policy = Policy { base_interval_ms: u64::MAX, retention_ms: Some(0) };
     let mut writer = Writer::on(target, Timeline::default(), policy)?;
-    let unix_ms = writer.upload_base(progress)?;
-    let holder =
-        Holder { host: host_of(db), tenure: random(), unix_ms, is_checkpoint: true, ..Holder::default() };
+    let holder = Holder {
+        host: host_of(db),
+        tenure: random(),
+        unix_ms: db.engine().wall_ms(),
+        is_checkpoint: true,
+        ..Holder::default()
+    };
+    // ORDER: before the base. After a crash, a server would take a base without a record for its own backup.
     writer.target.archive.set_holder(&holder)?;
+    let unix_ms = writer.upload_base(progress)?;
     // An interrupted attempt may have left pieces that this base does not need.
     writer.prune_now()?;
     Ok(SingleBase { unix_ms, written_bytes: writer.written_bytes(), pruned: writer.pruned })
@@ -108,11 +114,17 @@ pub fn take_checkpoint<D: Vfs, V: Vfs>(
 /// Fails if the address holds anything but an unfinished checkpoint.
 fn require_unused(archive: &Archive<impl Vfs>) -> Result<()> {
     let mut names = Vec::from_iter(list(&archive.fs, &archive.dir)?.into_iter().map(|entry| entry.name));
-    names.retain(|name| !["LOCK", "pieces", "changes"].contains(&name.as_str()));
+    let holder = archive.holder()?;
+    let is_checkpoint = holder.as_ref().is_some_and(|holder| holder.is_checkpoint);
+    names.retain(|name| match name.strip_suffix(".tmp") {
+        Some(unfinished) => unfinished != HOLDER_FILE && BaseName::parse(unfinished).is_none(),
+        None if name == HOLDER_FILE => !is_checkpoint,
+        None => !["LOCK", "pieces", "changes"].contains(&name.as_str()),
+    });
     let what = if names.is_empty() {
         // This also refuses pieces that are encrypted.
         return archive.checked_base_names().map(drop);
-    } else if archive.holder()?.is_some_and(|holder| !holder.is_checkpoint) {
+    } else if holder.is_some() && !is_checkpoint {
         "there are backups"
     } else if names.iter().any(|name| BaseName::parse(name).is_some() || name == "checkpoint.manifest") {
         "there is a checkpoint already"
