@@ -35,10 +35,41 @@ impl Feature {
 /// A dead store counts until it is removed, but its state is `Gone` either way. It is named only if no other
 /// store is.
 pub fn held_back_by<'a>(version: u32, stores: impl Iterator<Item = (&'a StoreInfo, StoreState)>) -> Vec<u64> {
+    if version < NEWEST_VERSION { limited_to(version, stores) } else { Vec::new() }
+}
+
+/// Returns the ids of the stores that support `version` and no more.
+fn limited_to<'a>(version: u32, stores: impl Iterator<Item = (&'a StoreInfo, StoreState)>) -> Vec<u64> {
     // A store that has never reported has level 0.
-    let lowest =
-        stores.filter(|(store, _)| version < NEWEST_VERSION && store.level.max(OLDEST_VERSION) == version);
+    let lowest = stores.filter(|(store, _)| store.level.max(OLDEST_VERSION) == version);
     let (gone, others): (Vec<_>, Vec<_>) = lowest.partition(|(_, state)| *state == StoreState::Gone);
     let named = if others.is_empty() { gone } else { others };
     named.into_iter().map(|(store, _)| store.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use StoreState::{Gone, Good};
+
+    #[test]
+    fn a_store_that_is_gone_holds_the_version_back_only_if_no_other_does() {
+        let levels = [(OLDEST_VERSION, Gone), (OLDEST_VERSION + 1, Good), (OLDEST_VERSION, Good), (0, Good)];
+        let stores = Vec::from_iter(
+            (1..)
+                .zip(levels)
+                .map(|(id, (level, state))| (StoreInfo { id, level, ..StoreInfo::default() }, state)),
+        );
+        let first = |count: usize| stores[..count].iter().map(|(store, state)| (store, *state));
+
+        assert_eq!(limited_to(OLDEST_VERSION, first(4)), [3, 4]);
+        assert_eq!(limited_to(OLDEST_VERSION, first(2)), [1]);
+        assert_eq!(limited_to(OLDEST_VERSION + 1, first(4)), [2]);
+    }
+
+    #[test]
+    fn no_store_holds_the_newest_version_back() {
+        let store = StoreInfo { id: 1, level: NEWEST_VERSION, ..StoreInfo::default() };
+        assert!(held_back_by(NEWEST_VERSION, [(&store, Good)].into_iter()).is_empty());
+    }
 }

@@ -29,6 +29,7 @@ mod settings;
 mod shutdown;
 mod store_ids;
 mod traffic;
+mod versions;
 mod voters;
 
 const ROWS: u64 = 3000;

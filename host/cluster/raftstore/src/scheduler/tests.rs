@@ -233,3 +233,34 @@ fn heavy_load_on_three_stores_spreads_to_the_others_and_then_rests() {
         assert!(hot_moves <= if applying == 0 { 9 } else { 27 }, "{hot_moves}");
     }
 }
+
+#[test]
+fn the_cluster_version_rises_once_every_store_supports_it_or_was_removed() {
+    let mut model = Model::new(3, 3, 0, 1, 0);
+    let db = nokv_db::Db::<_>::open_on(nokv_vfs_mem::MemFs::new(), nokv_db::Options::new("db"))
+        .expect("a database");
+    let version_with = |model: &mut Model, levels: [u32; 3]| {
+        model.stores.iter_mut().zip(levels).for_each(|(store, level)| store.level = level);
+        model.pass();
+        let ctx = StoreContext {
+            now: crate::group::Now { mono_ms: model.now_ms, unix_ms: 0 },
+            time_limit: 0,
+            level: 8,
+            data: &db,
+            evaluator: None,
+            history_ms: 0,
+            full: &[],
+            heard: &BTreeMap::new(),
+        };
+        model.scheduler.schedule(&model.stores, &model.states, &ctx, 3);
+        model.scheduler.cluster_version()
+    };
+
+    assert_eq!(version_with(&mut model, [9, 9, 0]), 0, "a store has not reported");
+    assert_eq!(version_with(&mut model, [9, 9, 8]), 8);
+    model.dead = Some(3);
+    model.now_ms += 24 * 3_600_000;
+    assert_eq!(version_with(&mut model, [9, 9, 8]), 8, "a dead store may return");
+    model.states.insert(3, StoreState::Gone);
+    assert_eq!(version_with(&mut model, [9, 9, 8]), 9);
+}
