@@ -116,7 +116,7 @@ impl Image {
         self.vfs.clone()
     }
 
-    /// Does the image hold a store named `dir`? One that an earlier release wrote as files does not count.
+    /// Does the image hold a store named `dir`? One of flash format 1, on files, does not count.
     pub fn has_store(&self, dir: &str) -> bool {
         normalize(dir).and_then(|name| exists_on_volume(&self.vfs.shared, &name)) == Ok(true)
     }

@@ -95,7 +95,7 @@ pub(crate) struct BlockHeader {
     /// The lowest erase count on the chip.
     pub erases_min: u32,
     pub journal_floor: u32,
-    /// Whether the store is still importing the files of an earlier release, which were not removed yet.
+    /// Whether the store is still importing the files of flash format 1, which were not removed yet.
     pub is_importing: bool,
 }
 

@@ -79,7 +79,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
 
     copy.range(span)?;
     if copy.has_packed {
-        copy.allow_packed()?;
+        copy.mark_format()?;
     }
 
     db.flush()?;
@@ -166,8 +166,8 @@ impl Export<'_, '_> {
         self.apply()
     }
 
-    /// Records that the database has the optimized Redis format, so that earlier releases refuse to serve it.
-    fn allow_packed(&mut self) -> Result<()> {
+    /// Records that the database has Redis format 2, which packed rows need.
+    fn mark_format(&mut self) -> Result<()> {
         let cf = self.db.cf(FAMILY_SYSTEM).map_or_else(|| self.db.create_cf(FAMILY_SYSTEM), Ok)?;
         let spaces = match self.db.get_cf(cf, SYSTEM_SPACES)? {
             Some(row) => redis::decode_spaces(&row).map_err(|m| Error::malformed("the row spaces", 0, m))?,

@@ -21,7 +21,8 @@ use super::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file}
 /// The format that is written. Format 1 has no co-located Redis rows, and 2 no packed collections or chunked
 /// strings. One reader serves all.
 const FORMAT: u64 = 3;
-/// Added to the format of a backup whose tables form several layers. Earlier releases must not restore it.
+/// Added to the format of a backup whose tables form several layers. A reader of formats 1 to 3 would
+/// misread it.
 const LAYERED: u64 = 10;
 /// The maximum size of a manifest: enough to list the tables of a 100 TiB backup.
 const BYTES_MAX: u64 = 64 << 20;

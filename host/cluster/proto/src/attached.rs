@@ -35,8 +35,7 @@ pub const SCORE: u8 = b's';
 /// The tag byte of an expiry row.
 pub const EXPIRY: u8 = b'x';
 
-/// Bits set in the type byte of a collection with co-located rows. Older releases do not recognise the type,
-/// so they reject a command before it changes anything.
+/// Bits set in the type byte of a collection with co-located rows. Data below cluster version 3 has none.
 pub const HOMED_KIND: u8 = 0xd0;
 
 /// The key-space prefixes of Redis keys, and of the expiry index.

@@ -6,8 +6,8 @@
 //! ```
 //! 1. The common prefix of a unit's keys becomes an affinity if one key is the lowest, or the highest, in
 //!    about a quarter or more of the units with that prefix. Units of random keys have no such hot key.
-//! 2. Affinities are replicated, because an idle backlog teaches a new leader nothing. They are only hints:
-//!    older releases drop them, so replicas may disagree.
+//! 2. Affinities are replicated, because an idle backlog teaches a new leader nothing. They are only hints,
+//!    on which replicas may disagree.
 
 use std::collections::VecDeque;
 

@@ -86,7 +86,7 @@ pub(crate) fn founder_vote<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Founder
     row.map_or(Ok(FounderVote::default()), |row| decode(&row.value))
 }
 
-/// Returns the last known address of this store and of each store it has heard from. Older releases stored
+/// Returns the last known address of this store and of each store it has heard from. A `KnownDisk` row has
 /// none.
 ///
 /// # Errors

@@ -6,8 +6,8 @@
 //!    so learns the home.
 //! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the
 //!    time-ordered expiry table holds only an index entry: see [`crate::expiry_index`].
-//! 3. A collection whose rows are not co-located has no co-located expiry. Gateways of earlier releases can
-//!    modify such a collection, and must find its expiry row.
+//! 3. A collection whose rows are not co-located has no co-located expiry. That is also the layout
+//!    of all data below cluster version 3.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

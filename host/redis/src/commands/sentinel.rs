@@ -141,7 +141,7 @@ fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
     (own, others)
 }
 
-/// The address of the oldest gateway that has one. Gateways of earlier releases do not report their age.
+/// The address of the oldest gateway that has one. The age of a gateway without a number is unknown.
 fn oldest<T>(own: &Peer, others: &[Peer], address: impl Fn(&Peer) -> Option<T>) -> Option<T> {
     let all = others.iter().filter(|peer| peer.number != 0).chain([own]);
     all.filter_map(|peer| Some((peer.number, address(peer)?)))

@@ -194,7 +194,7 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
     );
     server.connect().all(&format!("{fill};SET z0 1;SELECT 3;RPUSH l p q"));
     world.split_inside("z");
-    // Earlier releases must not take a homed head for one of theirs.
+    // A homed head must not read as one of the layout below cluster version 3.
     let head = client.wait(client.cluster().get(key("h"))).expect("a read").expect("a head");
     assert_eq!(head.meta, 0xd4);
     assert_eq!(server.connect().all("SCAN 0 TYPE hash"), "[0 [h]]");
@@ -205,7 +205,7 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
         let changes = client.wait(feed.next()).expect("changes");
         assert_eq!(changes.iter().any(|change| attached::split(&change.key).is_some()), shows);
     }
-    // As earlier releases scan: the keys of a family, and all rows for a backup.
+    // As a client below cluster version 3 scans: the keys of a family, and all rows for a backup.
     let old_scan = |end: &'static [u8]| {
         let scan = Command::Scan(Scan { start: key("z0"), end: end.into(), ..Scan::default() });
         format!("{:?}", call(&world, &key("z0"), &scan))

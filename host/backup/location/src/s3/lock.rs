@@ -1,4 +1,4 @@
-//! The lock on a directory of a bucket: an object with a random token. Earlier releases use the same form.
+//! The lock on a directory of a bucket: an object with a random token.
 //!
 //! 1. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock.
 //!    Before each attempt at a change in or below the lock's directory, the holder checks that it still is

@@ -115,8 +115,7 @@ impl<N: Net> Cluster<N> {
         self.operate(Command::Configure(Configure { name: name.to_owned(), value })).await.map(drop)
     }
 
-    /// Sends one request of an erasure to the store at `address`. A store of an earlier release gives
-    /// [`ClusterError::Invalid`].
+    /// Sends one request of an erasure to the store at `address`.
     #[doc(hidden)]
     pub async fn erase(&self, address: &str, erase: Erase) -> Result<EraseProgress> {
         let request =

@@ -146,8 +146,7 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add
-    /// no lasting data. On exhausted disks, they must also delete something and have small values. Stores of
-    /// earlier releases ignore it.
+    /// no lasting data. On exhausted disks, they must also delete something and have small values.
     #[doc(hidden)]
     #[must_use]
     pub fn on_reserve(&self, uses_reserve: bool) -> Self {

@@ -273,8 +273,7 @@ impl RequestContext<'_> {
     }
 
     /// Waits for a lock's transaction to end, and resolves the lock. Returns false if time runs out. The
-    /// transaction's commit timestamp is not pushed, because that would make a Go client's commit fail at a
-    /// node of an earlier release.
+    /// transaction's commit timestamp is not pushed.
     async fn wait_for_lock(&self, lock: &Lock) -> bool {
         let cluster = &self.store.cluster;
         let mut pause_ms = PAUSE_MS;

@@ -666,8 +666,8 @@ pub struct KnownDisk {
     #[prost(uint64, tag = "2")]
     pub disk: u64,
 }
-/// The `KnownDisk` row, extended with the store's last known address. A store also keeps one for itself. Older releases
-/// read it as `KnownDisk`.
+/// The `KnownDisk` row, extended with the store's last known address. A store also keeps one for itself. A stored
+/// `KnownDisk` reads as one without an address.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KnownStore {
     #[prost(uint64, tag = "1")]
@@ -844,7 +844,6 @@ pub struct RaftVote {
     pub commit: u64,
 }
 /// A log record of kind "raft state" for peer 0: the sync progress of this store and the others. The latest record wins.
-/// Older releases read it as a `RaftVote`, and so preserve `syncs`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredMarks {
     #[prost(uint64, tag = "4")]
@@ -930,8 +929,8 @@ pub struct TimeWindow {
     /// All issued timestamps are below this limit.
     #[prost(uint64, tag = "1")]
     pub limit: u64,
-    /// The limit in the format of older releases, written with this row. If the stored one differs, an older release has
-    /// led since.
+    /// The value of the bound's row, written with this row. If the stored one differs, a leader below cluster version 4
+    /// has written it since.
     #[prost(uint64, tag = "2")]
     pub bound: u64,
     /// The Raft term of the leader.
@@ -1359,10 +1358,10 @@ pub struct Request {
     /// For Write and Prewrite: the id of the range lease that the transaction owns; 0 = none.
     #[prost(uint64, tag = "72")]
     pub lease: u64,
-    /// For Status: also return `replicas`, `members` and `replication_factor`. Older stores ignore this field.
+    /// For Status: also return `replicas`, `members` and `replication_factor`.
     #[prost(bool, tag = "90")]
     pub with_details: bool,
-    /// For Status: return only `cluster`, `store` and the first region of `led`. Older stores ignore this field.
+    /// For Status: return only `cluster`, `store` and the first region of `led`.
     #[prost(bool, tag = "191")]
     pub brief: bool,
     /// For Write and Prewrite: the write may use the disk reserve, because its commands add no lasting data.
@@ -2221,7 +2220,6 @@ pub struct StatusAnswer {
     pub cluster: u64,
     #[prost(message, optional, tag = "2")]
     pub store: ::core::option::Option<StoreInfo>,
-    /// Absent in earlier releases.
     #[prost(message, optional, boxed, tag = "130")]
     pub diagnostics: ::core::option::Option<::prost::alloc::boxed::Box<Diagnostics>>,
     /// True if the store has never belonged to a cluster.
@@ -2994,7 +2992,7 @@ pub struct RedisCode {
     #[prost(bytes = "bytes", tag = "2")]
     pub text: ::prost::bytes::Bytes,
 }
-/// A unit. Nodes of earlier releases decline EXEC and scripts by their names.
+/// A unit.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisCommand {
     #[prost(bytes = "bytes", repeated, tag = "1")]

@@ -24,8 +24,7 @@ pub use check::{check, faults};
 /// reach this bit in 500 years.
 pub const COLOCATED: u64 = 1 << 62;
 
-/// Returns whether a row of a cluster holds a packed collection or the head of a chunked string. Earlier
-/// releases cannot read them.
+/// Returns whether a row of a cluster holds a packed collection or the head of a chunked string.
 #[doc(hidden)]
 pub fn is_optimized(key: &[u8], meta: u32, value: &[u8]) -> bool {
     matches!(

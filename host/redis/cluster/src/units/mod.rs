@@ -22,8 +22,7 @@ use crate::messages::space;
 
 mod fields;
 
-/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`. Leaders of earlier releases ignore
-/// it.
+/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`.
 const CHUNKS_ALL_DATABASES: u32 = 1 << 31;
 
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {

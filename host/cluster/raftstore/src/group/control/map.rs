@@ -61,8 +61,8 @@ pub fn first_rows(
     batch.put(CfId::DEFAULT, REPLICAS, &replicas.to_le_bytes())
 }
 
-/// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 in a cluster
-/// created by an earlier release, where each region keeps its current replica count.
+/// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 if the cluster
+/// has stored neither. Each region then keeps its current replica count.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.

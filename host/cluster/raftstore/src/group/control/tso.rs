@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! 00 "c"  -> TimeWindow   the reserved window of timestamps, and the clock readings at its reservation
-//! 00 "t"  -> u64          a bound some seconds above it: stores refuse higher timestamps; earlier releases resume there
+//! 00 "t"  -> u64          a bound some seconds above it: stores refuse higher timestamps
 //! ```
 //! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the
 //!    leader for the request. The next leader starts above that limit, so every timestamp is above all that
@@ -49,8 +49,8 @@ const _: () = assert!(WINDOW_MS + STRETCH_MS_MAX < BOUND_MS);
 /// cluster is measured from the last window.
 const IDLE_MS: u64 = 1000;
 /// The TSO persists an upper bound on timestamps this many milliseconds ahead of cluster time; stores refuse
-/// higher timestamps. A new bound reaches all stores well within this time. Earlier releases used the same
-/// value as their timestamp window.
+/// higher timestamps. A new bound reaches all stores well within this time. Below cluster version 4, the same
+/// value was the timestamp window.
 const BOUND_MS: u64 = 3002;
 /// The clock offset (wall time minus cluster time) is corrected only after it has been off by
 /// `OFFSET_ERROR_MS` for `OFFSET_DELAY_MS`. This ignores the jitter in remote clock readings: every
@@ -58,7 +58,8 @@ const BOUND_MS: u64 = 3002;
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
 
-/// The last applied timestamp window. A window written by an earlier release has term 0.
+/// The last applied timestamp window. One that is stored only as a bound, as below cluster version 4, has
+/// term 0.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.

@@ -43,7 +43,7 @@ pub(in crate::store) struct Suspects {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// The last known incarnation id of `store`. Older releases send none.
+    /// The last known incarnation id of `store`.
     pub(in crate::store) fn life_of(&self, store: u64) -> Option<u64> {
         self.log.sync_counters.of(store).map(|mark| mark.life)
     }

@@ -291,8 +291,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
         rows::put_store(&mut batch, &own)?;
 
-        // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a
-        // database that has this row.
+        // A member needs no vote on which store bootstraps the cluster.
         if rows::founder_vote(&self.db)? != FounderVote::default() {
             rows::put_founder_vote(&mut batch, FounderVote::default())?;
         }

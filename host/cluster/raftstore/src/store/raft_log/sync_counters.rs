@@ -85,7 +85,6 @@ impl SyncCounters {
     /// Records the count of log syncs that another store reports. Call it only if neither store finds the
     /// other's disk stale.
     pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) {
-        // Older releases send no count of log syncs.
         let Some(mark) = mark else { return };
         let known = self.others.entry(store).or_default();
         *known = Mark { store, life: mark.life, opened: 0, syncs: known.syncs.max(mark.syncs) };

@@ -1,4 +1,4 @@
-//! The signals with which gateways share their subscribers and clients. Earlier releases ignore them.
+//! The signals with which gateways share their subscribers and clients.
 //!
 //! ```text
 //! message := 10 from:u64 request:u64 body

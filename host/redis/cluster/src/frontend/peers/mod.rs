@@ -6,8 +6,7 @@
 //! 2. A peer that misses [`PEER_WAIT_MS`] is not waited for until it has caught up.
 //! 3. The bus may lose messages. A sender probes peers that owe answers, so they notice any gap in the
 //!    numbers, and ask for all counts again.
-//! 4. A gateway without peers sends nothing. Gateways of earlier releases have no number, and are no peers
-//!    here.
+//! 4. A gateway without peers sends nothing. One that has no number is no peer here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -219,7 +219,6 @@ impl Task {
         }
         let load = self.with_shared_state(|shared| shared.load.clone());
         let announced = self.router.announce(version, self.deadline()).await.map_err(Fail::from);
-        // Gateways of earlier releases know this event too, and read the mapping when they get it.
         self.router.bus().publish(BusEvent::StateChanged);
         let loaded = if announced.is_ok() { load.run(self, Self::load_shared_state).await } else { Ok(()) };
         if let Err(fail) = announced.and(loaded) {

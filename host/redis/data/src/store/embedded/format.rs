@@ -1,4 +1,4 @@
-//! The mark of the stored format, which makes release 0.1.0 refuse a database that it would misread.
+//! The mark of Redis format 2. A reader of format 1 refuses a database with it, which it would misread.
 //!
 //! The first commit to a database without the mark carries it, so an open writes nothing, also on a full
 //! disk. Values take their present form when they are next written.
@@ -88,7 +88,7 @@ mod tests {
     use crate::store::keyspace::Keyspace;
     use crate::testing::database;
 
-    /// A database of release 0.1.0, whose databases 0 and 1 are swapped.
+    /// A database of format 1, whose databases 0 and 1 are swapped.
     fn old_database() -> (Arc<dyn Backend>, [u8; redis::SPACES]) {
         let db = database(&MemFs::new());
         let backend = Embedded::new(db.clone()).unwrap();

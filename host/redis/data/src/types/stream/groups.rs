@@ -5,7 +5,7 @@
 //! 2. `Group::lowest` is the id of the first pending entry. No scan starts before it, so earlier tombstones
 //!    are never visited. [`save`] advances it if that entry was removed.
 //! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer
-//!    `RELEASED`, so that earlier releases, dumps and replicas need no new form.
+//!    `RELEASED`, so that stored rows, dumps and replicas need no new form.
 
 use nokv_core::formats::redis::stream::{
     Consumer as ConsumerRow, GROUPS_END, Group as GroupRow, Part, Pending as PendingRow, consumer_part,
