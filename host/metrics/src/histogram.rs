@@ -1,12 +1,11 @@
 //! Latency histograms in the Prometheus text format. Unlike summaries, they can be added up over processes
 //! and periods.
 
-use std::fmt::Write;
 use std::ops::RangeInclusive;
 
 use nokv_db::internal::LatencyHistogram;
 
-use super::prometheus::sample;
+use super::prometheus::{head, sample};
 
 /// The bucket bounds are these powers of two in nanoseconds, from 16 µs to 17 s. They coincide with bounds of
 /// the recorded buckets, so the counts are exact.
@@ -17,8 +16,7 @@ pub fn render(text: &mut String, name: &str, help: &str, label: &str, series: &[
     if series.is_empty() {
         return;
     }
-    // Writing to a string does not fail.
-    let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} histogram");
+    head(text, name, "histogram", help);
     for one in series {
         let own = [(label, one.name.clone())];
         let up_to = |ns: u64| {

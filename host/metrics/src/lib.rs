@@ -57,7 +57,7 @@ use nokv_db::Db;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::histogram::render as render_histogram;
-    pub use crate::prometheus::{gauge, total};
+    pub use crate::prometheus::{gauge, total, totals};
     pub use crate::redis::{redis_json, render_redis};
     pub use crate::server::Listener;
     pub use crate::source::{Handle, Need, Source, process};

@@ -45,21 +45,18 @@ pub(crate) fn render_denials(text: &mut String) {
     let name = "nokv_access_denied_total";
     let help =
         "Connections, logins and requests that access control has refused. The audit log has the details.";
-    head(text, name, Kind::Counter, help);
-    for port in Port::ALL {
-        sample(text, name, "", &[("port", port.name().to_owned())], &port.denials().to_string());
-    }
+    totals(text, name, help, "port", &Port::ALL.map(|port| (port.name(), port.denials())));
 }
 
 /// Appends `nokv_build_info` and `nokv_healthy` to `text`.
 pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
-    head(text, "nokv_build_info", Kind::Gauge, "Always 1; the label is the NoKV version.");
+    head(text, "nokv_build_info", "gauge", "Always 1; the label is the NoKV version.");
     let version = process.get("version").and_then(Json::as_str).unwrap_or("");
     sample(text, "nokv_build_info", "", &[("version", version.to_owned())], "1");
     head(
         text,
         "nokv_healthy",
-        Kind::Gauge,
+        "gauge",
         "0 if a failure prevents writes, otherwise 1; a database that is read-only or has a full disk still counts as healthy. See /health.",
     );
     sample(text, "nokv_healthy", "", &[], if is_healthy { "1" } else { "0" });
@@ -68,7 +65,7 @@ pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
 /// Appends a gauge whose samples have one label, or no label if `label` is empty.
 #[doc(hidden)]
 pub fn gauge(text: &mut String, name: &str, help: &str, label: &str, samples: &[(impl ToString, f64)]) {
-    head(text, name, Kind::Gauge, help);
+    head(text, name, "gauge", help);
     for (of, value) in samples {
         let labels = [(label, of.to_string())];
         sample(text, name, "", if label.is_empty() { &[] } else { &labels }, &value.to_string());
@@ -78,11 +75,24 @@ pub fn gauge(text: &mut String, name: &str, help: &str, label: &str, samples: &[
 /// Appends a counter without labels.
 #[doc(hidden)]
 pub fn total(text: &mut String, name: &str, help: &str, value: u64) {
-    head(text, name, Kind::Counter, help);
+    head(text, name, "counter", help);
     sample(text, name, "", &[], &value.to_string());
 }
 
+/// Appends a counter whose samples have one label.
+pub fn totals(text: &mut String, name: &str, help: &str, label: &str, samples: &[(&str, u64)]) {
+    head(text, name, "counter", help);
+    for (of, value) in samples {
+        sample(text, name, "", &[(label, (*of).to_owned())], &value.to_string());
+    }
+}
+
 fn one(text: &mut String, stats: &Json, metric: &Metric) {
+    let kind = match metric.kind {
+        Kind::Counter => "counter",
+        Kind::Gauge => "gauge",
+        Kind::Summary => "summary",
+    };
     let mut is_first = true;
     for from in metric.from {
         let mut samples = Vec::new();
@@ -90,7 +100,7 @@ fn one(text: &mut String, stats: &Json, metric: &Metric) {
         for (mut labels, value) in samples {
             let Some(value) = number(value, scale(from.path, metric.name)) else { continue };
             if std::mem::take(&mut is_first) {
-                head(text, metric.name, metric.kind, metric.help);
+                head(text, metric.name, kind, metric.help);
             }
             labels.extend(from.label.map(|(name, value)| (name, value.to_owned())));
             sample(text, metric.name, from.suffix, &labels, &value);
@@ -111,18 +121,14 @@ fn counter(text: &mut String, path: &str, key: &str, value: &Json) {
     let name = format!("nokv_{plain}{}_total", if is_time { "_seconds" } else { "" });
     let Some(value) = number(value, if is_time { 1e-9 } else { 1.0 }) else { return };
     match COUNTER_HELP.iter().find(|(known, _)| *known == key) {
-        Some((_, help)) => head(text, &name, Kind::Counter, help),
-        None => head(text, &name, Kind::Counter, &format!("The counter {path}.{key} of the statistics.")),
+        Some((_, help)) => head(text, &name, "counter", help),
+        None => head(text, &name, "counter", &format!("The counter {path}.{key} of the statistics.")),
     }
     sample(text, &name, "", &[], &value);
 }
 
-fn head(text: &mut String, name: &str, kind: Kind, help: &str) {
-    let kind = match kind {
-        Kind::Counter => "counter",
-        Kind::Gauge => "gauge",
-        Kind::Summary => "summary",
-    };
+/// Appends the lines that precede the samples of a metric. `kind` is its type in the text format.
+pub(super) fn head(text: &mut String, name: &str, kind: &str, help: &str) {
     // Writing to a string does not fail.
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }

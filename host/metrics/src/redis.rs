@@ -1,12 +1,10 @@
 //! The metrics of a Redis server that are no part of the statistics snapshot.
 
-use std::fmt::Write;
-
 use nokv_db::stats::{RedisKeyspace, RedisMetrics, RedisReplication, RedisWait};
 use serde_json::{Value as Json, json};
 
 use super::histogram;
-use super::prometheus::sample;
+use super::prometheus::{head, sample};
 
 /// The value of `NoKV.Redis` in `/debug/vars`. Slow commands have their keys only with `shows_keys`.
 pub fn redis_json(redis: &dyn RedisMetrics, shows_keys: bool) -> Json {
@@ -82,8 +80,7 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
             vec![(None, waits.longest_pause_ms as f64 / 1e3)],
         ),
     ] {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        head(text, name, kind, help);
         for (cause, value) in samples {
             sample(
                 text,
@@ -118,8 +115,8 @@ fn render_keyspace(text: &mut String, of: RedisKeyspace) {
     ] {
         // An unknown figure is left out: 0 keys would look like data loss.
         if let Some(value) = value {
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+            head(text, name, kind, help);
+            sample(text, name, "", &[], &value.to_string());
         }
     }
 }
@@ -158,8 +155,8 @@ fn render_replication(text: &mut String, of: RedisReplication) {
             of.backlog_disk_bytes,
         ),
     ] {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+        head(text, name, kind, help);
+        sample(text, name, "", &[], &value.to_string());
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use nokv_net::conditions::{Condition, Severity};
 use serde_json::{Value as Json, json};
 
-use super::prometheus::sample;
+use super::prometheus::{head, sample};
 
 /// The conditions that hold, the most severe first.
 pub(crate) struct Verdict(Vec<Condition>);
@@ -53,11 +52,7 @@ impl Verdict {
             *counts.entry((&one.name, one.severity.name())).or_default() += 1;
         }
         if !counts.is_empty() {
-            // Writing to a string does not fail.
-            let _ = writeln!(
-                text,
-                "# HELP {NAME} Conditions that hold; /health has their causes.\n# TYPE {NAME} gauge"
-            );
+            head(text, NAME, "gauge", "Conditions that hold; /health has their causes.");
         }
         for ((name, severity), count) in counts {
             let labels = [("condition", name.to_owned()), ("severity", severity.to_owned())];

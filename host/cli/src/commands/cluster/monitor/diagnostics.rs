@@ -1,8 +1,6 @@
 //! A node's latencies and events as Prometheus metrics.
 
-use std::fmt::Write;
-
-use nokv_metrics::internal::render_histogram;
+use nokv_metrics::internal::{render_histogram, totals};
 use nokv_raftstore::internal::Diagnostics;
 
 /// Appends the metrics of this process's node.
@@ -14,13 +12,7 @@ pub(crate) fn render(diagnostics: &Diagnostics, text: &mut String) {
     let help = "Duration of the stages of a write: sync (this node's Raft log), commit (from a leader's proposal until a \
                 majority has synced it; sampled) and apply (to the memtable).";
     render_histogram(text, "nokv_node_stage_duration_seconds", help, "stage", &stages);
-    text.push_str(
-        "# HELP nokv_node_events_total Elections with a candidate on this node (election), and requests that it refused: \
-         conflict, locked (by a transaction), busy, redirect (to another leader or region) or timeout.\n\
-         # TYPE nokv_node_events_total counter\n",
-    );
-    for (event, count) in diagnostics.events() {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "nokv_node_events_total{{event=\"{event}\"}} {count}");
-    }
+    let help = "Elections with a candidate on this node (election), and requests that it refused: conflict, locked (by a \
+                transaction), busy, redirect (to another leader or region) or timeout.";
+    totals(text, "nokv_node_events_total", help, "event", &diagnostics.events());
 }
