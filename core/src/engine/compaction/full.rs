@@ -9,19 +9,20 @@ use nokv_formats::{CfId, KeyRef, Seq, TableId, TableMeta};
 
 use crate::compact::{Choice, Input, LevelSet, Reason};
 use crate::engine::compaction::Claim;
+use crate::engine::space::When;
 use crate::engine::{Engine, GcStep};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 use crate::vlog::SegmentUse;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Compacts all flushed data, and collects every value-log segment with dead bytes. Returns false once
     /// `is_cancelled` returns true. Calls `wait` while other background work is in the way.
     ///
     /// # Errors
     /// The error of `wait`, or of a compaction.
-    #[doc(hidden)]
     pub fn compact_all(
         &self,
         is_cancelled: &dyn Fn() -> bool,
@@ -71,6 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })?;
 
         self.finish_work(self.remove_retired())?;
+        // The reserve file may still have the size that a burst of writes needed.
+        self.refill_reserve(When::AtRest);
         Ok(is_collected)
     }
 

@@ -25,9 +25,9 @@ const STEP_BYTES: u64 = 1 << 20;
 /// The number of small segments that a value-log bucket may keep.
 const SMALL_SEGMENTS_MAX: usize = 4;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The bytes of batches and values written since the database was opened.
-    #[doc(hidden)]
     pub fn written_bytes(&self) -> u64 {
         let counters = self.counters.values();
         counters.written_bytes.saturating_add(counters.value_log_bytes)
@@ -35,7 +35,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Whether several runs in a row have written large values and ended without a flush. Each run starts new
     /// segments, so the recovered memtables then reference several small ones of a bucket.
-    #[doc(hidden)]
     pub fn follows_unclosed_runs(&self) -> bool {
         let view = self.view();
         let mut segments = self.vlog.segments();
@@ -53,7 +52,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// The error of a step, after which the database is read-only. A transient error, such as a full disk,
     /// only leaves the remaining work to a later call.
-    #[doc(hidden)]
     pub fn maintain(&self, budget: u64) -> Result<()> {
         let _full_speed = self.full_speed();
         self.health.set_stopping(false);

@@ -66,6 +66,7 @@ impl Claim {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Cursor options for reading entire tables.
     pub(crate) fn bulk_cursor(&self) -> CursorOptions {
@@ -192,7 +193,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Whether the range's flushed writes up to `up_to` have all reached the deepest level in use.
-    #[doc(hidden)]
     pub fn is_range_compacted(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>, up_to: Seq) -> bool {
         let view = self.view.load();
         let deepest =
@@ -264,10 +264,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         // ORDER: before the claim is released, so that the next choice is made for the real free space.
         if result.as_ref().is_err_and(Error::is_no_space) {
-            if self.learn_from_no_space(stamp) {
+            let is_merge = matches!(claim.choice, Choice::Merge { .. });
+            if self.learn_from_no_space(stamp) || (is_merge && self.note_merge_ran_out()) {
                 result = Ok(());
-            } else if matches!(claim.choice, Choice::Merge { .. }) {
-                self.note_merge_ran_out();
             }
         }
 

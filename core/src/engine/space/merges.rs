@@ -91,9 +91,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Records that a merge has run out of space. From now on only merges that surely fit are tried, until
     /// the free space has doubled.
-    pub(in crate::engine) fn note_merge_ran_out(&self) {
+    ///
+    /// Returns whether that rule is new. The failure is then no reason to think that other steps fail too, and
+    /// deletes go on waiting for them.
+    pub(in crate::engine) fn note_merge_ran_out(&self) -> bool {
         self.note_retries_ended();
-        let retry_from = self.measure_space().free_bytes.saturating_mul(2).max(1);
-        self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);
+        let free_bytes = self.measure_space().free_bytes;
+        let retry_from = free_bytes.saturating_mul(2).max(1);
+        let earlier = self.space.retry_from_bytes.swap(retry_from, Ordering::Relaxed);
+        // If the free space is unknown, the rule never applies.
+        (earlier..retry_from).contains(&free_bytes)
     }
 }

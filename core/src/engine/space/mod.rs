@@ -170,35 +170,11 @@ impl Space {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Tells the engine that the host itself refuses new data below `bytes` of free space. Garbage then
-    /// leaves that much free, and the writes that the host has accepted do not wait in
-    /// [`Engine::poll_space`].
-    #[doc(hidden)]
-    pub fn set_host_reserve(&self, bytes: u64) {
-        self.space.host_reserve_bytes.store(bytes, Ordering::Relaxed);
-    }
-
     /// Whether the last free space check or background step ran out of space.
     pub fn is_short_of_space(&self) -> bool {
         self.space.is_short.load(Ordering::Relaxed)
             || self.space.is_overdrawn()
             || self.health.is_out_of_space()
-    }
-
-    /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it
-    /// is unknown. Takes no lock that is held across I/O.
-    #[doc(hidden)]
-    pub fn free_bytes(&self) -> Option<u64> {
-        let occupied_bytes = self.space.reserve.capacity().occupied_bytes;
-        Some(self.read_disk_with(occupied_bytes).free_bytes).filter(|bytes| *bytes != u64::MAX)
-    }
-
-    /// Returns the bytes that can be added to the disk before writers wait.
-    #[doc(hidden)]
-    pub fn spare_bytes(&self) -> u64 {
-        // A request that waits for garbage does not count.
-        let usage = Usage { wanted: 0, ..self.usage(&self.read_disk()) };
-        Plan::new(&usage, &self.space.sizes).spare_bytes
     }
 
     /// Whether writers wait for space, or are refused.
@@ -295,5 +271,29 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             host_reserve: space.host_reserve_bytes.load(Ordering::Relaxed),
             is_replica: log.is_some_and(|log| log.has_groups()),
         }
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Tells the engine that the host itself refuses new data below `bytes` of free space. Garbage then
+    /// leaves that much free, and the writes that the host has accepted do not wait in
+    /// [`Engine::poll_space`].
+    pub fn set_host_reserve(&self, bytes: u64) {
+        self.space.host_reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it
+    /// is unknown. Takes no lock that is held across I/O.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let occupied_bytes = self.space.reserve.capacity().occupied_bytes;
+        Some(self.read_disk_with(occupied_bytes).free_bytes).filter(|bytes| *bytes != u64::MAX)
+    }
+
+    /// Returns the bytes that can be added to the disk before writers wait.
+    pub fn spare_bytes(&self) -> u64 {
+        // A request that waits for garbage does not count.
+        let usage = Usage { wanted: 0, ..self.usage(&self.read_disk()) };
+        Plan::new(&usage, &self.space.sizes).spare_bytes
     }
 }

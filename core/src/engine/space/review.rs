@@ -43,10 +43,10 @@ impl Review {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Called once the host has shown that it runs all background work. Until then a writer could wait for
     /// ever for a review, so it is refused instead.
-    #[doc(hidden)]
     #[inline]
     pub fn enable_space_reviews(&self) {
         if !self.space.review.is_enabled() {

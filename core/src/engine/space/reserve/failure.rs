@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && probing.file.len() > RECORD_BYTES
             && self.resize_reserve(probing, |file| file.shrink(self.fs(), 0)).is_some();
         // A retry can end differently only with the space of the reserve, or under a plan for a far smaller
-        // disk. The file does not grow again before a step has succeeded, so the retries end.
+        // disk. `has_run_out` keeps the file from growing again between the retries.
         has_given_reserve || free_bytes < before.free_bytes / 2
     }
 }
