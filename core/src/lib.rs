@@ -16,10 +16,11 @@
 //!     let engine = Engine::<_, I>::open(fs, "db", options, Environment::new(clock))?;
 //!
 //!     let mut batch = WriteBatch::new();
-//!     batch.put(CfId::DEFAULT, b"hello", b"world")?;
+//!     batch.put(CfId::DEFAULT, "hello", "world")?;
 //!     engine.write(&batch)?;
 //!     let hit = engine.get(KeyRef::new(CfId::DEFAULT, b"hello"), Version::MAX)?;
-//!     assert!(hit.is_some_and(|hit| *hit.value == *b"world"));
+//!     assert!(hit.is_some_and(|hit| hit.value == "world"));
+//!     assert_eq!(engine.range(CfId::DEFAULT, "a"..)?.rev().count(), 1);
 //!
 //!     // After writes, and again after `engine.time_until_work()`.
 //!     while let Some(work) = engine.next_work(false) {
@@ -38,11 +39,11 @@
 //! |---|---|
 //! | the two databases | [`engine`], [`store`] |
 //! | what a host supplies | [`vfs`], [`clock`], [`index`] with [`cursor`] and [`arena`]; optionally [`heat`], for which [`hotring`] counts keys |
-//! | a write | is a batch of [`mod@write`], which goes to the [`wal`] and a [`memtable`]; its large values go to the [`vlog`] |
-//! | a flush | makes a [`table`], which the [`manifest`] records in a [`level`] |
-//! | a compaction | is chosen and run by [`compact`] |
-//! | a read | is merged from all of these by [`read`], without what a [`range_set`] of deletes covers |
-//! | for all | [`error`], [`limits`], [`sync`], [`prefetch`], and the stored bytes in [`formats`] |
+//! | how callers name keys | [`keys`], and the batches of [`mod@write`] |
+//! | logs without a database | [`wal`] |
+//! | for all | [`error`], [`limits`], [`sync`], [`prefetch`], and the key types at the root of [`formats`] |
+//!
+//! Everything that this documentation does not show is internal, and may change in any release.
 //!
 //! Two pairs of names are easy to confuse:
 //! - [`mod@write`] has the data structures of a write: the batch, and the ring that makes batches visible in
@@ -71,6 +72,10 @@ pub use vfs::{Vfs, VfsFile};
 // The engine needs compare-and-swap.
 //
 // Modules that the table above omits, because they are private or hidden:
+//   memtable    takes the writes; large values go to the `vlog`
+//   table       what a flush makes, and the `manifest` records in a `level`
+//   compact     chooses and runs compactions
+//   read        merges all of these, without what a `range_set` of deletes covers
 //   access      open files, budgets, overlapped fetches and faults of the reads of data files
 //   buffer      byte buffers that reads fill
 //   frames      streaming reader of the records of logs and manifests
@@ -88,6 +93,7 @@ cfg_if::cfg_if! {
         pub mod arena;
         mod buffer;
         pub mod clock;
+        #[doc(hidden)]
         pub mod compact;
         pub mod cursor;
         pub mod engine;
@@ -97,21 +103,29 @@ cfg_if::cfg_if! {
         pub mod histogram;
         pub mod hotring;
         pub mod index;
+        pub mod keys;
+        #[doc(hidden)]
         pub mod level;
         pub mod limits;
+        #[doc(hidden)]
         pub mod manifest;
+        #[doc(hidden)]
         pub mod memtable;
         #[doc(hidden)]
         pub mod pace;
         #[cfg_attr(not(feature = "planted"), doc(hidden))]
         pub mod planted;
         pub mod prefetch;
+        #[doc(hidden)]
         pub mod range_set;
+        #[doc(hidden)]
         pub mod read;
         mod rewrite;
         mod sizes;
         pub mod sync;
+        #[doc(hidden)]
         pub mod table;
+        #[doc(hidden)]
         pub mod vlog;
         pub mod wal;
         pub mod write;
@@ -121,5 +135,6 @@ cfg_if::cfg_if! {
         pub use clock::Clock;
         pub use cursor::Cursor;
         pub use index::MemIndex;
+        pub use keys::{KeyRange, Prefix};
     }
 }

@@ -8,7 +8,6 @@ use core::time::Duration;
 
 use nokv_core::engine::{Engine, EngineOptions, Environment};
 use nokv_core::formats::CfId;
-use nokv_core::table::CursorOptions;
 use nokv_core::write::WriteBatch;
 use nokv_core::{Clock, Result, Vfs};
 use nokv_index_skiplist::Skiplist;
@@ -33,7 +32,7 @@ impl<V: Vfs> Archive<V> {
         while !text.is_empty() {
             let window = &text[..text.len().min(ROW_BYTES_MAX)];
             let len = window.windows(2).position(|pair| pair == b"\n\n").map_or(window.len(), |at| at + 2);
-            batch.put(CfId::DEFAULT, &number.to_be_bytes(), &text[..len])?;
+            batch.put(CfId::DEFAULT, number.to_be_bytes(), &text[..len])?;
             self.0.write(&batch)?;
 
             batch.clear();
@@ -41,17 +40,14 @@ impl<V: Vfs> Archive<V> {
             number += 1;
         }
         // The rest of a longer text.
-        batch.delete_range(CfId::DEFAULT, &number.to_be_bytes(), &u32::MAX.to_be_bytes())?;
+        batch.del_range(CfId::DEFAULT, number.to_be_bytes()..u32::MAX.to_be_bytes())?;
         self.0.write(&batch).map(drop)
     }
 
     pub fn export(&self) -> Result<Vec<u8>> {
         let mut text = Vec::new();
-        let mut scan = self.0.scan(CfId::DEFAULT, b"", None, None, CursorOptions::SCAN)?;
-        scan.seek_first()?;
-        while let Some(row) = self.0.scan_value(&scan)? {
-            text.extend_from_slice(&row);
-            scan.next()?;
+        for row in self.0.range(CfId::DEFAULT, ..)? {
+            text.extend_from_slice(&row?.1);
         }
         Ok(text)
     }

@@ -30,7 +30,6 @@ pub const MAGIC: [u8; 8] = *b"NOKVCURR";
 /// Name of the file where renames are atomic.
 pub const NAME: &str = "CURRENT";
 /// While `nokv cluster promote` swaps the files of a directory, the file holds a text that begins with this.
-#[doc(hidden)]
 pub const PROMOTION_NOTE: &[u8] = b"Run nokv cluster promote again";
 /// Names of the two slots where they are not.
 pub const SLOTS: [&str; 2] = ["CURRENT-A", "CURRENT-B"];
@@ -90,7 +89,6 @@ impl Current {
     }
 
     /// The stored form with the number `format`.
-    #[doc(hidden)]
     pub fn to_bytes_in(&self, format: u16) -> Vec<u8> {
         let mut out = Vec::with_capacity(80);
         out.extend_from_slice(&MAGIC);
@@ -129,7 +127,6 @@ impl Current {
     }
 
     /// As [`Current::decode`], with the number of the format.
-    #[doc(hidden)]
     pub fn decode_with_format(bytes: &[u8]) -> Result<(Self, u16), Malformed> {
         let Some((body, crc)) = bytes.split_last_chunk::<4>() else {
             return Err(Malformed::new(0, "CURRENT of at least 44 bytes"));

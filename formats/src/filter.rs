@@ -90,7 +90,7 @@ impl Filter {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.lines.len() * LINE_BYTES + 5);
         for Line(words) in &self.lines {
-            out.extend_from_slice(bytemuck::bytes_of(&words.map(u64::to_le)));
+            out.extend_from_slice(zerocopy::IntoBytes::as_bytes(&words.map(u64::to_le)));
         }
         out.push(self.probes);
         out.extend_from_slice(&(self.lines.len() as u32).to_le_bytes());
@@ -113,7 +113,8 @@ const fn line_of(hash: u64, lines: u64) -> u64 {
 
 #[inline]
 fn words_of(line: &[u8; LINE_BYTES]) -> [u64; 8] {
-    bytemuck::cast::<_, [u64; 8]>(*line).map(u64::from_le)
+    let words: [u64; 8] = zerocopy::transmute!(*line);
+    words.map(u64::from_le)
 }
 
 #[inline]

@@ -51,22 +51,26 @@ impl<'a> KeyRef<'a> {
 }
 
 impl Ord for KeyRef<'_> {
-    /// Compares the first three words inline, since most keys differ there. This avoids a `memcmp` call.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        if self.cf != other.cf {
-            return self.cf.cmp(&other.cf);
-        }
-        let (mut a, mut b) = (self.user_key, other.user_key);
-        for _ in 0..3 {
-            let (Some(x), Some(y)) = (a.split_first_chunk::<8>(), b.split_first_chunk::<8>()) else { break };
-            if x.0 != y.0 {
-                return u64::from_be_bytes(*x.0).cmp(&u64::from_be_bytes(*y.0));
-            }
-            (a, b) = (x.1, y.1);
-        }
-        a.cmp(b)
+        self.cf.cmp(&other.cf).then_with(|| compare(self.user_key, other.user_key))
     }
+}
+
+/// Orders keys as slices are ordered, but faster.
+#[inline]
+pub fn compare(mut a: &[u8], mut b: &[u8]) -> Ordering {
+    // Most keys differ in their first three words, which need no call of `memcmp`.
+    for _ in 0..3 {
+        let (Some(x), Some(y)) = (a.split_first_chunk::<8>(), b.split_first_chunk::<8>()) else { break };
+        if x.0 != y.0 {
+            return u64::from_be_bytes(*x.0).cmp(&u64::from_be_bytes(*y.0));
+        }
+        (a, b) = (x.1, y.1);
+    }
+    // An empty slice may point to no memory. The masked load of `memcmp` then takes 30 times as long on some
+    // processors, and an open lower bound is such a slice.
+    if a.is_empty() || b.is_empty() { a.len().cmp(&b.len()) } else { a.cmp(b) }
 }
 
 impl PartialOrd for KeyRef<'_> {

@@ -36,6 +36,7 @@ pub mod names;
 pub mod planted;
 #[cfg(not(feature = "planted"))]
 mod planted;
+#[doc(hidden)]
 pub mod redis;
 pub mod shown;
 pub mod table;

@@ -13,7 +13,7 @@ use core::fmt::Write;
 use crate::TableId;
 
 /// A file name. The longest number, of 20 digits, and any extension of ours fit.
-pub type FileName = heapless::String<28>;
+pub type FileName = arrayvec::ArrayString<28>;
 
 /// File name of a table.
 pub fn table(id: TableId) -> FileName {
@@ -26,7 +26,7 @@ pub fn table(id: TableId) -> FileName {
 /// The number in a table's file name; `None` for any other name.
 pub fn parse_table(name: &str) -> Option<TableId> {
     let id = TableId(name.strip_suffix(".sst")?.parse().ok()?);
-    (table(id) == name).then_some(id)
+    (*table(id) == *name).then_some(id)
 }
 
 #[cfg(test)]
@@ -35,8 +35,8 @@ mod tests {
 
     #[test]
     fn table_file_names_are_formatted_and_parsed() {
-        assert_eq!(table(TableId(7)), "000007.sst");
-        assert_eq!(table(TableId(u64::MAX)), "18446744073709551615.sst");
+        assert_eq!(table(TableId(7)).as_str(), "000007.sst");
+        assert_eq!(table(TableId(u64::MAX)).as_str(), "18446744073709551615.sst");
         for id in [0, 7, 999_999, 1_000_000, u64::MAX] {
             assert_eq!(parse_table(&table(TableId(id))), Some(TableId(id)));
         }

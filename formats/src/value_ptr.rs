@@ -22,7 +22,6 @@ pub const VALUE_PTR_BYTES: usize = 20;
 const COMPRESSED: u64 = 1 << 63;
 const POSITION_BITS: u32 = 33;
 /// The record of a compressed value starts below this position.
-#[doc(hidden)]
 pub const COMPRESSED_POSITION_END: u64 = 1 << POSITION_BITS;
 
 // A compressed value is shorter than the longest value.
@@ -78,7 +77,6 @@ impl ValuePtr {
     }
 
     /// This pointer for a record that holds the value compressed to `stored_len` bytes.
-    #[doc(hidden)]
     #[must_use]
     pub const fn compressed_to(self, stored_len: u32) -> Self {
         assert!(self.offset < COMPRESSED_POSITION_END && (stored_len as usize) < VALUE_BYTES_MAX);

@@ -44,7 +44,6 @@ pub const CURRENT: u16 = 1;
 /// `CURRENT` file of a database that may hold compressed values. The number also stands for their records and
 /// pointers: an earlier release must stop at the open, because its recovery would take such a pointer for a
 /// torn write. An exception to rule 4: the option that enables it is `compression`, which is on by default.
-#[doc(hidden)]
 pub const CURRENT_COMPRESSED_VALUES: u16 = 2;
 /// Value-log segment.
 pub const VALUE_LOG: u32 = 1;

@@ -163,7 +163,6 @@ impl<'a> Record<'a> {
     }
 
     /// Appends the header and key like [`Record::encode_head`], for a `value` that may be in compressed form.
-    #[doc(hidden)]
     pub fn encode_stored_head(&self, is_compressed: bool, location: RecordLocation, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);
         let mut stored = StoredRecord {
@@ -191,7 +190,6 @@ impl<'a> Record<'a> {
     }
 
     /// Decodes a record, and returns whether its `value` is in compressed form.
-    #[doc(hidden)]
     pub fn decode_stored(bytes: &'a [u8], location: RecordLocation) -> Result<(Self, bool), Malformed> {
         let (stored, _) = StoredRecord::ref_from_prefix(bytes)
             .map_err(|_| Malformed::new(0, "value-log record header of 24 bytes"))?;

@@ -13,13 +13,14 @@ use crate::disk::{Assign, Disk, Names, Node, ROOT};
 use crate::file::{FileNode, Sector};
 use crate::rng::Rng;
 
-/// How far the simulated disk may go.
+/// How far the simulated disk may go. In either mode it keeps what its
+/// [`Capabilities`](nokv_core::vfs::Capabilities) promise, so a correct program survives both. Without
+/// `atomic_rename`, a rename may persist in part: both names, or neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashMode {
-    /// A rename is atomic; space that was added to a file and not written reads as zeros.
+    /// Space that was added to a file and not written reads as zeros.
     Posix,
-    /// A rename may persist in part (both names, or neither); space that was added to a file and not written
-    /// may show bytes of freed files, or anything.
+    /// Space that was added to a file and not written may show bytes of freed files, or anything.
     Hostile,
 }
 
@@ -76,7 +77,7 @@ pub(crate) fn crash(disk: &Disk, seed: u64, mode: CrashMode, image: CrashImage) 
 impl<'a> Plan<'a> {
     /// The changes of names that persist or not as one, in order.
     fn name_units(&self) -> Vec<Vec<Assign>> {
-        let atomic = self.mode == CrashMode::Posix && self.disk.caps.atomic_rename;
+        let atomic = self.disk.caps.atomic_rename;
         let mut units = Vec::new();
         for op in &self.disk.names {
             if atomic || op.parts.len() == 1 {

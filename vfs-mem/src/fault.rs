@@ -314,18 +314,6 @@ impl<V: Vfs> FaultFs<V> {
         self.faults.0.lock().calls
     }
 
-    /// The bytes that all reads have asked for.
-    #[doc(hidden)]
-    pub fn bytes_read(&self) -> u64 {
-        self.faults.0.lock().bytes_read
-    }
-
-    /// The bytes of all writes, without stores to a memory map.
-    #[doc(hidden)]
-    pub fn bytes_written(&self) -> u64 {
-        self.faults.0.lock().bytes_written
-    }
-
     /// Calls that were made to fail.
     pub fn failures(&self) -> u64 {
         self.faults.0.lock().failures
@@ -333,6 +321,19 @@ impl<V: Vfs> FaultFs<V> {
 
     fn file(&self, path: &str, file: V::File) -> FaultFile<V::File> {
         FaultFile { inner: file, path: path.into(), faults: self.faults.clone() }
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs> FaultFs<V> {
+    /// The bytes that all reads have asked for.
+    pub fn bytes_read(&self) -> u64 {
+        self.faults.0.lock().bytes_read
+    }
+
+    /// The bytes of all writes, without stores to a memory map.
+    pub fn bytes_written(&self) -> u64 {
+        self.faults.0.lock().bytes_written
     }
 }
 

@@ -103,7 +103,6 @@ impl Fetch {
     }
 
     /// Whether [`Fetch::load`] would help a retry.
-    #[doc(hidden)]
     pub fn has_blocks_to_load(&self) -> bool {
         !self.missed.is_empty() && !self.has_failed
     }
@@ -115,7 +114,6 @@ impl Fetch {
     }
 
     /// As [`Fetch::load`], but stops waiting for a fetch once `is_wanted` is false for its index.
-    #[doc(hidden)]
     pub fn load_while(fetches: &mut [Self], kept_bytes_max: usize, is_wanted: &dyn Fn(usize) -> bool) {
         let missed = || fetches.iter().flat_map(|fetch| &fetch.missed);
         for ((_, offset, len), file) in missed().skip(1) {

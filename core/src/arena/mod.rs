@@ -107,24 +107,6 @@ impl Arena {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the current chunk is a large page in its last quarter, and no next one is prepared.
-    #[doc(hidden)]
-    pub fn wants_chunk(&self) -> bool {
-        // SAFETY: as in `claim`.
-        let current = unsafe { self.current.load(Ordering::Acquire).as_ref() };
-        current.is_some_and(|chunk| chunk.is_page && chunk.used.load(Ordering::Relaxed) > chunk.bytes / 4 * 3)
-            && self.chunks.try_lock().is_some_and(|chunks| chunks.ready.is_none())
-    }
-
-    /// Faults in the next chunk if [`Arena::wants_chunk`], without blocking allocations.
-    #[doc(hidden)]
-    pub fn prepare_chunk(&self) {
-        if self.wants_chunk() {
-            let page = ReadyPage::new();
-            self.chunks.lock().ready = page;
-        }
-    }
-
     /// Takes `bytes` of `chunk`, which is null or one of this arena's.
     #[inline]
     fn claim(&self, chunk: *mut Chunk, bytes: usize) -> Option<NonNull<u8>> {
@@ -186,6 +168,25 @@ impl Arena {
         chunks.last = chunk;
         self.memory_bytes.fetch_add(layout.size(), Ordering::Relaxed);
         chunk
+    }
+}
+
+#[doc(hidden)]
+impl Arena {
+    /// Whether the current chunk is a large page in its last quarter, and no next one is prepared.
+    pub fn wants_chunk(&self) -> bool {
+        // SAFETY: as in `claim`.
+        let current = unsafe { self.current.load(Ordering::Acquire).as_ref() };
+        current.is_some_and(|chunk| chunk.is_page && chunk.used.load(Ordering::Relaxed) > chunk.bytes / 4 * 3)
+            && self.chunks.try_lock().is_some_and(|chunks| chunks.ready.is_none())
+    }
+
+    /// Faults in the next chunk if [`Arena::wants_chunk`], without blocking allocations.
+    pub fn prepare_chunk(&self) {
+        if self.wants_chunk() {
+            let page = ReadyPage::new();
+            self.chunks.lock().ready = page;
+        }
     }
 }
 

@@ -47,31 +47,26 @@ pub trait Relocate {
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>>;
 
     /// Whether a table that is no input hides this value from every reader, so that it can be dropped.
-    #[doc(hidden)]
     fn is_hidden(&mut self, _: KeyRef<'_>, _: &EntryRef<'_>) -> Result<bool> {
         Ok(false)
     }
 
     /// The shortest value that is offered to [`Relocate::separate`].
-    #[doc(hidden)]
     fn separates_from(&self) -> usize {
         usize::MAX
     }
 
     /// Returns the pointer that replaces an inline value, or `None` to keep the value.
-    #[doc(hidden)]
     fn separate(&mut self, _: KeyRef<'_>, _: &EntryRef<'_>) -> Result<Option<ValuePtr>> {
         Ok(None)
     }
 
     /// Whether a cancellation would waste more than the rest of the merge costs.
-    #[doc(hidden)]
     fn is_worth_finishing(&self) -> bool {
         false
     }
 
     /// Writes the values that are still buffered. Called after the last entry.
-    #[doc(hidden)]
     fn write_out(&mut self) -> Result<()> {
         Ok(())
     }
@@ -97,12 +92,10 @@ pub trait Outputs {
         let _ = bytes;
     }
     /// Follows [`Outputs::wrote`] for an unfinished output. The job may sleep here.
-    #[doc(hidden)]
     fn pace(&mut self, _output: &mut TableBuilder<Self::File>, _bytes: u64) -> Result<()> {
         Ok(())
     }
     /// Reports that each value of the output that is about to finish has an expiry time.
-    #[doc(hidden)]
     fn all_values_expire(&mut self) {}
     /// A finished output; the number and file are those of the last `create` whose output is unfinished.
     fn finished(&mut self, meta: TableMeta) -> Result<()>;

@@ -23,11 +23,6 @@ use crate::planted::{self, Bug};
 use crate::vfs::Vfs;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Cancels running compactions and prevents new ones, in preparation for closing.
-    pub fn stop_merges(&self) {
-        self.health.set_stopping(true);
-    }
-
     /// Flushes what memtables hold, makes everything durable and marks the database clean. Background work
     /// must have stopped. Idempotent; afterwards every call gives [`Error::Closed`].
     ///
@@ -135,5 +130,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.run_work(work)?;
         }
         if self.has_flush_work() { Err(Error::Busy("another thread is flushing")) } else { Ok(()) }
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Cancels running compactions and prevents new ones, in preparation for closing.
+    pub fn stop_merges(&self) {
+        self.health.set_stopping(true);
     }
 }

@@ -44,7 +44,6 @@ enum Stage {
 }
 
 /// An erasure under way. Its owner drives it with [`Engine::erase_step`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Erasure {
     stage: Stage,
@@ -72,7 +71,6 @@ impl Erasure {
 }
 
 /// The result of [`Engine::erase_step`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErasureStep {
     /// Step again.

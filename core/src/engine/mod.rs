@@ -61,59 +61,56 @@ mod state;
 mod stats;
 mod tree;
 mod wal;
+#[doc(hidden)]
 pub mod watchdog;
 mod writes;
 
+pub use crate::read::point::{Hit, Value};
+pub use crate::read::scan::Scan;
 pub use crate::table::family::CfOptions;
+pub use crate::table::{Compression, CursorOptions, TableOptions};
 pub use background::Work;
-#[doc(hidden)]
-pub use background::backlog::FullSpeed;
-#[doc(hidden)]
-pub use background::lanes::Lane;
 pub use background::stall::Stall;
-#[doc(hidden)]
-pub use background::timers::Cadence;
 pub use check::CheckReport;
-#[doc(hidden)]
-pub use checkpoint::pinned::{PinnedFile, PinnedFiles, write_manifest};
-pub use compaction::table_name;
-#[doc(hidden)]
-pub use erase::{Erasure, ErasureStep};
 pub use families::Families;
 pub(crate) use families::is_family_name;
-pub use gc::{
-    Collection, Contradiction, GcReport, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep,
-};
+pub use gc::GcReport;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
-#[doc(hidden)]
-pub use problems::Problem;
-#[doc(hidden)]
-pub use reads::mode::ReadMode;
+pub use reads::rows::Rows;
 pub use reads::snapshots::Snapshot;
-pub use reads::versions::Versions;
-pub use reads::{Entries, InternalScan, prefix_end};
-#[doc(hidden)]
-pub use repair::{REPAIRED_FILE, create_marker};
 pub use repair::{RepairPlan, RepairStep, apply_repair, plan_repair};
 pub(crate) use space::RESERVE_FILE;
-pub use stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons};
-pub use stats::{
-    CounterValues, EngineStats, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin,
-    PinOwner, PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues,
-};
-pub use wal::raft::REWRITE_BYTES_MAX;
-pub use wal::typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment};
-pub use watchdog::{RaftStatus, WalStatus, WatchdogOptions};
+pub use stats::EngineStats;
+pub use writes::ingest::ReplacedRange;
+pub(crate) use writes::markers::Marker;
+pub use writes::{Member, Prepared, Ticket};
+
+// For the other packages of NoKV.
 #[cfg(feature = "std")]
 #[doc(hidden)]
 pub use writes::compressed_ahead::CompressedValue;
-pub use writes::ingest::ReplacedRange;
 #[doc(hidden)]
-pub use writes::ingest::WritePause;
-pub(crate) use writes::markers::Marker;
-pub use writes::{Member, Prepared, Separated, Ticket};
+pub use {
+    background::{backlog::FullSpeed, lanes::Lane, timers::Cadence},
+    checkpoint::pinned::{PinnedFile, PinnedFiles, write_manifest},
+    compaction::table_name,
+    erase::{Erasure, ErasureStep},
+    gc::{Collection, Contradiction, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep},
+    problems::Problem,
+    reads::{Entries, InternalScan, mode::ReadMode, versions::Versions},
+    repair::{REPAIRED_FILE, create_marker},
+    stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons},
+    stats::{
+        CounterValues, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin, PinOwner,
+        PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues,
+    },
+    wal::raft::REWRITE_BYTES_MAX,
+    wal::typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment},
+    watchdog::{RaftStatus, WalStatus, WatchdogOptions},
+    writes::{Separated, ingest::WritePause},
+};
 
 /// The directory of the log.
 pub(crate) const WAL_DIR: &str = "wal";
@@ -125,6 +122,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     options: EngineOptions<I::Config>,
     clock: Arc<dyn Clock>,
     heat: Arc<dyn Heat>,
+    identity: u64,
     signals: Arc<dyn Signals>,
     wal: Wal<V>,
     vlog: ValueLog<V>,
@@ -188,11 +186,6 @@ pub(crate) struct Commit<I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Returns an owned reference to the current view.
-    pub fn view(&self) -> Arc<View<V, I>> {
-        self.view.load_full()
-    }
-
     /// The highest seq that reads see.
     pub fn published(&self) -> Seq {
         self.publisher.published()
@@ -203,61 +196,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.watermarks.durable()
     }
 
-    /// The highest seq up to which every write is in tables.
-    pub fn flushed_seq(&self) -> Seq {
-        self.watermarks.flushed()
-    }
-
-    /// The host's time in Unix milliseconds, but at least the expiry cutoff of any running merge. New reads
-    /// therefore treat everything that merge drops as expired.
-    pub fn now_ms(&self) -> u64 {
-        self.snapshots.now_ms()
-    }
-
-    /// A copy of the manifest state.
-    pub fn manifest_state(&self) -> ManifestState {
-        self.install.lock().manifest.state().clone()
-    }
-
     /// The column families.
     pub fn families(&self) -> Arc<Families> {
         self.catalog.families_owned()
     }
 
-    /// The file system.
-    pub const fn fs(&self) -> &V {
-        self.directory.fs()
-    }
-
-    /// The database's directory.
-    pub fn dir(&self) -> &str {
-        self.directory.root()
-    }
-
-    /// The options passed to `open`.
-    pub const fn options(&self) -> &EngineOptions<I::Config> {
-        &self.options
-    }
-
     /// Recovery details from opening the database.
     pub const fn open_report(&self) -> &OpenReport {
         &self.open_report
-    }
-
-    /// The log; `None` when read-only, or while an open waits for space.
-    pub fn batch_log(&self) -> Option<&BatchLog<V>> {
-        self.wal.log()
-    }
-
-    /// The caches of the tables.
-    #[doc(hidden)]
-    pub const fn caches(&self) -> &Arc<crate::table::TableShared> {
-        self.directory.caches()
-    }
-
-    /// The value log.
-    pub const fn value_log(&self) -> &ValueLog<V> {
-        &self.vlog
     }
 
     /// The fatal error that made the database read-only, if any.
@@ -268,23 +214,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The transient error that currently blocks background work, such as a full disk or too many open files.
     pub fn transient_error(&self) -> Option<Error> {
         self.health.transient_error()
-    }
-
-    /// Makes the database read-only until it is reopened. Keeps the first cause.
-    pub fn poison(&self, cause: &Error) {
-        self.health.poison(cause);
-    }
-
-    /// Makes the database read-only after a panic in one of its steps.
-    #[doc(hidden)]
-    pub fn note_panic(&self) {
-        self.health.panics.set();
-    }
-
-    /// Whether a step has panicked. Logged batches may then never be published.
-    #[doc(hidden)]
-    pub fn has_panicked(&self) -> bool {
-        self.health.panics.check().is_err()
     }
 
     /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not
@@ -305,5 +234,74 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<CheckReport> {
         self.health.check_open()?;
         check::Checker::new(&self.directory, &self.vlog, self.bulk_cursor()).run(&self.view(), progress)
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Returns an owned reference to the current view.
+    pub fn view(&self) -> Arc<View<V, I>> {
+        self.view.load_full()
+    }
+
+    /// The highest seq up to which every write is in tables.
+    pub fn flushed_seq(&self) -> Seq {
+        self.watermarks.flushed()
+    }
+
+    /// The host's time in Unix milliseconds, but at least the expiry cutoff of any running merge. New reads
+    /// therefore treat everything that merge drops as expired.
+    pub fn now_ms(&self) -> u64 {
+        self.snapshots.now_ms()
+    }
+
+    /// A copy of the manifest state.
+    pub fn manifest_state(&self) -> ManifestState {
+        self.install.lock().manifest.state().clone()
+    }
+
+    /// The file system.
+    pub const fn fs(&self) -> &V {
+        self.directory.fs()
+    }
+
+    /// The database's directory.
+    pub fn dir(&self) -> &str {
+        self.directory.root()
+    }
+
+    /// The options passed to `open`.
+    pub const fn options(&self) -> &EngineOptions<I::Config> {
+        &self.options
+    }
+
+    /// The log; `None` when read-only, or while an open waits for space.
+    pub fn batch_log(&self) -> Option<&BatchLog<V>> {
+        self.wal.log()
+    }
+
+    /// The caches of the tables.
+    pub const fn caches(&self) -> &Arc<crate::table::TableShared> {
+        self.directory.caches()
+    }
+
+    /// The value log.
+    pub const fn value_log(&self) -> &ValueLog<V> {
+        &self.vlog
+    }
+
+    /// Makes the database read-only until it is reopened. Keeps the first cause.
+    pub fn poison(&self, cause: &Error) {
+        self.health.poison(cause);
+    }
+
+    /// Makes the database read-only after a panic in one of its steps.
+    pub fn note_panic(&self) {
+        self.health.panics.set();
+    }
+
+    /// Whether a step has panicked. Logged batches may then never be published.
+    pub fn has_panicked(&self) -> bool {
+        self.health.panics.check().is_err()
     }
 }

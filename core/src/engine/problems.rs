@@ -26,7 +26,6 @@ const LOW_SPACE_BYTES: u64 = 1 << 30;
 const PROBE_BYTES_MAX: u64 = 1 << 20;
 
 /// One thing that is wrong with the storage.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
     /// The database is closed, or a fatal error has made it read-only.
@@ -47,10 +46,10 @@ pub enum Problem {
     LowSpace(u64),
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// What is wrong now; at most one problem of each kind. Asks the file system for its free space, but
     /// reads no file.
-    #[doc(hidden)]
     pub fn problems(&self) -> Vec<Problem> {
         if let Err(closed) = self.health.check_open() {
             return Vec::from([Problem::Failed(self.failure().unwrap_or(closed))]);
@@ -84,7 +83,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// The errors behind [`Problem::Corruption`] and [`Problem::ReadError`], one for each file.
-    #[doc(hidden)]
     pub fn read_errors(&self) -> Vec<Error> {
         self.directory.read_faults.current(|| {
             let view = self.view();
@@ -114,7 +112,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// The error behind [`Problem::WritesRefused`].
-    #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<Error> {
         if self.health.is_deferred() {
             return self.transient_error();
@@ -165,7 +162,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// If writes are stopped, the milliseconds since the first call that found them so. A waiting writer
     /// calls it too.
-    #[doc(hidden)]
     pub fn watch_stall(&self) -> Option<u64> {
         let is_stopped = self.health.check_writable().is_ok() && self.stall_after_flushes() == Stall::Stop;
         if !is_stopped {

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The regions of this store, by number.
     pub fn regions(&self) -> Vec<RegionMeta> {

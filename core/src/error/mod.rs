@@ -18,7 +18,7 @@ pub(crate) use io_op::IoOp;
 pub use kind::ErrorKind;
 
 /// Result of the engine's calls.
-pub type Result<T> = core::result::Result<T, Error>;
+pub type Result<T, E = Error> = core::result::Result<T, E>;
 
 /// An error of the engine. To decide what to do about it, match on [`Error::kind`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -192,18 +192,6 @@ impl Error {
         Self::Corrupt { file: file.to_string(), offset: 0, what: what.into(), is_missing: true }
     }
 
-    /// [`Error::ReadOnly`] for a reason that is no earlier failure.
-    #[doc(hidden)]
-    pub fn read_only(reason: &str) -> Self {
-        Self::InvalidArgument(reason.into()).into_read_only()
-    }
-
-    /// [`Error::ReadOnly`] with this error as its cause.
-    #[doc(hidden)]
-    pub fn into_read_only(self) -> Self {
-        Self::ReadOnly(Box::new(self))
-    }
-
     /// Converts a decoding error for a buffer that starts at offset `base` of `file`.
     pub fn malformed(file: impl ToString, base: u64, malformed: Malformed) -> Self {
         Self::corrupt(
@@ -247,6 +235,40 @@ impl Error {
     /// Whether this is a corruption error.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Other { kind: ErrorKind::Corrupt, .. })
+    }
+}
+
+#[doc(hidden)]
+impl Error {
+    /// [`Error::ReadOnly`] for a reason that is no earlier failure.
+    pub fn read_only(reason: &str) -> Self {
+        Self::InvalidArgument(reason.into()).into_read_only()
+    }
+
+    /// [`Error::ReadOnly`] with this error as its cause.
+    pub fn into_read_only(self) -> Self {
+        Self::ReadOnly(Box::new(self))
+    }
+}
+
+/// The error stays available through `get_ref` and `downcast`.
+#[cfg(feature = "std")]
+impl From<Error> for std::io::Error {
+    fn from(error: Error) -> Self {
+        use std::io::ErrorKind as Io;
+        let kind = match error.kind() {
+            _ if error == Error::DeadlineExceeded => Io::TimedOut,
+            ErrorKind::NoSpace => Io::StorageFull,
+            ErrorKind::Corrupt | ErrorKind::WrongType => Io::InvalidData,
+            ErrorKind::ReadOnly => Io::ReadOnlyFilesystem,
+            ErrorKind::Locked => Io::ResourceBusy,
+            ErrorKind::TooLarge | ErrorKind::InvalidArgument => Io::InvalidInput,
+            ErrorKind::NotFound => Io::NotFound,
+            ErrorKind::PermissionDenied => Io::PermissionDenied,
+            ErrorKind::Unsupported => Io::Unsupported,
+            _ => Io::Other,
+        };
+        Self::new(kind, error)
     }
 }
 

@@ -33,7 +33,6 @@ pub trait TableInfo: Clone {
     }
 
     /// Number of scans that had to seek in this table besides an older one, since it was opened.
-    #[doc(hidden)]
     fn extra_seeks(&self) -> u64 {
         0
     }

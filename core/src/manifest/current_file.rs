@@ -2,8 +2,8 @@
 //!
 //! Used by `store` and [`crate::Store`]. The engine calls [`probe`] before it opens or creates a database.
 
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use nokv_formats::current::{self, BYTES_MAX, Current, NAME, SLOTS, UNKNOWN_FORMAT};
 
@@ -48,6 +48,37 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Fails if `dir` has files of something else, and no part of a database. That is a wrong argument and not
+/// damage, after which a program might delete the directory. Writes nothing.
+pub(crate) fn refuse_other_files<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+    let entries = match fs.list(dir) {
+        // The open reports both.
+        Err(error) if matches!(error.kind, IoErrorKind::NotFound | IoErrorKind::FlashStore) => return Ok(()),
+        listed => listed.at("list", dir)?,
+    };
+    let has_dir = |name: &str| entries.iter().any(|entry| entry.is_dir && entry.name == name);
+    if ["wal", "tables", "vlog"].into_iter().any(has_dir) {
+        return Ok(());
+    }
+    let refuse =
+        |what: &str| Err(Error::InvalidArgument(format!("{dir} holds {what}: use a dedicated directory")));
+
+    // These stores use the same names, and write the name of their manifest into `CURRENT`.
+    let has_current = entries.iter().any(|entry| entry.name == NAME && !entry.is_dir);
+    if has_current && read_whole(fs, &join(dir, NAME), BYTES_MAX)?.starts_with(b"MANIFEST-") {
+        return refuse("a database of LevelDB, RocksDB or Pebble");
+    }
+    if entries.iter().any(|entry| entry.name.starts_with(NAME) || parse_name(&entry.name).is_some()) {
+        return Ok(());
+    }
+    for entry in &entries {
+        if !may_be_in_a_new_database(fs, dir, entry)? {
+            return refuse("other files and no database");
+        }
+    }
+    Ok(())
 }
 
 fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Result<bool> {

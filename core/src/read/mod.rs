@@ -11,9 +11,7 @@ mod run;
 pub mod scan;
 pub mod view;
 
-#[doc(hidden)]
 pub use crate::access::budget::ReadBudget;
 #[cfg(feature = "std")]
-#[doc(hidden)]
 pub use crate::access::fetch;
 pub use crate::range_set;

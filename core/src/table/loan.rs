@@ -8,14 +8,12 @@ use super::TableShared;
 impl TableShared {
     /// Sets the size of the loan, and evicts what no longer fits. The lender repeats the call now and then,
     /// because the need of the filters changes.
-    #[doc(hidden)]
     pub fn set_loan(&self, bytes: usize) {
         let taken = self.filters.set_loan(bytes);
         self.set_block_loan(bytes - taken);
     }
 
     /// The loans of the filters and of the block cache, in bytes.
-    #[doc(hidden)]
     pub fn loans(&self) -> (usize, usize) {
         (self.filters.loan(), self.indexes.lock().loan)
     }

@@ -122,7 +122,7 @@ impl<V: Vfs> ValueLog<V> {
 
         if buffer.capacity() <= SPARE_BUFFER_BYTES {
             // The buffer is dropped if the pool is full.
-            let _ = self.buffers.lock().push(buffer);
+            let _ = self.buffers.lock().try_push(buffer);
         }
         Ok(ptr)
     }

@@ -106,7 +106,7 @@ pub struct ValueLog<V: Vfs> {
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
     /// The open files of sealed segments, shared with loaders. A panic leaves at most a file closed.
     pub(super) sealed: AssertUnwindSafe<Arc<SealedFiles<V>>>,
-    pub(super) buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
+    pub(super) buffers: Mutex<arrayvec::ArrayVec<Vec<u8>, SPARE_BUFFERS>>,
     /// Segments that the previous process may not have synced, with the offset from which to rewrite them
     /// before a sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
@@ -198,7 +198,7 @@ impl<V: Vfs> ValueLog<V> {
             creation_locks: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
             retired: Mutex::new(retired),
 
-            buffers: Mutex::new(heapless::Vec::new()),
+            buffers: Mutex::new(arrayvec::ArrayVec::new()),
             not_settled: Mutex::new(not_settled),
             dead: AtomicBool::new(false),
             logged: AtomicU64::new(1),

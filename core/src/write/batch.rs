@@ -10,6 +10,7 @@ use nokv_formats::batch::{Op, Ops};
 use nokv_formats::{CfId, KeyRef, Kind, NEVER, Seq, Version};
 
 use crate::error::{Error, Result};
+use crate::keys::{AsFamily, KeyRange, LAST_KEY};
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// A condition that is checked when the batch is committed: no write has touched `key` after `since`.
@@ -48,7 +49,10 @@ struct KeyCondition {
     since: Seq,
 }
 
-/// Writes that are committed together.
+/// Writes that are committed together, in order.
+///
+/// Each method takes the column family first: a [`CfId`], or a reference to the family's handle. Handles of
+/// different databases give [`Error::InvalidArgument`], here or at the commit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     ops: Vec<u8>,
@@ -65,6 +69,10 @@ pub struct WriteBatch {
     pub(crate) uses_reserve: bool,
     /// The number of operations from [`WriteBatch::put_bookkeeping`].
     pub(crate) bookkeeping: u16,
+    /// Whether [`WriteBatch::del_range`] has added a range without an end.
+    pub(crate) has_open_range: bool,
+    /// The database of the family handles that it was given.
+    database: Option<u64>,
 }
 
 impl WriteBatch {
@@ -80,19 +88,14 @@ impl WriteBatch {
             scans: None,
             uses_reserve: false,
             bookkeeping: 0,
+            has_open_range: false,
+            database: None,
         }
     }
 
     /// An empty batch with room for `bytes` of operations.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { ops: Vec::with_capacity(bytes), ..Self::new() }
-    }
-
-    /// Lets a batch that adds no lasting data use part of the WAL space that a full disk reserves for
-    /// deletes.
-    #[doc(hidden)]
-    pub const fn use_reserve(&mut self, uses_reserve: bool) {
-        self.uses_reserve = uses_reserve;
     }
 
     /// Adds any operation.
@@ -125,38 +128,32 @@ impl WriteBatch {
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`].
-    pub fn put(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
-        self.push(&plain(Kind::Put, cf, key, value))
+    pub fn put(&mut self, cf: impl AsFamily, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        let cf = self.family(&cf)?;
+        self.push(&plain(Kind::Put, cf, key.as_ref(), value.as_ref()))
     }
 
-    /// Appends a small row that describes the other operations, which must all precede it. It does not count
-    /// for the limit on operations, for hot keys or for early flushes, and alone it causes no write to the
-    /// value log.
-    ///
-    /// # Errors
-    /// As [`WriteBatch::put`].
-    #[doc(hidden)]
     #[inline]
-    pub fn put_bookkeeping(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
-        let value_bytes_max = self.value_bytes_max;
-        self.put(cf, key, value)?;
-        self.value_bytes_max = value_bytes_max;
-        self.bookkeeping = self.bookkeeping.saturating_add(1);
-        Ok(())
-    }
-
-    /// The number of operations before those from [`WriteBatch::put_bookkeeping`].
-    #[doc(hidden)]
-    pub const fn data_len(&self) -> usize {
-        self.len() - self.bookkeeping as usize
+    fn family(&mut self, family: &impl AsFamily) -> Result<CfId> {
+        match family.database() {
+            Some(database) if *self.database.get_or_insert(database) != database => Err(foreign_family()),
+            _ => Ok(family.id()),
+        }
     }
 
     /// Sets `key` to `value` until `expires_at` (Unix milliseconds, 0 = forever).
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`].
-    pub fn put_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
-        self.push(&Op { expires_at, ..plain(Kind::Put, cf, key, value) })
+    pub fn put_expiring(
+        &mut self,
+        cf: impl AsFamily,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        expires_at: u64,
+    ) -> Result<()> {
+        let cf = self.family(&cf)?;
+        self.push(&Op { expires_at, ..plain(Kind::Put, cf, key.as_ref(), value.as_ref()) })
     }
 
     /// Sets version `version` of `key`.
@@ -165,47 +162,93 @@ impl WriteBatch {
     /// [`Error::InvalidArgument`] for version `MAX`, which plain writes have.
     pub fn put_versioned(
         &mut self,
-        cf: CfId,
-        key: &[u8],
+        cf: impl AsFamily,
+        key: impl AsRef<[u8]>,
         version: Version,
-        value: &[u8],
+        value: impl AsRef<[u8]>,
         meta: u8,
     ) -> Result<()> {
         check_version(version)?;
-        self.push(&Op { version, meta, ..plain(Kind::Put, cf, key, value) })
+        let cf = self.family(&cf)?;
+        self.push(&Op { version, meta, ..plain(Kind::Put, cf, key.as_ref(), value.as_ref()) })
     }
 
     /// Deletes `key` with all its versions.
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`].
-    pub fn delete(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
-        self.push(&plain(Kind::Delete, cf, key, &[]))
+    pub fn delete(&mut self, cf: impl AsFamily, key: impl AsRef<[u8]>) -> Result<()> {
+        let cf = self.family(&cf)?;
+        self.push(&plain(Kind::Delete, cf, key.as_ref(), &[]))
     }
 
     /// Deletes the versions of `key` up to `version`.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for version `MAX`.
-    pub fn delete_versioned(&mut self, cf: CfId, key: &[u8], version: Version) -> Result<()> {
+    pub fn delete_versioned(
+        &mut self,
+        cf: impl AsFamily,
+        key: impl AsRef<[u8]>,
+        version: Version,
+    ) -> Result<()> {
+        let cf = self.family(&cf)?;
         check_version(version)?;
-        self.push(&Op { version, ..plain(Kind::Delete, cf, key, &[]) })
+        self.push(&Op { version, ..plain(Kind::Delete, cf, key.as_ref(), &[]) })
     }
 
     /// Removes exactly version `version` of `key` (`MAX`: the plain entry).
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`].
-    pub fn purge(&mut self, cf: CfId, key: &[u8], version: Version) -> Result<()> {
-        self.push(&Op { version, ..plain(Kind::Purge, cf, key, &[]) })
+    pub fn purge(&mut self, cf: impl AsFamily, key: impl AsRef<[u8]>, version: Version) -> Result<()> {
+        let cf = self.family(&cf)?;
+        self.push(&Op { version, ..plain(Kind::Purge, cf, key.as_ref(), &[]) })
     }
 
-    /// Deletes every key in `start..end` with all its versions. An empty range does nothing.
+    /// Deletes every key in `start..end` with all its versions. An empty range does nothing. This is the
+    /// operation as it is stored; [`WriteBatch::del_range`] takes any range.
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`].
-    pub fn delete_range(&mut self, cf: CfId, start: &[u8], end: &[u8]) -> Result<()> {
-        self.push(&plain(Kind::RangeDelete, cf, start, end))
+    pub fn delete_range(
+        &mut self,
+        cf: impl AsFamily,
+        start: impl AsRef<[u8]>,
+        end: impl AsRef<[u8]>,
+    ) -> Result<()> {
+        let cf = self.family(&cf)?;
+        self.push(&plain(Kind::RangeDelete, cf, start.as_ref(), end.as_ref()))
+    }
+
+    /// Deletes every key in `range` with all its versions, without reading them.
+    ///
+    /// A range without an end takes 128 KiB of the batch. `write` shortens it, unless the family has a key
+    /// that starts with 32 bytes of `0xff`.
+    ///
+    /// # Errors
+    /// [`Error::KeyTooLarge`].
+    pub fn del_range(&mut self, cf: impl AsFamily, range: impl KeyRange) -> Result<()> {
+        let cf = self.family(&cf)?;
+        match range.bounds() {
+            (start, Some(end)) if start >= end => Ok(()),
+            (start, Some(end)) => self.delete_range(cf, start, end),
+            (start, None) => {
+                self.delete_range(cf, start, &LAST_KEY[..])?;
+                self.has_open_range = true;
+                self.delete(cf, &LAST_KEY[..])
+            }
+        }
+    }
+
+    /// Fails unless all family handles that it was given are of the database with this identity.
+    #[inline]
+    pub fn check_database(&self, identity: u64) -> Result<()> {
+        if self.database.is_some_and(|database| database != identity) {
+            Err(foreign_family())
+        } else {
+            Ok(())
+        }
     }
 
     /// Commits the batch only if no write has touched `key` after `since`; otherwise the whole batch is
@@ -300,6 +343,8 @@ impl WriteBatch {
         self.scans = None;
         self.uses_reserve = false;
         self.bookkeeping = 0;
+        self.has_open_range = false;
+        self.database = None;
         self.count = 0;
         self.value_bytes_max = 0;
         self.family_max = CfId::DEFAULT;
@@ -317,7 +362,43 @@ impl WriteBatch {
             scans: self.scans.clone(),
             uses_reserve: self.uses_reserve,
             bookkeeping: self.bookkeeping,
+            has_open_range: self.has_open_range,
+            database: self.database,
         }
+    }
+
+    /// The same batch without its operations.
+    pub(crate) fn without_ops(&self) -> Self {
+        Self { count: 0, bookkeeping: 0, has_open_range: false, ..self.with_ops(Vec::new()) }
+    }
+}
+
+#[doc(hidden)]
+impl WriteBatch {
+    /// Lets a batch that adds no lasting data use part of the WAL space that a full disk reserves for
+    /// deletes.
+    pub const fn use_reserve(&mut self, uses_reserve: bool) {
+        self.uses_reserve = uses_reserve;
+    }
+
+    /// Appends a small row that describes the other operations, which must all precede it. It does not count
+    /// for the limit on operations, for hot keys or for early flushes, and alone it causes no write to the
+    /// value log.
+    ///
+    /// # Errors
+    /// As [`WriteBatch::put`].
+    #[inline]
+    pub fn put_bookkeeping(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
+        let value_bytes_max = self.value_bytes_max;
+        self.put(cf, key, value)?;
+        self.value_bytes_max = value_bytes_max;
+        self.bookkeeping = self.bookkeeping.saturating_add(1);
+        Ok(())
+    }
+
+    /// The number of operations before those from [`WriteBatch::put_bookkeeping`].
+    pub const fn data_len(&self) -> usize {
+        self.len() - self.bookkeeping as usize
     }
 
     /// Returns a copy in which all keys of the family `from` are in `to`, behind the byte `prefix`, which is
@@ -325,15 +406,21 @@ impl WriteBatch {
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`].
-    #[doc(hidden)]
     pub fn moved(&self, from: CfId, to: CfId, prefix: u8) -> Result<Self> {
         let moved = |cf: CfId, key: &[u8]| {
             if cf == from { (to, [&[prefix], key].concat()) } else { (cf, key.to_vec()) }
         };
-        let mut batch = Self { scans: self.scans.clone(), uses_reserve: self.uses_reserve, ..Self::new() };
-        for op in self.iter() {
+        let mut batch = Self { conditions: Vec::new(), condition_keys: Vec::new(), ..self.without_ops() };
+        batch.has_open_range = self.has_open_range;
+        // The highest key does not fit behind a prefix. A range without an end reaches to the next prefix.
+        let is_last = |cf: CfId, key: &[u8]| self.has_open_range && cf == from && key == LAST_KEY;
+        for op in self.iter().filter(|op| !(op.kind == Kind::Delete && is_last(op.key.cf, op.key.user_key))) {
             let (cf, key) = moved(op.key.cf, op.key.user_key);
-            let end = (op.kind == Kind::RangeDelete).then(|| moved(op.key.cf, op.value).1);
+            let end = match op.kind {
+                Kind::RangeDelete if is_last(op.key.cf, op.value) => Some([prefix + 1].to_vec()),
+                Kind::RangeDelete => Some(moved(op.key.cf, op.value).1),
+                _ => None,
+            };
             batch.push(&Op {
                 key: KeyRef::new(cf, &key),
                 value: end.as_deref().unwrap_or(op.value),
@@ -356,8 +443,13 @@ impl WriteBatch {
     }
 }
 
-const fn plain<'a>(kind: Kind, cf: CfId, user_key: &'a [u8], value: &'a [u8]) -> Op<'a> {
+pub(crate) const fn plain<'a>(kind: Kind, cf: CfId, user_key: &'a [u8], value: &'a [u8]) -> Op<'a> {
     Op { kind, key: KeyRef { cf, user_key }, version: Version::MAX, meta: 0, expires_at: NEVER, value }
+}
+
+#[cold]
+pub(crate) fn foreign_family() -> Error {
+    Error::InvalidArgument("the column family or table is of another database".to_string())
 }
 
 fn check_version(version: Version) -> Result<()> {

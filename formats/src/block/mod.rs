@@ -33,7 +33,6 @@ mod read;
 mod tests;
 
 pub use build::BlockBuilder;
-#[doc(hidden)]
 pub use prefix::{LazyPayload, Prefix, find_in_prefix};
 pub use read::{BlockRef, Entry, Layout};
 
@@ -96,7 +95,6 @@ impl Codec {
 
 /// Computes the checksum that a block's trailer holds, where `body` is everything before the trailer's CRC.
 /// For a block that only starts with `body`, [`crc::extend`] adds the further bytes.
-#[doc(hidden)]
 pub fn checksum(uid: u128, offset: u64, body: &[u8]) -> u32 {
     let mut origin = [0; 24];
     origin[..16].copy_from_slice(&uid.to_le_bytes());

@@ -26,7 +26,6 @@ pub struct Layout {
 
 impl Layout {
     /// Stands in for the layout of bytes that are no block.
-    #[doc(hidden)]
     pub const NO_ENTRIES: Self =
         Self { entries_end: 0, restarts: 0, buckets: 0, seq_width: 0, continues: false, seq_base: 0 };
 
@@ -345,7 +344,6 @@ impl<'a> BlockRef<'a> {
 
     /// The common case of [`BlockRef::entry`]: a sound entry with a new key, key lengths of one byte each,
     /// and a value length of one or two.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn short_entry(&self, at: usize) -> Option<Entry> {
         let &[flags, a, b, low, high] = self.bytes.get(at..)?.first_chunk()?;
@@ -367,7 +365,6 @@ impl<'a> BlockRef<'a> {
 
     /// Returns the `N` bytes that start at the key bytes of `entry`, and the length of those key bytes.
     /// `None` if they are longer than `N`, or the payload ends before `N` bytes.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn padded_key_bytes<const N: usize>(&self, entry: &Entry) -> Option<(&'a [u8; N], usize)> {
         let len = (entry.value_at - entry.key_at) as usize;

@@ -44,20 +44,13 @@ use alloc::vec::Vec;
 
 use crate::bytes::{Malformed, Reader};
 
-#[doc(hidden)]
 pub mod chunked;
-#[doc(hidden)]
 pub mod counters;
-#[doc(hidden)]
 pub mod families;
-#[doc(hidden)]
 pub mod losses;
-#[doc(hidden)]
 pub mod order;
-#[doc(hidden)]
 pub mod packed;
 pub mod stream;
-#[doc(hidden)]
 pub mod value;
 mod weight;
 
@@ -86,7 +79,6 @@ pub const SYSTEM_NEXT: &[u8] = b"next";
 /// System entries: collections without a head.
 pub const SYSTEM_BUILDING: &[u8] = b"building";
 /// System entries: collections with [`Head::STALE_ROWS`].
-#[doc(hidden)]
 pub const SYSTEM_STALE: &[u8] = b"stale";
 
 /// System entry: the file that is being loaded.
@@ -94,15 +86,12 @@ pub const SYSTEM_LOAD: &[u8] = b"load";
 /// System entry: no file may be loaded into the database automatically.
 pub const SYSTEM_STARTED: &[u8] = b"started";
 /// System entry: large strings of space 0 are split by default.
-#[doc(hidden)]
 pub const SYSTEM_CHUNKS: &[u8] = b"chunks";
 /// System entry: a replica's own clients have written since its last full sync. The value is empty.
-#[doc(hidden)]
 pub const SYSTEM_LOCAL_WRITES: &[u8] = b"local";
 /// System entry: the position in the master's replication stream.
 pub const SYSTEM_MASTER: &[u8] = b"master";
 /// System entry: after a repair or a restore, replicas may have writes that the database lacks.
-#[doc(hidden)]
 pub const SYSTEM_UNCONFIRMED: &[u8] = b"unconfirmed";
 /// System entries: libraries of functions by name.
 pub const SYSTEM_FUNCTION: &[u8] = b"function";
@@ -194,10 +183,8 @@ impl Head {
     pub const EXPIRING_FIELDS: u8 = 4;
     /// Rows outside the ends of a list, or before the first entry of a stream, may exist. They are not
     /// elements.
-    #[doc(hidden)]
     pub const STALE_ROWS: u8 = 8;
     /// The rows are the [chunks](chunked) of a string.
-    #[doc(hidden)]
     pub const CHUNKED_STRING: u8 = 16;
 
     /// Is this bit set?
@@ -207,7 +194,6 @@ impl Head {
 
     /// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the
     /// longest element.
-    #[doc(hidden)]
     pub const fn element_bytes(&self) -> u64 {
         match self.bytes {
             Some(bytes) => bytes,
@@ -330,7 +316,6 @@ pub fn split_building(name: &[u8], value: &[u8]) -> Result<(u8, u64), Malformed>
 ///
 /// # Errors
 /// [`Malformed`] for a wrong length or space.
-#[doc(hidden)]
 pub fn split_stale<'v>(name: &[u8], value: &'v [u8]) -> Result<(u8, u64, &'v [u8]), Malformed> {
     let number = name.strip_prefix(SYSTEM_STALE).and_then(|n| <[u8; 8]>::try_from(n).ok());
     match (number, value) {

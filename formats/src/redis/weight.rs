@@ -18,7 +18,6 @@ const STREAM_ENTRY_BYTES_MAX: u64 = 128;
 
 impl Head {
     /// The accounted size of a collection of this type, excluding its key.
-    #[doc(hidden)]
     pub fn weight(&self, kind: Kind) -> u64 {
         let items = self.count.saturating_mul(if kind == Kind::Hash { 2 } else { 1 });
         // The total of packed elements includes their positions and lengths.

@@ -411,7 +411,6 @@ impl Index {
 
     /// The part of the index that a search for `key` will probably miss in the CPU cache, for prefetching.
     /// For a key of another family or prefix, it is merely useless.
-    #[doc(hidden)]
     #[inline]
     pub fn words_near(&self, key: KeyRef<'_>) -> Option<&[u64]> {
         let family = (key.cf.0, 4);

@@ -18,7 +18,6 @@ mod ranges;
 mod words;
 
 pub use index::{Index, IndexBuilder, IndexWalk};
-#[doc(hidden)]
 pub use partitions::IndexPartitions;
 pub use ranges::{decode_range_deletes, encode_range_deletes};
 

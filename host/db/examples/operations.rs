@@ -31,7 +31,7 @@ fn get(db: &Db, keys: &[Key]) -> Result<usize> {
 
 fn set(db: &Db, keys: &[Key]) -> Result<usize> {
     for key in keys {
-        db.set(key, &VALUE)?;
+        db.set(key, VALUE)?;
     }
     Ok(keys.len())
 }

@@ -1,78 +1,26 @@
-//! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks
+//! Administrative methods of [`Db`]: sync, flush, compaction, checkpoints, integrity checks
 //! and close.
+
+use std::path::Path;
 
 use nokv_core::engine::{CheckReport, GcReport, Lane, OpenReport, ReadMode, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
-use super::{CfOptions, Db, background};
-use crate::sync::atomic::Ordering;
+use super::{Db, background};
 
+/// # Sync, copy and maintain
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Creates a column family. The change is durable on return.
-    ///
-    /// Creating a column family takes time linear in their number. Column family names have up to 128
-    /// letters, digits, `_`, `-` and `.`, and cannot start with `.`.
-    ///
-    /// # Errors
-    /// [`Error::InvalidArgument`] if the name is invalid or already in use.
-    pub fn create_cf(&self, name: &str) -> Result<CfId> {
-        let _entered = self.enter()?;
-        self.check(CfId::DEFAULT)?;
-        let family = self.inner.engine.create_family(name)?;
-        self.inner
-            .has_redis_families
-            .fetch_or(crate::redis_view::is_of_redis(name), crate::sync::atomic::Ordering::Relaxed);
-        Ok(family)
-    }
-
-    /// Sets how the data of one column family is written, until the database is closed. Call it after each
-    /// open. Data that was written with other options stays readable.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not
-    /// compiled in.
-    pub fn set_cf_options(&self, cf: CfId, options: CfOptions) -> Result<()> {
-        self.check(cf)?;
-        self.inner.engine.set_family_options(cf, options)
-    }
-
-    /// Drops a column family and all its data. The change is durable on return.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`] if it does not exist; [`Error::InvalidArgument`] for a built-in column
-    /// family.
-    pub fn drop_cf(&self, name: &str) -> Result<()> {
-        let _entered = self.enter()?;
-        self.check(CfId::DEFAULT)?;
-        self.inner.engine.drop_family(name)
-    }
-
-    /// Looks up a column family by name.
-    pub fn cf(&self, name: &str) -> Option<CfId> {
-        self.inner.engine.families().get(name)
-    }
-
-    /// The names and ids of all column families, sorted by name.
-    pub fn cfs(&self) -> Vec<(String, CfId)> {
-        self.inner.engine.families().iter().map(|(name, id)| (name.to_string(), id)).collect()
-    }
-
     /// Syncs the WAL, making every logged write that returned before this call durable. Returns the last
-    /// durable sequence number.
+    /// durable sequence number. With `read_only` there is nothing to sync.
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the sync fails. The database is then read-only until it is reopened.
     pub fn sync(&self) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
-        self.inner.engine.sync()
-    }
-
-    /// The sequence number up to which every logged write survives a power failure.
-    pub fn durable_seq(&self) -> Seq {
-        self.inner.engine.durable_seq()
+        if self.inner.options.read_only { Ok(self.published_seq()) } else { self.inner.engine.sync() }
     }
 
     /// Flushes all memtables to SSTables and waits for completion.
@@ -110,23 +58,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping
-    /// overwritten, deleted and expired entries. A `None` bound is unbounded. Blocks until done.
-    ///
-    /// # Errors
-    /// As [`Db::flush`].
-    pub fn compact_range(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<()> {
-        let _entered = self.enter()?;
-        self.check(cf)?;
-        let _full_speed = self.inner.engine.full_speed();
-        // Compact only the writes made so far: under a steady write load the compaction would otherwise never
-        // finish.
-        let up_to = self.published_seq();
-        self.flush()?;
-        while !self.retry_at_pace(|| self.inner.engine.compact_range_step_to(cf, lower, upper, up_to))? {}
-        Ok(())
-    }
-
     /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are
     /// dead.
     ///
@@ -143,37 +74,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         background::collect(&self.target(), discard_ratio)
     }
 
-    /// Waits until no background work is left.
-    ///
-    /// # Errors
-    /// [`Error::ReadOnly`] with the cause if background work failed.
-    pub fn wait_idle(&self) -> Result<()> {
-        self.check(CfId::DEFAULT)?;
-        let _full_speed = self.inner.engine.full_speed();
-        if self.target().is_inline {
-            self.run_background_work()?;
-        }
-        if let Some(workers) = &self.inner.workers {
-            workers.wait_idle(|| {
-                self.is_closed()
-                    || self.inner.engine.failure().or(self.inner.engine.transient_error()).is_some()
-            });
-        }
-        match self.inner.engine.failure() {
-            Some(cause) => Err(cause.into_read_only()),
-            None => self.inner.engine.transient_error().map_or(Ok(()), Err),
-        }
-    }
-
     /// Creates a checkpoint in `target`: an independent database with every write made before the call.
     /// Immutable files are shared by hard link where possible. Returns the checkpoint's last sequence number.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `target` is not an empty or missing directory, or if a load or a repair
     /// of Redis data is unfinished.
-    pub fn checkpoint(&self, target: &str) -> Result<Seq> {
+    pub fn checkpoint(&self, target: impl AsRef<Path>) -> Result<Seq> {
+        self.checkpoint_into(utf8(target.as_ref())?)
+    }
+
+    fn checkpoint_into(&self, target: &str) -> Result<Seq> {
         let _entered = self.enter()?;
-        if std::path::Path::new(target).starts_with(self.inner.engine.dir()) {
+        if Path::new(target).starts_with(self.inner.engine.dir()) {
             return Err(Error::InvalidArgument(format!("{target} is inside the database's own directory")));
         }
         self.require_finished()?;
@@ -182,33 +95,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.checkpoint(target)
     }
 
-    /// Waits until garbage collection has freed space for `bytes` of a file outside the database, or until
-    /// `is_cancelled` returns true. `free_bytes` returns the free space of that file's disk.
-    ///
-    /// # Errors
-    /// The error of a full disk, if the file would take the database's reserve.
-    #[doc(hidden)]
-    pub fn admit_copy(
-        &self,
-        bytes: u64,
-        free_bytes: &dyn Fn() -> u64,
-        is_cancelled: &dyn Fn() -> bool,
-    ) -> Result<()> {
-        let _entered = self.enter()?;
-        self.retry_while_busy(None, || {
-            if is_cancelled() { Ok(()) } else { self.inner.engine.admit_copy(free_bytes(), bytes) }
-        })
-    }
-
     /// Atomically ingests SSTables written by [`crate::TableWriter`], optionally replacing a key range.
     ///
     /// # Errors
     /// [`Error::Corrupt`] for a damaged table and [`Error::InvalidArgument`] for one that cannot be ingested.
     /// The database is unchanged in both cases.
-    pub fn ingest(&self, tables: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
+    pub fn ingest(&self, tables: &[impl AsRef<Path>], replace: Option<&ReplacedRange>) -> Result<Seq> {
+        let tables = tables.iter().map(|path| utf8(path.as_ref())).collect::<Result<Vec<_>>>()?;
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
-        self.inner.engine.ingest_waiting(tables, replace, &|step| self.retry_while_busy(None, step))
+        self.inner.engine.ingest_waiting(&tables, replace, &|step| self.retry_while_busy(None, step))
     }
 
     /// Repeats `step` after background work, as long as it returns [`Error::Busy`].
@@ -235,36 +131,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 other => return other,
             }
         }
-    }
-
-    /// Verifies every checksum and invariant of the open database.
-    ///
-    /// # Errors
-    /// [`Error::Io`] or [`Error::Closed`]. Corruption is not an error here: it is listed in the report.
-    pub fn check_all(&self) -> Result<CheckReport> {
-        self.check(CfId::DEFAULT)?;
-        self.inner.engine.check(&mut |_| {})
-    }
-
-    /// Estimates the size on disk of a key range, in bytes.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`], [`Error::Closed`].
-    pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<u64> {
-        self.check(cf)?;
-        Ok(self.inner.engine.approximate_size(cf, lower, upper))
-    }
-
-    /// Returns a split key that divides the [`Db::approximate_size`] of a range in half. The key is strictly
-    /// between `lower` and `upper`, and need not exist. Returns `None` if the range is too small to split.
-    /// Data in memtables is not counted.
-    ///
-    /// # Errors
-    /// [`Error::UnknownFamily`], [`Error::Closed`], or the error from reading an SSTable's index.
-    pub fn middle_key(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
-        let _entered = self.enter()?;
-        self.check(cf)?;
-        self.inner.engine.middle_key(cf, lower, upper)
     }
 
     /// Keeps the newest `bytes` of the WAL for [`Db::changes_since`], in whole segments, even after they are
@@ -301,6 +167,105 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.changes_since(since)
     }
 
+    /// The sequence number of the last write visible to reads.
+    pub fn published_seq(&self) -> Seq {
+        self.inner.engine.published()
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// The sequence number up to which every logged write survives a power failure.
+    pub fn durable_seq(&self) -> Seq {
+        self.inner.engine.durable_seq()
+    }
+
+    /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping
+    /// overwritten, deleted and expired entries. A `None` bound is unbounded. Blocks until done.
+    ///
+    /// # Errors
+    /// As [`Db::flush`].
+    pub fn compact_range(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<()> {
+        let _entered = self.enter()?;
+        self.check(cf)?;
+        let _full_speed = self.inner.engine.full_speed();
+        // Compact only the writes made so far: under a steady write load the compaction would otherwise never
+        // finish.
+        let up_to = self.published_seq();
+        self.flush()?;
+        while !self.retry_at_pace(|| self.inner.engine.compact_range_step_to(cf, lower, upper, up_to))? {}
+        Ok(())
+    }
+
+    /// Waits until no background work is left.
+    ///
+    /// # Errors
+    /// [`Error::ReadOnly`] with the cause if background work failed.
+    pub fn wait_idle(&self) -> Result<()> {
+        self.check(CfId::DEFAULT)?;
+        let _full_speed = self.inner.engine.full_speed();
+        if self.target().is_inline {
+            self.run_background_work()?;
+        }
+        if let Some(workers) = &self.inner.workers {
+            workers.wait_idle(|| {
+                self.is_closed()
+                    || self.inner.engine.failure().or(self.inner.engine.transient_error()).is_some()
+            });
+        }
+        match self.inner.engine.failure() {
+            Some(cause) => Err(cause.into_read_only()),
+            None => self.inner.engine.transient_error().map_or(Ok(()), Err),
+        }
+    }
+
+    /// Waits until garbage collection has freed space for `bytes` of a file outside the database, or until
+    /// `is_cancelled` returns true. `free_bytes` returns the free space of that file's disk.
+    ///
+    /// # Errors
+    /// The error of a full disk, if the file would take the database's reserve.
+    pub fn admit_copy(
+        &self,
+        bytes: u64,
+        free_bytes: &dyn Fn() -> u64,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        let _entered = self.enter()?;
+        self.retry_while_busy(None, || {
+            if is_cancelled() { Ok(()) } else { self.inner.engine.admit_copy(free_bytes(), bytes) }
+        })
+    }
+
+    /// Verifies every checksum and invariant of the open database.
+    ///
+    /// # Errors
+    /// [`Error::Io`] or [`Error::Closed`]. Corruption is not an error here: it is listed in the report.
+    pub fn check_all(&self) -> Result<CheckReport> {
+        self.check(CfId::DEFAULT)?;
+        self.inner.engine.check(&mut |_| {})
+    }
+
+    /// Estimates the size on disk of a key range, in bytes.
+    ///
+    /// # Errors
+    /// [`Error::UnknownFamily`], [`Error::Closed`].
+    pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<u64> {
+        self.check(cf)?;
+        Ok(self.inner.engine.approximate_size(cf, lower, upper))
+    }
+
+    /// Returns a split key that divides the [`Db::approximate_size`] of a range in half. The key is strictly
+    /// between `lower` and `upper`, and need not exist. Returns `None` if the range is too small to split.
+    /// Data in memtables is not counted.
+    ///
+    /// # Errors
+    /// [`Error::UnknownFamily`], [`Error::Closed`], or the error from reading an SSTable's index.
+    pub fn middle_key(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+        let _entered = self.enter()?;
+        self.check(cf)?;
+        self.inner.engine.middle_key(cf, lower, upper)
+    }
+
     /// The sequence number of the latest write to `key`, if that write is newer than `since`.
     ///
     /// # Errors
@@ -323,7 +288,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// As [`Db::changed_since`]. The answer is about the latest state; `mode` only says whether the call may
     /// wait.
-    #[doc(hidden)]
     pub fn changed_since_in(
         &self,
         mode: ReadMode<'_, V, I>,
@@ -335,31 +299,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.changed_since_in(mode, KeyRef::new(cf, key), since)
     }
 
-    /// The sequence number of the last write visible to reads.
-    pub fn published_seq(&self) -> Seq {
-        self.inner.engine.published()
-    }
-
     /// The report of the recovery that ran when the database was opened.
     pub fn open_report(&self) -> &OpenReport {
         self.inner.engine.open_report()
     }
+}
 
-    /// Whether the database is closed or closing.
-    pub fn is_closed(&self) -> bool {
-        self.inner.closing.load(Ordering::Acquire)
-    }
-
-    /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return
-    /// [`Error::Closed`]. If small files or dead space have accumulated, it first does a bounded amount of
-    /// compaction.
-    ///
-    /// A close rewrites at most about 1 GiB, or 128 MiB if the database was open for over a minute.
-    ///
-    /// # Errors
-    /// The error of the final flush, compaction or sync. The database is closed regardless, and the next open
-    /// recovers it.
-    pub fn close(&self) -> Result<()> {
-        self.inner.close()
-    }
+/// The engine names files by text.
+pub(crate) fn utf8(path: &Path) -> Result<&str> {
+    path.to_str().ok_or_else(|| Error::InvalidArgument(format!("the path {} must be UTF-8", path.display())))
 }

@@ -1,6 +1,6 @@
 //! The operations that an embedded database and a cluster client have in common.
 
-use nokv_core::formats::{CfId, Seq, Version};
+use nokv_core::formats::{CfId, Seq};
 use nokv_core::read::point::Value;
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
@@ -230,7 +230,7 @@ impl<V: Vfs, I: MemIndex> CoreApi for Db<V, I> {
     }
 
     fn snapshot(&self) -> Result<Box<dyn CoreSnapshot + '_>> {
-        Ok(Box::new(DbSnapshot { db: self, snapshot: Self::snapshot(self)? }))
+        Ok(Box::new(Self::snapshot(self)?))
     }
 
     fn begin(&self) -> Result<Box<dyn CoreTransaction + '_>> {
@@ -238,7 +238,7 @@ impl<V: Vfs, I: MemIndex> CoreApi for Db<V, I> {
     }
 
     fn transaction(&self, body: &mut dyn FnMut(&mut dyn CoreTransaction) -> Result<()>) -> Result<()> {
-        self.retry_conflicts(|tx| {
+        self.retry_conflicts(&WriteOptions::default(), |tx| {
             let mut tx = DbTransaction(tx);
             Ok((body(&mut tx)?, tx.0))
         })
@@ -253,32 +253,26 @@ impl<V: Vfs, I: MemIndex> CoreApi for Db<V, I> {
     }
 }
 
-struct DbSnapshot<'db, V: Vfs, I: MemIndex> {
-    db: &'db Db<V, I>,
-    snapshot: Snapshot<V, I>,
-}
-
-impl<V: Vfs, I: MemIndex> CoreSnapshot for DbSnapshot<'_, V, I> {
+impl<V: Vfs, I: MemIndex> CoreSnapshot for Snapshot<V, I> {
     fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        Ok(self.db.get_at(&self.snapshot, cf, key, Version::MAX)?.map(|entry| entry.value))
+        Self::get(self, cf, key)
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        Ok(Box::new(self.db.iter_at(&self.snapshot, options)?))
+        Ok(Box::new(Self::iter(self, options)?))
     }
 
     fn seq(&self) -> Seq {
-        self.snapshot.seq()
+        Self::seq(self)
     }
 }
 
-/// Adapts a transaction to `CoreTransaction`. It is a wrapper because its `get` treats expiry as a conflict
-/// and [`Transaction::get`] does not.
+/// A wrapper, because the trait's `get` takes `&mut self`, and would hide [`Transaction::get`] from a closure.
 struct DbTransaction<'db, V: Vfs, I: MemIndex>(Transaction<'db, V, I>);
 
 impl<V: Vfs, I: MemIndex> CoreTransaction for DbTransaction<'_, V, I> {
     fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        self.0.get_until_expiry(cf, key)
+        self.0.get(cf, key)
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {

@@ -6,7 +6,7 @@ pub use nokv_vfs_std::owner_only;
 pub use crate::hot::ClientKeys;
 pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};
 pub use crate::options::size::{parse_size, show_size};
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 pub use crate::options::toml::{code_only_setting, unknown_option};
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};

@@ -7,6 +7,7 @@
 //!    would abort.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::thread::panicking;
 
 use nokv_core::{Error, MemIndex, Result, Vfs};
@@ -129,11 +130,14 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Drop for Inner<V, I> {
+/// Closes the database when the last handle that shares it is dropped.
+pub(crate) struct Closer<V: Vfs, I: MemIndex>(pub(crate) Arc<Inner<V, I>>);
+
+impl<V: Vfs, I: MemIndex> Drop for Closer<V, I> {
     fn drop(&mut self) {
         // The panic hook has reported a panic, and the next open recovers the database.
         let _ = catch_unwind(AssertUnwindSafe(|| {
-            if let Err(error) = self.close() {
+            if let Err(error) = self.0.close() {
                 tracing::error!(%error, "closing the database failed; the next open recovers it");
             }
         }));

@@ -60,7 +60,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn compact(&self) -> Result<()> {
         self.compact_until(|| false).map(drop)
     }
+}
 
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Like [`Db::compact`], but stops soon after `is_cancelled` returns true. Finished steps are kept.
     /// Returns whether the compaction is complete.
     ///
@@ -80,7 +83,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// As [`Db::compact`].
-    #[doc(hidden)]
     pub fn reclaim_range(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>, up_to: Seq) -> Result<()> {
         let _entered = self.enter()?;
         self.check(cf)?;
@@ -100,7 +102,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// The bytes a second that background work may write now; `None` if the pace sets no limit.
-    #[doc(hidden)]
     pub fn background_pace(&self) -> Option<u64> {
         self.inner.workers.as_ref()?;
         self.inner.signals.pace.sample(&self.inner.engine.backlog())
@@ -110,7 +111,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// As [`Db::compact`].
-    #[doc(hidden)]
     pub fn erase_step(&self, erasure: &mut Erasure, is_cancelled: &dyn Fn() -> bool) -> Result<ErasureStep> {
         let _entered = self.enter_with_callback()?;
         let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);

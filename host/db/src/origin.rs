@@ -48,12 +48,12 @@ pub enum Origin {
     Copy,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Like [`Db::checkpoint`], but on the local file system the checkpoint is marked as a copy.
     ///
     /// # Errors
     /// As [`Db::checkpoint`].
-    #[doc(hidden)]
     pub fn checkpoint_as_copy(&self, target: &str) -> Result<Seq> {
         if std::any::TypeId::of::<V>() != std::any::TypeId::of::<StdFs>() {
             return self.checkpoint(target);

@@ -20,7 +20,6 @@ const DEBT_MAX: Duration = Duration::from_millis(250);
 pub(crate) const DELAY_NS_MAX: u64 = 100_000_000;
 
 /// Whether a paced write would have to wait now.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WritePace {
     /// It commits, or fails, without waiting for background work.

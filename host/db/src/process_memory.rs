@@ -4,7 +4,6 @@
 use std::sync::OnceLock;
 
 /// The memory of the whole process.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ProcessMemory {
     /// The budget for all caches and buffers.
@@ -16,12 +15,10 @@ pub struct ProcessMemory {
 }
 
 /// The memory settings of the process. The program sets them once.
-#[doc(hidden)]
 pub static PROCESS_MEMORY: OnceLock<ProcessMemory> = OnceLock::new();
 
 /// The limit of a buffer or cache that only some workloads fill: `bytes`, and at most an eighth of the
 /// process's budget.
-#[doc(hidden)]
 #[inline]
 pub fn within_budget(bytes: usize) -> usize {
     PROCESS_MEMORY.get().map_or(bytes, |memory| (memory.budget_bytes / 8).min(bytes as u64) as usize)

@@ -37,12 +37,12 @@ pub enum State {
     Whole,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Returns what has happened to this database.
     ///
     /// # Errors
     /// A file cannot be read.
-    #[doc(hidden)]
     pub fn state(&self) -> Result<State> {
         let engine = self.engine();
         if let Some(file) = self.loading_file()? {
@@ -66,7 +66,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] with the next step, or as [`Db::state`].
-    #[doc(hidden)]
     pub fn require_finished(&self) -> Result<()> {
         match self.state()? {
             State::Loading(file) => Err(Error::InvalidArgument(format!(
@@ -88,7 +87,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// As [`Db::require_finished`].
-    #[doc(hidden)]
     #[cold]
     pub fn require_loaded(&self) -> Result<()> {
         if self.inner.may_be_loading.load(Ordering::Relaxed)
@@ -101,7 +99,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// Allows all calls during an unfinished load. For the Redis server, and for tools that return no data.
-    #[doc(hidden)]
     pub fn allow_partial(&self) {
         self.inner.may_be_loading.store(false, Ordering::Relaxed);
     }
@@ -110,7 +107,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// A sync fails, or the marker cannot be written.
-    #[doc(hidden)]
     pub fn set_importing(&self, is_importing: bool) -> Result<()> {
         let (fs, dir) = (self.engine().fs(), self.engine().dir());
         if is_importing {

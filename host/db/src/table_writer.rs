@@ -1,5 +1,7 @@
 //! Writes SSTable files outside a database, for [`crate::Db::ingest`].
 
+use std::path::Path;
+
 use nokv_core::formats::vlog::record_len;
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::table::{Compression, TableBuilder, TableOptions};
@@ -44,7 +46,7 @@ impl TableWriter {
     ///
     /// # Errors
     /// [`Error::Io`].
-    pub fn create(path: &str) -> Result<Self> {
+    pub fn create(path: impl AsRef<Path>) -> Result<Self> {
         let codec = if cfg!(feature = "lz4") { Compression::Lz4 } else { Compression::None };
         Self::create_on(&StdFs::new(), path, codec)
     }
@@ -55,7 +57,7 @@ impl<V: Vfs> TableWriter<V> {
     ///
     /// # Errors
     /// [`Error::Io`]; [`Error::Unsupported`] for a codec that is not compiled in.
-    pub fn create_on(fs: &V, path: &str, compression: Compression) -> Result<Self> {
+    pub fn create_on(fs: &V, path: impl AsRef<Path>, compression: Compression) -> Result<Self> {
         Self::create_seeded(fs, path, compression, None)
     }
 
@@ -64,7 +66,13 @@ impl<V: Vfs> TableWriter<V> {
     ///
     /// # Errors
     /// As [`TableWriter::create_on`].
-    pub fn create_seeded(fs: &V, path: &str, compression: Compression, seed: Option<u64>) -> Result<Self> {
+    pub fn create_seeded(
+        fs: &V,
+        path: impl AsRef<Path>,
+        compression: Compression,
+        seed: Option<u64>,
+    ) -> Result<Self> {
+        let path = crate::admin::utf8(path.as_ref())?;
         let file = fs.create(path).map_err(|e| Error::io("create", path, e))?;
         let options =
             TableOptions { compression, seqs: (Seq::ZERO, Seq::ZERO), ..TableOptions::new(record_len) };
@@ -78,7 +86,8 @@ impl<V: Vfs> TableWriter<V> {
     /// # Errors
     /// [`Error::InvalidArgument`] if the key does not sort after the previous one; [`Error::KeyTooLarge`],
     /// [`Error::ValueTooLarge`], [`Error::Io`].
-    pub fn put(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
+    pub fn put(&mut self, cf: CfId, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        let (key, value) = (key.as_ref(), value.as_ref());
         self.add(cf, key, Version::MAX, Kind::Put, 0, 0, value)
     }
 
@@ -86,7 +95,14 @@ impl<V: Vfs> TableWriter<V> {
     ///
     /// # Errors
     /// As [`TableWriter::put`].
-    pub fn put_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
+    pub fn put_expiring(
+        &mut self,
+        cf: CfId,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        expires_at: u64,
+    ) -> Result<()> {
+        let (key, value) = (key.as_ref(), value.as_ref());
         self.add(cf, key, Version::MAX, Kind::Put, 0, expires_at, value)
     }
 
@@ -98,11 +114,12 @@ impl<V: Vfs> TableWriter<V> {
     pub fn put_versioned(
         &mut self,
         cf: CfId,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         version: Version,
-        value: &[u8],
+        value: impl AsRef<[u8]>,
         meta: u8,
     ) -> Result<()> {
+        let (key, value) = (key.as_ref(), value.as_ref());
         self.add(cf, key, version, Kind::Put, meta, 0, value)
     }
 
@@ -110,7 +127,8 @@ impl<V: Vfs> TableWriter<V> {
     ///
     /// # Errors
     /// As [`TableWriter::put`].
-    pub fn delete(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
+    pub fn delete(&mut self, cf: CfId, key: impl AsRef<[u8]>) -> Result<()> {
+        let key = key.as_ref();
         self.add(cf, key, Version::MAX, Kind::Delete, 0, 0, &[])
     }
 

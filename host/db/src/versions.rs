@@ -9,7 +9,7 @@ use nokv_core::read::point::Value;
 use nokv_core::{MemIndex, Result, Vfs};
 
 use super::redis_view::RedisView;
-use super::{Db, Snapshot, expiry_of};
+use super::{BuiltinIndex, Db, Snapshot, StdFs, expiry_of};
 
 /// One stored version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct StoredVersion {
 }
 
 /// An iterator over MVCC versions, in ascending key order and descending version order.
-pub struct Versions<V: Vfs, I: MemIndex> {
+pub struct Versions<V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     engine: Arc<Engine<V, I>>,
     versions: nokv_core::engine::Versions<V, I>,
     seq: Seq,
@@ -85,6 +85,7 @@ impl<V: Vfs, I: MemIndex> Iterator for Versions<V, I> {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Iterates over every version of the keys in `lower..upper` that is visible in `snapshot`, for copying a
     /// range to another database. A version is included exactly if [`Db::get_at`] returns it when asked for
@@ -118,9 +119,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let view = self.redis_view(snapshot.read_mode(), cf)?;
         let versions = match view.map(|view| (view.family, view.stored_range(lower, upper))) {
             Some((family, (lower, upper))) => {
-                engine.versions(&snapshot.0, family, &lower, upper.as_deref())?
+                engine.versions(&snapshot.point, family, &lower, upper.as_deref())?
             }
-            None => engine.versions(&snapshot.0, cf, lower, upper)?,
+            None => engine.versions(&snapshot.point, cf, lower, upper)?,
         };
         let pin = engine.pin_view(PinOwner::Iterator, versions.view().clone(), snapshot.seq());
         Ok(Versions { engine, versions, seq: snapshot.seq(), view, state: State::Fresh, _pin: pin })

@@ -245,7 +245,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn wal(&self) -> Wal<V, I> {
         Wal { db: self.clone() }
     }
+}
 
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// The current size and contents of the WAL.
     pub fn wal_status(&self) -> WalStatus {
         self.inner.engine.wal_status()

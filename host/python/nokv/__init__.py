@@ -19,6 +19,7 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
+from ._family import Family
 from ._nokv import Scan, __version__
 from ._server import Server, serve
 
@@ -29,6 +30,7 @@ __all__ = [
     "CorruptError",
     "Db",
     "Error",
+    "Family",
     "ForkError",
     "InvalidArgumentError",
     "LockedError",

@@ -5,147 +5,35 @@ from __future__ import annotations
 import os
 import random
 import time
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
+from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _fork, _nokv
 from ._errors import ClosedError, ConflictError, NotFoundError
+from ._family import BatchFamily, Family, SnapshotFamily, TransactionFamily
+from ._mappings import _Mutable, _RangeDeletes, _Shared, _Sorted
 
 if TYPE_CHECKING:
     from os import PathLike
 
-    from _typeshed import SupportsKeysAndGetItem
     from typing_extensions import Self  # noqa: UP035
 
-    from ._nokv import _Bytes, _Range
-
-    _Key = TypeVar("_Key", bound=_Bytes)
-
 _T = TypeVar("_T")
-_ALL = (None, None, None, False)
-_REQUIRED: Any = object()
 _BACKOFF_FIRST_SECONDS = 0.00002
 _BACKOFF_SECONDS_MAX = 0.05
 # Not the global generator, whose sequence the program may depend on.
 _jitter = random.Random()
 
 
-class _Sorted(Mapping[bytes, bytes]):
-    """The scans of a database, snapshot or transaction."""
-
-    __slots__ = ()
-
-    if TYPE_CHECKING:
-
-        def _scan(self, range: _Range, columns: Literal["keys", "values", "items"]) -> _nokv.Scan[Any]: ...
-        @overload
-        def get(self, key: _Bytes, default: None = None) -> bytes | None: ...
-        @overload
-        def get(self, key: _Bytes, default: bytes) -> bytes: ...
-        @overload
-        def get(self, key: _Bytes, default: _T) -> bytes | _T: ...
-        def get(self, key: _Bytes, default: object = None) -> object: ...
-
-    def scan(
-        self,
-        start: _Bytes | None = None,
-        stop: _Bytes | None = None,
-        *,
-        prefix: _Bytes | None = None,
-        reverse: bool = False,
-    ) -> _nokv.Scan[tuple[bytes, bytes]]:
-        """Iterate over the (key, value) pairs with `start <= key < stop` whose keys begin with `prefix`.
-
-        `reverse` returns the same pairs in descending order.
-        """
-        return self._scan((start, stop, prefix, reverse), "items")
-
-    def scan_keys(
-        self,
-        start: _Bytes | None = None,
-        stop: _Bytes | None = None,
-        *,
-        prefix: _Bytes | None = None,
-        reverse: bool = False,
-    ) -> _nokv.Scan[bytes]:
-        """As `scan`, but read only the keys."""
-        return self._scan((start, stop, prefix, reverse), "keys")
-
-    def __iter__(self) -> Iterator[bytes]:
-        return self.scan_keys()
-
-    def __reversed__(self) -> Iterator[bytes]:
-        return self.scan_keys(reverse=True)
-
-    def __len__(self) -> int:
-        return self.scan_keys()._count()
-
-    def __bool__(self) -> bool:
-        return next(iter(self), None) is not None
-
-    def items(self) -> ItemsView[bytes, bytes]:
-        return _Items(self)
-
-    def values(self) -> ValuesView[bytes]:
-        return _Values(self)
-
-
-class _Mutable(_Sorted, MutableMapping[bytes, bytes]):
-    """Widens the inherited methods to all types of byte strings."""
-
-    __slots__ = ()
-
-    if TYPE_CHECKING:
-
-        @overload
-        def pop(self, key: _Bytes, /) -> bytes: ...
-        @overload
-        def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
-        @overload
-        def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
-        def pop(self, key: _Bytes, /, default: object = ...) -> object: ...
-        def __setitem__(self, key: _Bytes, value: _Bytes, /) -> None: ...
-        def __getitem__(self, key: _Bytes, /) -> bytes: ...
-
-        # Without keyword arguments, whose keys would be text.
-        def update(
-            self, other: SupportsKeysAndGetItem[_Key, _Bytes] | Iterable[tuple[_Bytes, _Bytes]] = (), /
-        ) -> None: ...
-
-    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
-        if (value := self.get(key)) is not None:
-            return value
-        if not isinstance(default, (bytes, bytearray, memoryview)):
-            raise TypeError(f"default must be bytes, not {'None' if default is _REQUIRED else type(default).__name__}")
-        self[key] = default
-        return self[key]
-
-
-# The standard views look up each key again, which is slower and fails if the key was deleted meanwhile.
-class _Items(ItemsView[bytes, bytes]):
-    __slots__ = ()
-    _mapping: _Sorted
-
-    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
-        return self._mapping.scan()
-
-
-class _Values(ValuesView[bytes]):
-    __slots__ = ()
-    _mapping: _Sorted
-
-    def __iter__(self) -> Iterator[bytes]:
-        return self._mapping._scan(_ALL, "values")
-
-    def __contains__(self, value: object) -> bool:
-        return any(stored == value for stored in self)
-
-
 class Snapshot(_nokv.Snapshot, _Sorted):
     """A read-only mapping of the database as it was when `Db.snapshot` was called."""
 
     __slots__ = ()
+
+    def family(self, family: Family) -> SnapshotFamily:
+        """Return `family` as this snapshot sees it."""
+        return SnapshotFamily(self, family._number_in(self._db))
 
     def __enter__(self) -> Self:
         return self
@@ -174,10 +62,14 @@ def _completed(result: _T) -> _T:
     return result
 
 
-class Batch(_nokv.Batch):
+class Batch(_nokv.Batch, _RangeDeletes):
     """Writes that are applied atomically. A `with` block commits them, unless it raises."""
 
     __slots__ = ()
+
+    def family(self, family: Family) -> BatchFamily:
+        """Return the writes of this batch to `family`."""
+        return BatchFamily(self, family._number_in(self._db))
 
     def __enter__(self) -> Self:
         return self
@@ -189,14 +81,14 @@ class Batch(_nokv.Batch):
 class Transaction(_nokv.Transaction, _Mutable):
     """A snapshot plus the transaction's own writes. A `with` block commits them, unless it raises.
 
-    The commit raises ConflictError if another writer changed a key or a range that the transaction read.
+    The commit raises ConflictError if a key or a range that the transaction read has changed or expired.
     """
 
     __slots__ = ()
 
-    def clear(self) -> None:
-        for key in self:
-            self.delete(key)
+    def family(self, family: Family) -> TransactionFamily:
+        """Return `family` as this transaction reads and writes it."""
+        return TransactionFamily(self, family._number_in(self._db))
 
     def __enter__(self) -> Self:
         return self
@@ -205,7 +97,7 @@ class Transaction(_nokv.Transaction, _Mutable):
         _finish(self, exception)
 
 
-class Db(_nokv.Db, _Mutable):
+class Db(_nokv.Db, _Shared):
     """A database in the directory `path`: a sorted, persistent mapping of bytes to bytes that threads may share.
 
     Keyword arguments are the engine's options, such as `read_only=True` or `block_cache_bytes="64MiB"`. A write
@@ -261,6 +153,10 @@ class Db(_nokv.Db, _Mutable):
         state = self.__getstate__() if hasattr(self, "__getstate__") else getattr(self, "__dict__", None)
         return _reopen, (type(self), os.readlink(f"/proc/self/fd/{directory}"), options), state
 
+    def family(self, name: str) -> Family:
+        """Return the column family `name`: a mapping of its own keys. It is created if it is missing."""
+        return Family(self, name)
+
     def snapshot(self) -> Snapshot:
         """Return a read-only view of the current state. It retains old data until it is closed."""
         return Snapshot(self)
@@ -303,38 +199,8 @@ class Db(_nokv.Db, _Mutable):
         finally:
             attempts.release()
 
-    # Programs rely on these three being atomic among threads, as they are for a dict.
-    @overload
-    def pop(self, key: _Bytes, /) -> bytes: ...
-    @overload
-    def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
-    @overload
-    def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
-    def pop(self, key: _Bytes, /, default: object = _REQUIRED) -> object:
-        """Atomically delete `key` and return its value. If it is absent, return `default` or raise KeyError."""
-        if default is _REQUIRED:
-            return self.transact(lambda tx: tx.pop(key))
-        # `default` may be an object that `transact` refuses to return.
-        value = self.transact(lambda tx: tx.pop(key, None))
-        return default if value is None else value
-
-    def popitem(self) -> tuple[bytes, bytes]:
-        """Atomically delete and return the pair with the smallest key."""
-        while (key := next(iter(self), None)) is not None:
-            if (value := self.pop(key, None)) is not None:
-                return key, value
-        raise KeyError("the database is empty")
-
-    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
-        """Atomically set `key` to `default` if it is absent, and return its value."""
-        return self.transact(lambda tx: tx.setdefault(key, default))
-
-    def clear(self) -> None:
-        """Delete all keys in one write."""
-        if (last := next(reversed(self), None)) is not None:
-            with self.batch() as batch:
-                batch.delete_range(b"", last)
-                batch.delete(last)
+    def _atomically(self, function: Callable[[_Mutable], _T]) -> _T:
+        return self.transact(function)
 
     def __enter__(self) -> Self:
         return self

@@ -165,3 +165,12 @@ pub fn file_system(keywords: &Bound<'_, PyDict>) -> PyResult<StdFs> {
     let is_mapped: bool = value.extract().map_err(|_| wrong_type(MAPPED_TABLES, "bool", &value))?;
     Ok(if is_mapped { StdFs::new().with_mapped_tables() } else { StdFs::new() })
 }
+
+/// The keys from `start` up to, but not including, `stop`.
+pub fn key_range<'a>(
+    start: &'a Option<Start<'_>>,
+    stop: &'a Option<Stop<'_>>,
+) -> impl nokv_db::KeyRange + use<'a> {
+    use std::ops::Bound::{Excluded, Included, Unbounded};
+    (start.as_deref().map_or(Unbounded, Included), stop.as_deref().map_or(Unbounded, Excluded))
+}

@@ -3,8 +3,8 @@
 use nokv_db::{CfId, WriteBatch};
 use pyo3::prelude::*;
 
-use crate::arguments::{Key, NewValue, Start, Stop, Ttl, flag};
-use crate::db::Db;
+use crate::arguments::{Key, NewValue, Start, Stop, Ttl, flag, key_range};
+use crate::db::{DEFAULT, Db};
 use crate::error::{closed, raise};
 
 #[pyclass(module = "nokv._nokv", subclass, mapping)]
@@ -31,6 +31,11 @@ impl Batch {
         Ok(Self { batch: Some(WriteBatch::new()), sync, db })
     }
 
+    #[getter]
+    fn _db(&self) -> &Py<Db> {
+        &self.db
+    }
+
     fn __setitem__(&mut self, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
         self.set(key, value, None)
     }
@@ -38,11 +43,15 @@ impl Batch {
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
     #[pyo3(signature = (key, value, *, ttl = None))]
     fn set(&mut self, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+        self._set(DEFAULT, key, value, ttl)
+    }
+
+    fn _set(&mut self, cf: u32, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
         let expires_at = match ttl {
             Some(Ttl(expiry)) => self.db.get().engine()?.expires_at(expiry),
             None => 0,
         };
-        self.add(|batch| batch.put_expiring(CfId::DEFAULT, &key, &value, expires_at))
+        self.add(|batch| batch.put_expiring(CfId(cf), &*key, &*value, expires_at))
     }
 
     fn __delitem__(&mut self, key: Key<'_>) -> PyResult<()> {
@@ -51,12 +60,15 @@ impl Batch {
 
     /// Delete `key`. An absent key is not an error.
     fn delete(&mut self, key: Key<'_>) -> PyResult<()> {
-        self.add(|batch| batch.delete(CfId::DEFAULT, &key))
+        self._delete(DEFAULT, key)
     }
 
-    /// Delete the keys from `start` up to, but not including, `stop`.
-    fn delete_range(&mut self, start: Start<'_>, stop: Stop<'_>) -> PyResult<()> {
-        self.add(|batch| batch.delete_range(CfId::DEFAULT, &start, &stop))
+    fn _delete(&mut self, cf: u32, key: Key<'_>) -> PyResult<()> {
+        self.add(|batch| batch.delete(CfId(cf), &*key))
+    }
+
+    fn _delete_range(&mut self, cf: u32, start: Option<Start<'_>>, stop: Option<Stop<'_>>) -> PyResult<()> {
+        self.add(|batch| batch.del_range(CfId(cf), key_range(&start, &stop)))
     }
 
     /// Write the batch atomically, and close it.

@@ -14,7 +14,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-use crate::arguments::{self, Key, NewValue, Start, Stop, Ttl};
+use crate::arguments::{self, Key, NewValue, Start, Stop, Ttl, key_range};
 use crate::error::{closed, missing, raise};
 use crate::files::Files;
 use crate::fork::{Access, ProcessLocal};
@@ -24,6 +24,9 @@ use crate::wait;
 
 /// The largest value that is read and verified without releasing the GIL.
 const QUICK_VALUE_BYTES_MAX: u64 = 64 << 10;
+
+/// The number of the default column family.
+pub const DEFAULT: u32 = CfId::DEFAULT.0;
 
 /// The arguments of `Db(path, **options)`.
 type Arguments = (Py<PyAny>, Py<PyDict>);
@@ -140,22 +143,22 @@ impl Db {
         .map_err(raise)
     }
 
-    fn value(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<Value>> {
+    fn value(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Value>> {
         // The non-blocking reads also return expired entries.
         self.read(py, |db, mode| {
-            if db.has_redis_keys(CfId::DEFAULT) {
+            if db.has_redis_keys(cf) {
                 return if matches!(mode, ReadMode::Latest) { db.get(key) } else { Err(Error::WouldBlock) };
             }
-            let entry = db.get_stored_in(mode, CfId::DEFAULT, key)?;
+            let entry = db.get_stored_in(mode, cf, key)?;
             let is_live = |at: u64| at > db.engine().now_ms();
             Ok(entry.filter(|entry| entry.expires_at.is_none_or(is_live)).map(|entry| entry.value))
         })
     }
 
     /// `None` if `key` is absent. Otherwise its remaining milliseconds, if it expires.
-    fn lifetime_ms(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<Option<u64>>> {
+    fn lifetime_ms(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Option<u64>>> {
         self.read(py, |db, mode| {
-            let (cf, key) = db.stored_key(mode, CfId::DEFAULT, key)?;
+            let (cf, key) = db.stored_key(mode, cf, key)?;
             Ok(db.expiry_of_in(mode, cf, &key)?.and_then(|at| match at {
                 0 => Some(None),
                 _ => at.checked_sub(db.engine().now_ms()).filter(|left| *left > 0).map(Some),
@@ -214,7 +217,11 @@ impl Db {
     }
 
     fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        or_key_error(py, self.value(py, &key)?, &key)
+        self._get(py, DEFAULT, key)
+    }
+
+    fn _get<'py>(&self, py: Python<'py>, cf: u32, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        or_key_error(py, self.value(py, CfId(cf), &key)?, &key)
     }
 
     /// Return the value of `key`, or `default` if it is absent.
@@ -225,16 +232,20 @@ impl Db {
         key: Key<'py>,
         default: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        Ok(self.value(py, &key)?.map(|value| PyBytes::new(py, &value).into_any()).or(default))
+        Ok(self.value(py, CfId::DEFAULT, &key)?.map(|value| PyBytes::new(py, &value).into_any()).or(default))
     }
 
     fn __contains__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<bool> {
-        Ok(self.lifetime_ms(py, &key)?.is_some())
+        Ok(self.lifetime_ms(py, CfId::DEFAULT, &key)?.is_some())
     }
 
     /// Return the seconds until `key` expires, or None if it never does. Raise KeyError if it is absent.
     fn ttl(&self, py: Python<'_>, key: Key<'_>) -> PyResult<Option<f64>> {
-        let lifetime = self.lifetime_ms(py, &key)?.ok_or_else(|| missing(py, &key))?;
+        self._ttl(py, DEFAULT, key)
+    }
+
+    fn _ttl(&self, py: Python<'_>, cf: u32, key: Key<'_>) -> PyResult<Option<f64>> {
+        let lifetime = self.lifetime_ms(py, CfId(cf), &key)?.ok_or_else(|| missing(py, &key))?;
         Ok(lifetime.map(|ms| ms as f64 / 1000.0))
     }
 
@@ -245,42 +256,77 @@ impl Db {
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires after that time.
     #[pyo3(signature = (key, value, *, ttl = None))]
     fn set(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+        self._set(py, DEFAULT, key, value, ttl)
+    }
+
+    fn _set(
+        &self,
+        py: Python<'_>,
+        cf: u32,
+        key: Key<'_>,
+        value: NewValue<'_>,
+        ttl: Option<Ttl>,
+    ) -> PyResult<()> {
         let key = &*key;
         let value = &*value;
         self.write_one(py, |db, batch| match ttl {
-            None => batch.put(CfId::DEFAULT, key, value),
-            Some(Ttl(expiry)) => batch.put_expiring(CfId::DEFAULT, key, value, db.expires_at(expiry)),
+            None => batch.put(CfId(cf), key, value),
+            Some(Ttl(expiry)) => batch.put_expiring(CfId(cf), key, value, db.expires_at(expiry)),
         })
     }
 
     fn __delitem__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
-        self.lifetime_ms(py, &key)?.ok_or_else(|| missing(py, &key))?;
+        self._ttl(py, DEFAULT, key.clone())?;
         self.delete(py, key)
     }
 
     /// Delete `key` without reading it. An absent key is not an error.
     fn delete(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
-        let key = &*key;
-        self.write_one(py, |_, batch| batch.delete(CfId::DEFAULT, key))
+        self._delete(py, DEFAULT, key)
     }
 
-    /// Delete the keys from `start` up to, but not including, `stop` in one write.
-    fn delete_range(&self, py: Python<'_>, start: Start<'_>, stop: Stop<'_>) -> PyResult<()> {
-        let start = &*start;
-        let stop = &*stop;
-        if start >= stop {
+    fn _delete(&self, py: Python<'_>, cf: u32, key: Key<'_>) -> PyResult<()> {
+        let key = &*key;
+        self.write_one(py, |_, batch| batch.delete(CfId(cf), key))
+    }
+
+    fn _delete_range(
+        &self,
+        py: Python<'_>,
+        cf: u32,
+        start: Option<Start<'_>>,
+        stop: Option<Stop<'_>>,
+    ) -> PyResult<()> {
+        let mut deletes = WriteBatch::new();
+        deletes.del_range(CfId(cf), key_range(&start, &stop)).map_err(raise)?;
+        if deletes.is_empty() {
             return self.check();
         }
-        self.write_one(py, |_, batch| batch.delete_range(CfId::DEFAULT, start, stop))
+        self.write(py, None, |db, options| db.write(deletes.clone(), options))
     }
 
-    fn _scan(this: &Bound<'_, Self>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
-        Scan::open(this, range, columns, |db, options| {
+    fn _scan(this: &Bound<'_, Self>, cf: u32, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+        Scan::open(this, cf, range, columns, |db, options| {
             Ok(Source::Stored { reverse: options.reverse, iter: db.iter(options)?.into() })
         })
     }
 
-    /// Make all earlier writes survive a power failure.
+    /// Return the number of a column family, which is created if it is missing.
+    fn _family(&self, py: Python<'_>, name: String) -> PyResult<u32> {
+        self.run(py, |db| Ok(db.family(&name)?.id().0))
+    }
+
+    /// Return the sorted names of all column families.
+    fn families(&self) -> PyResult<Vec<String>> {
+        Ok(self.engine()?.cfs().into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Drop a column family with all its keys. Its mappings then raise NotFoundError.
+    fn drop_family(&self, py: Python<'_>, name: String) -> PyResult<()> {
+        self.run(py, |db| db.drop_cf(&name))
+    }
+
+    /// Make all earlier writes survive a power failure. A read-only database has none.
     fn sync(&self, py: Python<'_>) -> PyResult<()> {
         self.run(py, |db| db.sync().map(drop))
     }

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use nokv_db::{BuiltinIndex, Error, IterOptions, TransactionIter};
+use nokv_db::{CfId, Error, IterOptions, TransactionIter};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
@@ -28,9 +28,10 @@ pub struct Range<'py>([Bound<'py, PyAny>; 4]);
 
 impl Range<'_> {
     /// Converts here and not during extraction, where PyO3 would name the tuple in place of the user's argument.
-    fn options(self, columns: Columns) -> PyResult<IterOptions> {
+    fn options(self, cf: u32, columns: Columns) -> PyResult<IterOptions> {
         let [start, stop, prefix, reverse] = self.0;
         Ok(IterOptions {
+            cf: CfId(cf),
             lower: start.extract::<Option<Start<'_>>>()?.map(|bytes| bytes.to_vec()),
             upper: stop.extract::<Option<Stop<'_>>>()?.map(|bytes| bytes.to_vec()),
             prefix: prefix.extract::<Option<Prefix<'_>>>()?.map(|bytes| bytes.to_vec()),
@@ -82,7 +83,7 @@ impl Chunk {
 
 /// One of the engine's iterators.
 pub enum Source {
-    Stored { iter: Box<nokv_db::Iter<Files, BuiltinIndex>>, reverse: bool },
+    Stored { iter: Box<nokv_db::Iter<Files>>, reverse: bool },
     Transaction(Box<TransactionIter>),
 }
 
@@ -151,11 +152,12 @@ impl Scan {
     /// Creates the engine's iterator with `open`, and reads its first rows during the same release of the GIL.
     pub fn open(
         db: &Bound<'_, Db>,
+        cf: u32,
         range: Range<'_>,
         columns: Columns,
         open: impl FnOnce(&Engine, IterOptions) -> nokv_db::Result<Source> + Send,
     ) -> PyResult<Self> {
-        let options = range.options(columns)?;
+        let options = range.options(cf, columns)?;
         let reader = db.get().run(db.py(), |engine| {
             let source = Some(open(engine, options)?);
             let chunk =

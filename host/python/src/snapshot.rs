@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nokv_db::{CfId, Version};
+use nokv_db::CfId;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::arguments::Key;
-use crate::db::{Db, or_key_error};
+use crate::db::{DEFAULT, Db, or_key_error};
 use crate::error::{closed, raise};
 use crate::files::Files;
 use crate::fork::ProcessLocal;
@@ -35,17 +35,25 @@ impl Snapshot {
         Ok(Self { snapshot: ProcessLocal::new(db.get().access()?, Mutex::new(Some(Arc::new(snapshot)))), db })
     }
 
-    fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let snapshot = self.snapshot()?;
-        let key = &*key;
-        let entry = self.db.get().run(py, |db| db.get_at(&snapshot, CfId::DEFAULT, key, Version::MAX))?;
-        or_key_error(py, entry.map(|entry| entry.value), key)
+    #[getter]
+    fn _db(&self) -> &Py<Db> {
+        &self.db
     }
 
-    fn _scan(&self, py: Python<'_>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+    fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        self._get(py, DEFAULT, key)
+    }
+
+    fn _get<'py>(&self, py: Python<'py>, cf: u32, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
         let snapshot = self.snapshot()?;
-        Scan::open(self.db.bind(py), range, columns, |db, options| {
-            Ok(Source::Stored { reverse: options.reverse, iter: db.iter_at(&snapshot, options)?.into() })
+        let key = &*key;
+        or_key_error(py, self.db.get().run(py, |_| snapshot.get(CfId(cf), key))?, key)
+    }
+
+    fn _scan(&self, py: Python<'_>, cf: u32, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+        let snapshot = self.snapshot()?;
+        Scan::open(self.db.bind(py), cf, range, columns, |_, options| {
+            Ok(Source::Stored { reverse: options.reverse, iter: snapshot.iter(options)?.into() })
         })
     }
 

@@ -1,17 +1,17 @@
 //! Transactions. Their writes only copy bytes, so they keep the GIL.
 
-use nokv_db::{BuiltinIndex, CfId};
+use nokv_db::CfId;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::arguments::{Key, NewValue, Ttl, flag};
-use crate::db::{Db, or_key_error};
+use crate::arguments::{Key, NewValue, Start, Stop, Ttl, flag, key_range};
+use crate::db::{DEFAULT, Db, or_key_error};
 use crate::error::{closed, raise};
 use crate::files::Files;
 use crate::fork::ProcessLocal;
 use crate::scan::{Columns, Range, Scan, Source};
 
-type Open = nokv_db::Transaction<'static, Files, BuiltinIndex>;
+type Open = nokv_db::Transaction<'static, Files>;
 
 #[pyclass(module = "nokv._nokv", subclass, mapping)]
 pub struct Transaction {
@@ -37,11 +37,20 @@ impl Transaction {
         Ok(Self { transaction: ProcessLocal::new(db.get().access()?, Some(transaction)), sync, db })
     }
 
+    #[getter]
+    fn _db(&self) -> &Py<Db> {
+        &self.db
+    }
+
     fn __getitem__<'py>(&mut self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        self._get(py, DEFAULT, key)
+    }
+
+    fn _get<'py>(&mut self, py: Python<'py>, cf: u32, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
         let access = self.db.get().access()?;
         let transaction = self.open()?;
         let key = &*key;
-        or_key_error(py, access.detach(py, || transaction.get(CfId::DEFAULT, key)).map_err(raise)?, key)
+        or_key_error(py, access.detach(py, || transaction.get(CfId(cf), key)).map_err(raise)?, key)
     }
 
     fn __setitem__(&mut self, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
@@ -51,10 +60,14 @@ impl Transaction {
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
     #[pyo3(signature = (key, value, *, ttl = None))]
     fn set(&mut self, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+        self._set(DEFAULT, key, value, ttl)
+    }
+
+    fn _set(&mut self, cf: u32, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
         let transaction = self.open()?;
         match ttl {
-            None => transaction.set(CfId::DEFAULT, &key, &value),
-            Some(Ttl(expiry)) => transaction.set_with_ttl(CfId::DEFAULT, &key, &value, expiry),
+            None => transaction.set(CfId(cf), &*key, &*value),
+            Some(Ttl(expiry)) => transaction.set_with_ttl(CfId(cf), &*key, &*value, expiry),
         }
         .map_err(raise)
     }
@@ -66,13 +79,21 @@ impl Transaction {
 
     /// Delete `key` without reading it. An absent key is not an error.
     fn delete(&mut self, key: Key<'_>) -> PyResult<()> {
-        self.open()?.del(CfId::DEFAULT, &key).map_err(raise)
+        self._delete(DEFAULT, key)
     }
 
-    fn _scan(&mut self, py: Python<'_>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+    fn _delete(&mut self, cf: u32, key: Key<'_>) -> PyResult<()> {
+        self.open()?.del(CfId(cf), &*key).map_err(raise)
+    }
+
+    fn _delete_range(&mut self, cf: u32, start: Option<Start<'_>>, stop: Option<Stop<'_>>) -> PyResult<()> {
+        self.open()?.del_range(CfId(cf), key_range(&start, &stop)).map_err(raise)
+    }
+
+    fn _scan(&mut self, py: Python<'_>, cf: u32, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
         let db = self.db.bind(py).clone();
         let transaction = self.open()?;
-        Scan::open(&db, range, columns, |_, options| {
+        Scan::open(&db, cf, range, columns, |_, options| {
             Ok(Source::Transaction(transaction.iter(options)?.into()))
         })
     }

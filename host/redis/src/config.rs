@@ -464,12 +464,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The value of a setting, as `CONFIG GET` shows it.
-    #[doc(hidden)]
-    pub fn text_of(&self, name: &str) -> String {
-        crate::settings::find(name).map_or_else(String::new, |setting| setting.get(self))
-    }
-
     /// Returns whether a setting is `yes`.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.text_of(name) == "yes"
@@ -478,15 +472,6 @@ impl Config {
     /// Returns whether `MIGRATE` uses TLS. Redis decides that by `tls-cluster` alone.
     pub(crate) fn has_outgoing_tls(&self) -> bool {
         self.tls.for_replication || self.tls.for_cluster
-    }
-
-    /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not
-    /// store.
-    #[doc(hidden)]
-    pub fn derive_clients_limit(&mut self, bytes: usize) {
-        // The caller's marker for "not set" must not count as a choice.
-        self.clients_bytes_max = Self::default().clients_bytes_max;
-        self.derive(CLIENTS_LIMIT, |config| config.clients_bytes_max = bytes);
     }
 
     /// Turns `nokv-chunk-all-databases` on, unless the user has set it.
@@ -513,5 +498,21 @@ impl Config {
             Some(percent) => (self.eviction.bytes_max / 100 * percent as u64) as usize,
             None => self.clients_bytes_max,
         }
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    /// The value of a setting, as `CONFIG GET` shows it.
+    pub fn text_of(&self, name: &str) -> String {
+        crate::settings::find(name).map_or_else(String::new, |setting| setting.get(self))
+    }
+
+    /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not
+    /// store.
+    pub fn derive_clients_limit(&mut self, bytes: usize) {
+        // The caller's marker for "not set" must not count as a choice.
+        self.clients_bytes_max = Self::default().clients_bytes_max;
+        self.derive(CLIENTS_LIMIT, |config| config.clients_bytes_max = bytes);
     }
 }

@@ -14,8 +14,7 @@
 //! 2. Each command, transaction and script commits atomically. A reply is sent once its writes are as durable
 //!    as `appendfsync` requires.
 //!
-//! Start a server with a [`Config`] and [`Bound`]. Modules hidden from the documentation are public only for
-//! use within this project.
+//! Start a server with a [`Config`] and [`Bound`]. The rest of this package is internal.
 //!
 //! # Limits
 //!
@@ -95,6 +94,7 @@ pub mod replication;
 pub mod resp;
 #[doc(hidden)]
 pub mod scripts;
+#[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
 pub mod settings;
@@ -106,9 +106,7 @@ mod tests;
 use nokv_redis_data::budget;
 #[doc(inline)]
 pub use nokv_redis_data::{eviction, store};
-#[doc(hidden)]
 pub use nokv_redis_data::{fail, glob, long_double, types};
-#[doc(hidden)]
 pub use nokv_redis_executor::planted;
 
 pub use config::{Config, SyncPolicy, TlsClients, TlsConfig};

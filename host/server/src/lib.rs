@@ -12,42 +12,32 @@
 //! | `role` | a standalone server's role and master, for the status page |
 //! | `certs` | the certificate authority that secures the servers |
 //! | `directory` | what a directory holds |
+#![doc(hidden)]
 
-#[doc(hidden)]
 pub mod backup;
 #[cfg(feature = "tls")]
-#[doc(hidden)]
 pub mod certs;
-#[doc(hidden)]
 pub mod directory;
 #[cfg(all(feature = "cluster", feature = "redis"))]
-#[doc(hidden)]
 pub mod gateway;
 #[cfg(feature = "redis")]
 mod host;
 #[cfg(feature = "redis")]
-#[doc(hidden)]
 pub mod listener;
 #[cfg(any(feature = "redis", feature = "cluster"))]
-#[doc(hidden)]
 pub mod memory;
-#[doc(hidden)]
 pub mod monitor;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod native_port;
 #[cfg(feature = "cluster")]
-#[doc(hidden)]
 pub mod node;
 #[cfg(feature = "redis")]
-#[doc(hidden)]
 pub mod redis;
 #[cfg(feature = "redis")]
 mod role;
-#[doc(hidden)]
 pub mod settings;
 
 /// Why a server cannot start, in the user's terms.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     pub what: String,
@@ -57,7 +47,6 @@ pub struct Error {
     pub next: String,
 }
 
-#[doc(hidden)]
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {

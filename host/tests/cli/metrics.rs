@@ -45,7 +45,7 @@ fn database() -> (tempfile::TempDir, Db) {
 fn prometheus_text_json_and_health_are_served() {
     let (_dir, db) = database();
     for i in 0..50u32 {
-        db.set(&i.to_be_bytes(), b"value").expect("a write");
+        db.set(i.to_be_bytes(), b"value").expect("a write");
     }
     db.get(b"nothing").expect("a read");
     let server = serve(&db, "0").expect("a server");
@@ -127,7 +127,7 @@ fn a_full_disk_fails_health_but_not_readiness_until_space_returns() {
     let server = serve(&db, "127.0.0.1:0").expect("a server");
     let codes = || ["/health", "/ready", "/live"].map(|path| get(server.local_addr(), path).status);
     fs.set_capacity(fs.used());
-    (0..1000u32).try_for_each(|n| db.set(&n.to_be_bytes(), &[1; 100_000])).expect_err("the disk is full");
+    (0..1000u32).try_for_each(|n| db.set(n.to_be_bytes(), [1; 100_000])).expect_err("the disk is full");
     let body: Json = serde_json::from_str(&get(server.local_addr(), "/health").body).expect("JSON");
     assert_eq!(
         (&body["writable"], &body["conditions"][0]["name"]),

@@ -127,7 +127,7 @@ fn the_library_creates_a_database_and_a_checkpoint_for_the_owner_only() {
     let dir = tempfile::tempdir().unwrap();
     let top = dir.path().join("all");
     let db = nokv::Db::open(nokv::Options::new(top.join("db"))).unwrap();
-    db.set(b"k", &vec![0; 1 << 20]).unwrap();
+    db.set(b"k", vec![0; 1 << 20]).unwrap();
     db.checkpoint(top.join("copy").to_str().unwrap()).unwrap();
     assert_eq!(modes_below(&top), [[0o700].into(), [0o600].into()]);
 }

@@ -390,7 +390,7 @@ fn look_beside_a_writer(writes_per_look: u64) {
                 written.store(i, Ordering::Relaxed);
                 let key = (i.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 5_000).to_be_bytes();
                 let value = vec![b'v'; if i.is_multiple_of(20) { 6_000 } else { 200 }];
-                db.set(&key, &value).expect("a write");
+                db.set(key, &value).expect("a write");
                 // A look must fit between two changes of the manifest, and under Wine it takes far longer.
                 if cfg!(windows) {
                     std::thread::sleep(std::time::Duration::from_millis(4));

@@ -96,10 +96,18 @@ fn run_ordered_phases(db: &dyn Transactional, rows: u64) {
     phase(db, "sorted inserts", || {
         db.commit(&mut (0..rows / 5).map(|row| (last(row), Some(random(row, VALUE_BYTES)))), true)
     });
-    if db.pop_first(0).is_some() {
-        phase(db, "scan all, and delete half", || db.retain(|key| key[23] % 2 == 0).expect("it has both"));
+    if db.pop(false, 0).is_none() {
+        return;
+    }
+    phase(db, "scan all, and delete half", || db.retain(&[], |key| key[23] % 2 == 0).expect("it has both"));
+    phase(db, "scan a range, and delete half", || {
+        db.retain(&[0x80], |key| key[23] % 4 == 0).expect("it has both")
+    });
+    for (name, is_last) in
+        [("take the first row again and again", false), ("the same with the last row", true)]
+    {
         let before = db.count();
-        phase(db, "take the first row again and again", || db.pop_first(rows / 10).expect("it has that"));
+        phase(db, name, || db.pop(is_last, rows / 10).expect("it has that"));
         assert_eq!(db.count(), before - rows / 10);
     }
 }

@@ -457,7 +457,7 @@ fn db_and_store_take_turns_writing_on_flash() {
         store.export(&image.vfs(), &next_dir).unwrap();
         let db = Db::open_on(image.vfs(), Options::new(&next_dir)).unwrap();
         assert!(db_contents(&db, &model) == model);
-        db.set(&key(changes), b"from Db").unwrap();
+        db.set(key(changes), b"from Db").unwrap();
         model.insert(key(changes), b"from Db".to_vec());
         db.close().unwrap();
     }

@@ -213,29 +213,30 @@ fn directory_operations_persist_independently() {
 }
 
 #[test]
-fn a_rename_is_atomic_in_posix_mode_only() {
-    let fs = MemFs::new();
-    drop(durable(&fs, "CURRENT", b"old"));
-    drop(durable(&fs, "tmp", b"new"));
-    fs.rename("tmp", "CURRENT").unwrap();
+fn a_rename_is_atomic_exactly_if_the_capabilities_say_so() {
     let look = |image: &MemFs| (image.contents("CURRENT").ok(), image.contents("tmp").ok());
     let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
-    let atomic = BTreeSet::from([(old.clone(), new.clone()), (new.clone(), None)]);
-    assert_eq!(outcomes(&fs, CrashMode::Posix, look), atomic);
-    let seen = outcomes(&fs, CrashMode::Hostile, look);
-    for torn in [(None, None), (new.clone(), new.clone()), (old, None), (None, new.clone())] {
-        assert!(seen.contains(&torn), "{torn:?} of {seen:?}");
-    }
-    let both = fs.crash_clone(0, CrashMode::Posix, CrashImage::All);
-    assert_eq!(look(&both), (new.clone(), None));
-    fs.sync_dir("").unwrap();
-    assert_eq!(outcomes(&fs, CrashMode::Hostile, look), BTreeSet::from([(new, None)]));
+    for (atomic_rename, mode) in [true, false].into_iter().flat_map(|atomic| MODES.map(|mode| (atomic, mode)))
+    {
+        let fs = MemFs::with_capabilities(Capabilities { atomic_rename, ..MemFs::new().capabilities() });
+        drop(durable(&fs, "CURRENT", b"old"));
+        drop(durable(&fs, "tmp", b"new"));
+        fs.rename("tmp", "CURRENT").unwrap();
 
-    let caps = Capabilities { atomic_rename: false, ..MemFs::new().capabilities() };
-    let fs = MemFs::with_capabilities(caps);
-    drop(durable(&fs, "tmp", b"new"));
-    fs.rename("tmp", "CURRENT").unwrap();
-    assert_eq!(outcomes(&fs, CrashMode::Posix, look).len(), 4, "a host without atomic renames");
+        let mut expected = BTreeSet::from([(old.clone(), new.clone()), (new.clone(), None)]);
+        if !atomic_rename {
+            expected.extend([
+                (None, None),
+                (new.clone(), new.clone()),
+                (old.clone(), None),
+                (None, new.clone()),
+            ]);
+        }
+        assert_eq!(outcomes(&fs, mode, look), expected);
+        assert_eq!(look(&fs.crash_clone(0, mode, CrashImage::All)), (new.clone(), None));
+        fs.sync_dir("").unwrap();
+        assert_eq!(outcomes(&fs, mode, look), BTreeSet::from([(new.clone(), None)]));
+    }
 }
 
 #[test]

@@ -41,7 +41,6 @@ pub(in crate::engine) struct Debts {
 }
 
 /// Disables the rate limit of background work until it is dropped.
-#[doc(hidden)]
 #[must_use]
 pub struct FullSpeed<'e>(&'e Debts);
 
@@ -118,16 +117,15 @@ impl<V: Vfs, I: MemIndex> Drop for PacedJob<'_, V, I> {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Disables the rate limit, for a caller that waits for background work or runs it.
-    #[doc(hidden)]
     pub fn full_speed(&self) -> FullSpeed<'_> {
         self.debts.waiters.fetch_add(1, Ordering::Relaxed);
         FullSpeed(&self.debts)
     }
 
     /// The pending background work. Waits for no I/O.
-    #[doc(hidden)]
     pub fn backlog(&self) -> Backlog {
         let view = self.view.load();
         let options = &self.options;

@@ -21,7 +21,6 @@ use crate::vfs::Vfs;
 const COLLECTION_POLL: Duration = Duration::from_millis(10);
 
 /// A class of background work that a thread can ask for.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Preallocation of the WAL and of the reserve file.
@@ -56,46 +55,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// longer only delays the return of space.
     pub fn time_until_work(&self) -> Duration {
         self.time_until_work_in(Lane::All).unwrap_or(IDLE_CHECK_INTERVAL)
-    }
-
-    /// As [`Engine::next_work`], for one lane.
-    #[doc(hidden)]
-    #[inline(never)]
-    pub fn next_work_in(&self, lane: Lane) -> Option<Work<I>> {
-        match self.working_part(lane)? {
-            Lane::Log => self.next_log_work(),
-            Lane::Flush => self.next_short_work(),
-            // A flush that lacks space is offered again and again, and would keep a single thread from
-            // freeing any.
-            Lane::Compaction if self.health.is_out_of_space() => {
-                self.claim_removal().or_else(|| self.next_compaction()).or_else(|| self.next_short_work())
-            }
-            Lane::Compaction => self.next_short_work().or_else(|| self.next_compaction()),
-            Lane::Collection => self.next_collection().or_else(|| self.claim_victim_pick()),
-            Lane::WriteBack => self.claim_write_back(),
-            Lane::Periodic => self.claim_periodic_check(),
-            Lane::Backlog if self.health.is_out_of_space() => {
-                self.next_work_among(&[Lane::Collection, Lane::Compaction])
-            }
-            Lane::All if self.health.is_out_of_space() => {
-                self.next_work_among(&[Lane::Periodic, Lane::Backlog])
-            }
-            // A collection that cannot go on may just have sealed the memtable.
-            Lane::Backlog => self.next_work_among(&[Lane::Compaction, Lane::Collection, Lane::Flush]),
-            Lane::All => self.next_work_among(&[Lane::Backlog, Lane::WriteBack, Lane::Periodic]),
-        }
-    }
-
-    /// As [`Engine::time_until_work`], for one lane. `None` if only a signal brings new work.
-    #[doc(hidden)]
-    pub fn time_until_work_in(&self, lane: Lane) -> Option<Duration> {
-        let poll = || self.has_collections().then_some(COLLECTION_POLL);
-        match self.working_part(lane)? {
-            Lane::Log | Lane::Flush | Lane::Compaction | Lane::WriteBack => None,
-            Lane::Collection | Lane::Backlog => poll(),
-            Lane::Periodic => Some(self.time_until_periodic_check()),
-            Lane::All => poll().into_iter().chain([self.time_until_periodic_check()]).min(),
-        }
     }
 
     /// The part of `lane` that may run. While an open waits for space, the periodic checks try it again.
@@ -142,5 +101,46 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             || self.has_collections()
             || self.is_victim_pick_due()
             || self.is_compaction_due()
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// As [`Engine::next_work`], for one lane.
+    #[inline(never)]
+    pub fn next_work_in(&self, lane: Lane) -> Option<Work<I>> {
+        match self.working_part(lane)? {
+            Lane::Log => self.next_log_work(),
+            Lane::Flush => self.next_short_work(),
+            // A flush that lacks space is offered again and again, and would keep a single thread from
+            // freeing any.
+            Lane::Compaction if self.health.is_out_of_space() => {
+                self.claim_removal().or_else(|| self.next_compaction()).or_else(|| self.next_short_work())
+            }
+            Lane::Compaction => self.next_short_work().or_else(|| self.next_compaction()),
+            Lane::Collection => self.next_collection().or_else(|| self.claim_victim_pick()),
+            Lane::WriteBack => self.claim_write_back(),
+            Lane::Periodic => self.claim_periodic_check(),
+            Lane::Backlog if self.health.is_out_of_space() => {
+                self.next_work_among(&[Lane::Collection, Lane::Compaction])
+            }
+            Lane::All if self.health.is_out_of_space() => {
+                self.next_work_among(&[Lane::Periodic, Lane::Backlog])
+            }
+            // A collection that cannot go on may just have sealed the memtable.
+            Lane::Backlog => self.next_work_among(&[Lane::Compaction, Lane::Collection, Lane::Flush]),
+            Lane::All => self.next_work_among(&[Lane::Backlog, Lane::WriteBack, Lane::Periodic]),
+        }
+    }
+
+    /// As [`Engine::time_until_work`], for one lane. `None` if only a signal brings new work.
+    pub fn time_until_work_in(&self, lane: Lane) -> Option<Duration> {
+        let poll = || self.has_collections().then_some(COLLECTION_POLL);
+        match self.working_part(lane)? {
+            Lane::Log | Lane::Flush | Lane::Compaction | Lane::WriteBack => None,
+            Lane::Collection | Lane::Backlog => poll(),
+            Lane::Periodic => Some(self.time_until_periodic_check()),
+            Lane::All => poll().into_iter().chain([self.time_until_periodic_check()]).min(),
+        }
     }
 }

@@ -69,18 +69,6 @@ impl<I> core::fmt::Debug for Work<I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work
-    /// off the write path even when flushes and compactions occupy all other threads.
-    pub fn next_log_work(&self) -> Option<Work<I>> {
-        self.health.check_writable().ok()?;
-        let wants_segment = self.wants_log_segment();
-        let is_due = wants_segment || self.schedule.pages_due.is_set() || self.is_reserve_due();
-        (is_due && self.schedule.preallocating.try_set()).then(|| {
-            self.schedule.segment_due.store(wants_segment, Ordering::Release);
-            Work::PrepareLog
-        })
-    }
-
     /// Periodically checks whether [`Work::PrepareLog`] is due, and signals the host if so.
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
@@ -175,25 +163,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    /// Does a sealed memtable hold a seq up to `seq`?
-    pub fn has_sealed_up_to(&self, seq: Seq) -> bool {
-        self.view.load().sealed.iter().any(|m| m.first_seq() <= seq)
-    }
-
-    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. After its memtable has
-    /// left the view, a flush still deletes WAL segments, unpins tables, and records its statistics and
-    /// result.
-    #[doc(hidden)]
-    pub fn is_flushed_up_to(&self, seq: Seq) -> bool {
-        let install = self.install.lock();
-        install.flushing.is_none_or(|first| first > seq) && !self.has_sealed_up_to(seq)
-    }
-
-    /// Whether any sealed memtable awaits a flush.
-    pub fn has_flush_work(&self) -> bool {
-        !self.view.load().sealed.is_empty()
-    }
-
     /// Runs all background work that is due, on the calling thread. Call it again after
     /// [`Engine::time_until_work`].
     ///
@@ -206,5 +175,38 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.run_work(work)?;
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work
+    /// off the write path even when flushes and compactions occupy all other threads.
+    pub fn next_log_work(&self) -> Option<Work<I>> {
+        self.health.check_writable().ok()?;
+        let wants_segment = self.wants_log_segment();
+        let is_due = wants_segment || self.schedule.pages_due.is_set() || self.is_reserve_due();
+        (is_due && self.schedule.preallocating.try_set()).then(|| {
+            self.schedule.segment_due.store(wants_segment, Ordering::Release);
+            Work::PrepareLog
+        })
+    }
+
+    /// Does a sealed memtable hold a seq up to `seq`?
+    pub fn has_sealed_up_to(&self, seq: Seq) -> bool {
+        self.view.load().sealed.iter().any(|m| m.first_seq() <= seq)
+    }
+
+    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. After its memtable has
+    /// left the view, a flush still deletes WAL segments, unpins tables, and records its statistics and
+    /// result.
+    pub fn is_flushed_up_to(&self, seq: Seq) -> bool {
+        let install = self.install.lock();
+        install.flushing.is_none_or(|first| first > seq) && !self.has_sealed_up_to(seq)
+    }
+
+    /// Whether any sealed memtable awaits a flush.
+    pub fn has_flush_work(&self) -> bool {
+        !self.view.load().sealed.is_empty()
     }
 }

@@ -29,13 +29,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.stall_with(false)
     }
 
-    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if
-    /// they wait for disk space.
-    #[doc(hidden)]
-    pub fn stall_after_flushes(&self) -> Stall {
-        if self.writers_wait_for_space() { Stall::Stop } else { self.stall_with(true) }
-    }
-
     fn stall_with(&self, counts_flushes: bool) -> Stall {
         let view = self.view.load();
         let sealed = view.sealed.len();
@@ -75,5 +68,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // From 0 to 64 us per KiB (16 MiB/s). To keep the disk's margin, up to 1 ms.
         Stall::Slow { ns_per_kib: (share * share * 64_000.0) as u64 }
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if
+    /// they wait for disk space.
+    pub fn stall_after_flushes(&self) -> Stall {
+        if self.writers_wait_for_space() { Stall::Stop } else { self.stall_with(true) }
     }
 }

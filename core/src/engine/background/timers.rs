@@ -23,7 +23,6 @@ const REST_FACTOR: u64 = 4;
 const REST_MAX: Duration = Duration::from_millis(500);
 
 /// The host's settings for background work.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Cadence {
     /// The clock that measures the intervals. Threads sleep by the real time, even if the database's own

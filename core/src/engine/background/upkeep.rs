@@ -48,6 +48,7 @@ impl Upkeep {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn claim_victim_pick(&self) -> Option<Work<I>> {
         let is_claimed = self.is_victim_pick_due() && self.schedule.picking_victims.try_set();
@@ -127,7 +128,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// For tests: makes the idle check now. [`Engine::next_work`] hands one out every second.
-    #[doc(hidden)]
     pub fn look_when_idle(&self) {
         self.timers.postpone_idle_check();
         self.run_idle_check();

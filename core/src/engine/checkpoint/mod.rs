@@ -117,9 +117,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         sync_parents(fs, target)
     }
 
+    fn check_room_for_copy(&self, fs: &V, target: &str, bytes: u64) -> Result<()> {
+        if !self.has_room_for_copy(fs.free_space(target).unwrap_or(u64::MAX), bytes) {
+            return Err(Error::io("copy the database to", target, IoError::new(IoErrorKind::NoSpace)));
+        }
+        Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Fails with [`Error::Busy`] while garbage is being reclaimed to make space for the files that a
     /// checkpoint in `target` cannot link. That must happen first, because a checkpoint pins the garbage.
-    #[doc(hidden)]
     pub fn poll_space_for_checkpoint(&self, target: &str) -> Result<()> {
         let plan = self.measure_space();
         let copied_bytes = if self.fs().capabilities().hard_links {
@@ -136,13 +145,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Err(error) if error.is_no_space() => Ok(()),
             polled => polled,
         }
-    }
-
-    fn check_room_for_copy(&self, fs: &V, target: &str, bytes: u64) -> Result<()> {
-        if !self.has_room_for_copy(fs.free_space(target).unwrap_or(u64::MAX), bytes) {
-            return Err(Error::io("copy the database to", target, IoError::new(IoErrorKind::NoSpace)));
-        }
-        Ok(())
     }
 }
 

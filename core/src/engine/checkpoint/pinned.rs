@@ -100,9 +100,9 @@ const fn is_source_only(edit: &Edit) -> bool {
     matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Verifies the checksums of one of the files of `pinned`.
-    #[doc(hidden)]
     pub fn verify_pinned(&self, pinned: &PinnedFiles<V>, file: &PinnedFile) -> Result<()> {
         let open = |meta: &TableMeta| {
             let path = self.directory.table_path(meta.id);
@@ -128,7 +128,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Pins the files of all flushed data, and builds a manifest for them. The caller flushes first.
-    #[doc(hidden)]
     pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
         self.health.check_open()?;
         let synced = self.sync_values()?;

@@ -73,16 +73,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Arc::make_mut(&mut state.all.lock()).0.insert(cf, options);
         Ok(())
     }
+}
 
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// From now until the close, flushes move the values of `cf` that have at least `bytes` and no metadata
     /// byte to the value log.
-    #[doc(hidden)]
     pub fn separate_at_flush(&self, cf: CfId, bytes: usize) {
         self.family_options.flush_thresholds.lock().insert(cf, bytes.max(1));
     }
 
     /// The lowest value threshold since the open. No shorter value goes to the value log when it is written.
-    #[doc(hidden)]
     #[inline]
     pub fn value_threshold_min(&self) -> usize {
         self.family_options.threshold_min.load(Ordering::Relaxed)

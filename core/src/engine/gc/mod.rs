@@ -116,6 +116,7 @@ pub struct Collection {
     later: BTreeSet<SegmentId>,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
     /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step. If

@@ -31,6 +31,7 @@ pub enum GcTick {
     Started(usize),
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The flush and compaction backlog.
     pub fn gc_load(&self) -> GcLoad {

@@ -65,10 +65,10 @@ pub struct ValueReuse<'e, V: Vfs, I: MemIndex> {
     _in_flight: Separated<'e, V, I>,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the logged write of `pointer` at `seq` is known to leave its key's value as it was. For a
     /// backup.
-    #[doc(hidden)]
     pub fn keeps_value(&self, seq: Seq, pointer: &[u8]) -> bool {
         // The write that added the record was published before its first lookup.
         record_of(pointer)
@@ -76,7 +76,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Prepares changes of expiry that write no value.
-    #[doc(hidden)]
     pub fn reuse_values(&self) -> ValueReuse<'_, V, I> {
         // ORDER: register first. A job records its victims before it takes its barrier.
         let in_flight = self.register_in_flight();

@@ -34,6 +34,7 @@ impl Deferred {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Tries the remaining steps. If they still do not fit, they are left to
     /// [`Engine::resume_open`].
@@ -53,7 +54,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// As `Health::check_writable`, after another attempt at the remaining steps of the open.
-    #[doc(hidden)]
     #[inline]
     pub fn become_writable(&self) -> Result<()> {
         self.health.check_writable().or_else(|_| {

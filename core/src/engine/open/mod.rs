@@ -43,8 +43,9 @@ use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, 
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::heat::{Heat, NoHeat, NoSignals, Signals};
 use crate::index::MemIndex;
+use crate::keys::AsFamily;
 use crate::level::Version as TableVersion;
-use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe};
+use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe, refuse_other_files};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::{Tables, View};
@@ -54,7 +55,9 @@ use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
 use crate::wal::batch_log::SEGMENT_EXT;
 use crate::wal::{BatchLog, Cut, remove_temporaries};
+use crate::write::batch::foreign_family;
 use crate::write::publish::Publisher;
+use nokv_formats::CfId;
 
 pub(super) mod deferred;
 pub(super) mod links;
@@ -142,60 +145,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Self::open_with(fs, dir, options, environment, shared, &cadence)
     }
 
-    /// Like [`Engine::open`], with the host's cadence, and with caches that other engines may use too. The
-    /// options' cache sizes are ignored.
-    #[doc(hidden)]
-    pub fn open_with(
-        fs: V,
-        dir: &str,
-        options: EngineOptions<I::Config>,
-        environment: Environment,
-        shared: Arc<TableShared>,
-        cadence: &Cadence,
-    ) -> Result<Arc<Self>> {
-        options.validate()?;
-        let mut attempt = Attempt { is_disk_full: false, manifest_end: None };
-        let mut last_failure = None;
-        let mut retries = 0;
-
-        loop {
-            let opened = Self::try_open(
-                &fs,
-                dir,
-                &options,
-                environment.clone(),
-                shared.clone(),
-                cadence,
-                &mut attempt,
-            );
-            let Err(error) = opened else { return opened };
-            let manifest_end = attempt.manifest_end.take();
-
-            if error.is_no_space() && !options.read_only && !attempt.is_disk_full {
-                attempt.is_disk_full = true;
-                continue;
-            }
-
-            // A writer makes the files look inconsistent, but only damage fails in the same way twice.
-            let may_be_race = match &error {
-                Error::Io { source, .. } => {
-                    matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
-                }
-                error => matches!(error, Error::Corrupt { .. }),
-            };
-            let failure = Some((error.clone(), manifest_end));
-            if !options.read_only
-                || !may_be_race
-                || failure == last_failure
-                || retries == READ_ONLY_RETRIES_MAX
-            {
-                return Err(error);
-            }
-            last_failure = failure;
-            retries += 1;
-        }
-    }
-
     fn try_open(
         fs: &V,
         dir: &str,
@@ -276,9 +225,83 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if found.lacks_receipt { self.append_receipt(&self.appending.lock()) } else { Ok(()) }
     }
 
+    /// A number that tells this database from others, and from its copies. It is the same after a reopen.
+    #[inline]
+    pub const fn identity(&self) -> u64 {
+        self.identity
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Like [`Engine::open`], with the host's cadence, and with caches that other engines may use too. The
+    /// options' cache sizes are ignored.
+    pub fn open_with(
+        fs: V,
+        dir: &str,
+        options: EngineOptions<I::Config>,
+        environment: Environment,
+        shared: Arc<TableShared>,
+        cadence: &Cadence,
+    ) -> Result<Arc<Self>> {
+        options.validate()?;
+        let mut attempt = Attempt { is_disk_full: false, manifest_end: None };
+        let mut last_failure = None;
+        let mut retries = 0;
+
+        loop {
+            let opened = Self::try_open(
+                &fs,
+                dir,
+                &options,
+                environment.clone(),
+                shared.clone(),
+                cadence,
+                &mut attempt,
+            );
+            let Err(error) = opened else { return opened };
+            let manifest_end = attempt.manifest_end.take();
+
+            if error.is_no_space() && !options.read_only && !attempt.is_disk_full {
+                attempt.is_disk_full = true;
+                continue;
+            }
+
+            // A writer makes the files look inconsistent, but only damage fails in the same way twice.
+            let may_be_race = match &error {
+                Error::Io { source, .. } => {
+                    matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
+                }
+                error => matches!(error, Error::Corrupt { .. }),
+            };
+            let failure = Some((error.clone(), manifest_end));
+            if !options.read_only
+                || !may_be_race
+                || failure == last_failure
+                || retries == READ_ONLY_RETRIES_MAX
+            {
+                return Err(error);
+            }
+            last_failure = failure;
+            retries += 1;
+        }
+    }
+
     /// The database id.
     pub const fn database_id(&self) -> u64 {
         self.directory.database_id()
+    }
+
+    /// Returns the number of `family`.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] for a handle of another database.
+    #[inline]
+    pub fn own_family(&self, family: &impl AsFamily) -> Result<CfId> {
+        match family.database() {
+            Some(database) if database != self.identity => Err(foreign_family()),
+            _ => Ok(family.id()),
+        }
     }
 }
 
@@ -329,6 +352,8 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
     ) -> Result<Self> {
         let may_create = options.create_if_missing && !options.read_only;
         let (fs, anchor) = open_dir(fs, dir, may_create)?;
+        // ORDER: before the lock, whose file would stay behind.
+        refuse_other_files(&fs, dir).or_else(|error| refuse_flash_store(&fs, dir).and(Err(error)))?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
 
         let has_database = probe(&fs, dir);
@@ -433,6 +458,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         Engine {
             clock: environment.clock.clone(),
             heat: environment.heat,
+            identity: directory.root().bytes().map(u64::from).fold(state.db_id, crate::splitmix::nth),
             signals: environment.signals,
             wal: Wal::new(batch_log, wal_floor, replay.tally, replay.end),
             vlog,

@@ -22,6 +22,7 @@ use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
 pub(super) mod mode;
+pub(super) mod rows;
 pub(super) mod sample;
 pub(super) mod sizes;
 pub(super) mod snapshots;
@@ -31,6 +32,16 @@ pub(super) mod versions;
 const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Fails if the engine is closed, or `mode` reads a snapshot of another one. Its seq means nothing here.
+    #[inline]
+    pub(super) fn check_readable(&self, mode: ReadMode<'_, V, I>) -> Result<()> {
+        self.health.check_open()?;
+        match mode {
+            ReadMode::At(snapshot) if !snapshot.is_of(self) => Err(foreign_snapshot()),
+            _ => Ok(()),
+        }
+    }
+
     /// The view and the seq that a read in `mode` uses.
     #[inline]
     fn pin_for(&self, mode: ReadMode<'_, V, I>) -> (ArcGuard<View<V, I>>, Seq) {
@@ -49,66 +60,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.get_sampled(ReadMode::Latest, key, version, &|| self.now_ms())
     }
 
-    /// Like [`Engine::get`], but also returns expired entries that no merge has dropped yet. See
-    /// [`Engine::keep_expired_from`].
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
-    #[inline]
-    pub fn get_with_expired(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
-        self.get_with_expired_in(ReadMode::Latest, key, version)
-    }
-
-    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the
-    /// value log.
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
-    pub fn expiry_of(&self, key: KeyRef<'_>, version: Version) -> Result<Option<u64>> {
-        Ok(self.get_unread(key, version)?.map(|hit| hit.expires_at))
-    }
-
-    /// Like [`Engine::get_with_expired`], but does not read the value log: a [`Kind::Pointer`] is returned
-    /// unresolved.
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
-    pub fn get_unread(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
-        self.get_unread_in(ReadMode::Latest, key, version)
-    }
-
-    /// As [`Engine::get_unread`], in `mode`.
-    ///
-    /// # Errors
-    /// As [`Engine::get_with_expired_in`].
-    #[doc(hidden)]
-    pub fn get_unread_in(
-        &self,
-        mode: ReadMode<'_, V, I>,
-        key: KeyRef<'_>,
-        version: Version,
-    ) -> Result<Option<Hit>> {
-        self.health.check_open()?;
-        self.counters.read(key.cf);
-        let (view, seq) = self.pin_for(mode);
-        point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
-    }
-
-    /// As [`Engine::get_with_expired`], in `mode`.
-    ///
-    /// # Errors
-    /// As [`Engine::get`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn get_with_expired_in(
-        &self,
-        mode: ReadMode<'_, V, I>,
-        key: KeyRef<'_>,
-        version: Version,
-    ) -> Result<Option<Hit>> {
-        self.get_sampled(mode, key, version, &|| 0)
-    }
-
     #[inline]
     fn get_sampled(
         &self,
@@ -117,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         version: Version,
         now_ms: &dyn Fn() -> u64,
     ) -> Result<Option<Hit>> {
-        self.health.check_open()?;
+        self.check_readable(mode)?;
         if self.counters.read(key.cf) {
             return self.get_timed(mode, key, version, now_ms);
         }
@@ -153,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         key: KeyRef<'_>,
         version: Version,
     ) -> Result<Option<Hit>> {
-        self.health.check_open()?;
+        self.check_readable(ReadMode::At(snapshot))?;
         self.counters.read(key.cf);
         let view = self.view.load();
         let bounds = Bounds { version, seq: snapshot.seq() };
@@ -177,24 +128,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             hit.value = self.resolve_cached(key, hit.version, &hit.value, budget)?;
         }
         Ok(Some(hit))
-    }
-
-    /// Loads the blocks for `key` into the block cache. Does not count as a read or touch the value log.
-    ///
-    /// # Errors
-    /// As [`Engine::get`].
-    pub fn warm(&self, key: KeyRef<'_>) -> Result<()> {
-        self.health.check_open()?;
-        let (view, seq) = self.view.pin(&self.publisher);
-        let bounds = Bounds { version: Version::MAX, seq };
-        // A full cache admits a block on its second miss.
-        (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
-    }
-
-    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither
-    /// results nor statistics.
-    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
-        ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
     }
 
     /// Several point reads at one seq, in the order of `keys`. Their disk reads overlap if the file system
@@ -270,14 +203,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Value::tail(record, value_at))
     }
 
-    /// Returns the value of a scan's entry, reading the value log if needed.
-    ///
-    /// # Errors
-    /// Fails if the value log is corrupt or unreadable.
-    pub fn value_of(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<Value> {
-        self.value_within(key, entry, None)
-    }
-
     /// The value of the current entry of `scan`, read in the scan's mode; `None` if the scan is not valid.
     ///
     /// # Errors
@@ -286,53 +211,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn scan_value(&self, scan: &Scan<V, I>) -> Result<Option<Value>> {
         let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(None) };
         self.value_within(key, &entry, scan.budget()).map(Some)
-    }
-
-    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The
-    /// rest of a value in the value log is not read, so its checksum is not verified.
-    ///
-    /// # Errors
-    /// As [`Engine::scan_value`].
-    #[doc(hidden)]
-    pub fn scan_value_head(&self, scan: &Scan<V, I>, len: usize) -> Result<Vec<u8>> {
-        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(Vec::new()) };
-        if entry.kind != Kind::Pointer {
-            return Ok(entry.value[..len.min(entry.value.len())].to_vec());
-        }
-        if scan.budget().is_none()
-            && let Ok(ptr) = ValuePtr::decode(entry.value)
-            && let Some(head) = self.vlog.read_head(&ptr, key, len, ReadTier::Disk)
-        {
-            return Ok(head);
-        }
-        let value = self.value_within(key, &entry, scan.budget())?;
-        Ok(value[..len.min(value.len())].to_vec())
-    }
-
-    /// Starts to load the scan's value, if it is in the value log. May wait to open its file.
-    #[doc(hidden)]
-    pub fn start_value_read(&self, scan: &Scan<V, I>) {
-        if let (Some(key), Some(entry)) = (scan.key(), scan.entry())
-            && entry.kind == Kind::Pointer
-            && let Ok(ptr) = ValuePtr::decode(entry.value)
-        {
-            self.vlog.start_read(&ptr, key);
-        }
-    }
-
-    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest.
-    /// With a `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
-    #[doc(hidden)]
-    pub fn pointer_head(
-        &self,
-        key: KeyRef<'_>,
-        pointer: &[u8],
-        len: usize,
-        budget: Option<&ReadBudget>,
-    ) -> Option<(Vec<u8>, u64)> {
-        let ptr = ValuePtr::decode(pointer).ok()?;
-        let head = self.vlog.read_head(&ptr, key, len, ReadTier::of(budget))?;
-        Some((head, (ptr.value_len as usize).saturating_sub(len) as u64))
     }
 
     #[inline]
@@ -363,13 +241,143 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Scan<V, I>> {
         self.scan_in(snapshot.map_or(ReadMode::Latest, ReadMode::At), cf, lower, upper, options)
     }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Like [`Engine::get`], but also returns expired entries that no merge has dropped yet. See
+    /// [`Engine::keep_expired_from`].
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    #[inline]
+    pub fn get_with_expired(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_with_expired_in(ReadMode::Latest, key, version)
+    }
+
+    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the
+    /// value log.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn expiry_of(&self, key: KeyRef<'_>, version: Version) -> Result<Option<u64>> {
+        Ok(self.get_unread(key, version)?.map(|hit| hit.expires_at))
+    }
+
+    /// Like [`Engine::get_with_expired`], but does not read the value log: a [`Kind::Pointer`] is returned
+    /// unresolved.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn get_unread(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_unread_in(ReadMode::Latest, key, version)
+    }
+
+    /// As [`Engine::get_unread`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get_with_expired_in`].
+    pub fn get_unread_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.check_readable(mode)?;
+        self.counters.read(key.cf);
+        let (view, seq) = self.pin_for(mode);
+        point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
+    }
+
+    /// As [`Engine::get_with_expired`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[inline]
+    pub fn get_with_expired_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.get_sampled(mode, key, version, &|| 0)
+    }
+
+    /// Loads the blocks for `key` into the block cache. Does not count as a read or touch the value log.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn warm(&self, key: KeyRef<'_>) -> Result<()> {
+        self.health.check_open()?;
+        let (view, seq) = self.view.pin(&self.publisher);
+        let bounds = Bounds { version: Version::MAX, seq };
+        // A full cache admits a block on its second miss.
+        (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
+    }
+
+    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither
+    /// results nor statistics.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
+        ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
+    }
+
+    /// Returns the value of a scan's entry, reading the value log if needed.
+    ///
+    /// # Errors
+    /// Fails if the value log is corrupt or unreadable.
+    pub fn value_of(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<Value> {
+        self.value_within(key, entry, None)
+    }
+
+    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The
+    /// rest of a value in the value log is not read, so its checksum is not verified.
+    ///
+    /// # Errors
+    /// As [`Engine::scan_value`].
+    pub fn scan_value_head(&self, scan: &Scan<V, I>, len: usize) -> Result<Vec<u8>> {
+        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(Vec::new()) };
+        if entry.kind != Kind::Pointer {
+            return Ok(entry.value[..len.min(entry.value.len())].to_vec());
+        }
+        if scan.budget().is_none()
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+            && let Some(head) = self.vlog.read_head(&ptr, key, len, ReadTier::Disk)
+        {
+            return Ok(head);
+        }
+        let value = self.value_within(key, &entry, scan.budget())?;
+        Ok(value[..len.min(value.len())].to_vec())
+    }
+
+    /// Starts to load the scan's value, if it is in the value log. May wait to open its file.
+    pub fn start_value_read(&self, scan: &Scan<V, I>) {
+        if let (Some(key), Some(entry)) = (scan.key(), scan.entry())
+            && entry.kind == Kind::Pointer
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+        {
+            self.vlog.start_read(&ptr, key);
+        }
+    }
+
+    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest.
+    /// With a `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
+    pub fn pointer_head(
+        &self,
+        key: KeyRef<'_>,
+        pointer: &[u8],
+        len: usize,
+        budget: Option<&ReadBudget>,
+    ) -> Option<(Vec<u8>, u64)> {
+        let ptr = ValuePtr::decode(pointer).ok()?;
+        let head = self.vlog.read_head(&ptr, key, len, ReadTier::of(budget))?;
+        Some((head, (ptr.value_len as usize).saturating_sub(len) as u64))
+    }
 
     /// As [`Engine::scan`], in `mode`. The moves of a non-blocking scan are non-blocking too; a failed one
     /// leaves it invalid.
     ///
     /// # Errors
     /// As [`Engine::scan`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
-    #[doc(hidden)]
     pub fn scan_in(
         &self,
         mode: ReadMode<'_, V, I>,
@@ -378,7 +386,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         upper: Option<&[u8]>,
         options: CursorOptions,
     ) -> Result<Scan<V, I>> {
-        self.health.check_open()?;
+        self.check_readable(mode)?;
         let range = ScanRange {
             lower: KeyRef::new(cf, lower).to_buf(),
             upper: match upper {
@@ -439,6 +447,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         self.view.load().touched_since(key, key_hash(key), since)
     }
+}
+
+#[cold]
+fn foreign_snapshot() -> Error {
+    Error::InvalidArgument("the snapshot or transaction is of another database, or of an earlier open".into())
 }
 
 /// Decodes a value pointer, and charges its value to the budget.
@@ -591,16 +604,4 @@ impl<V: Vfs, I: MemIndex> InternalScan<V, I> {
         }
         Ok(())
     }
-}
-
-/// The exclusive upper bound of all keys that start with `prefix`; `None` if unbounded.
-pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return Some(end);
-        }
-    }
-    None
 }

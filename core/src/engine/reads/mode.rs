@@ -7,7 +7,6 @@ use crate::sync::Arc;
 use crate::vfs::Vfs;
 
 /// What a read sees, and whether it may wait for the disk.
-#[doc(hidden)]
 #[non_exhaustive]
 pub enum ReadMode<'a, V: Vfs, I: MemIndex> {
     /// The latest state; the read may wait.

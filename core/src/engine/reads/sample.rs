@@ -99,13 +99,13 @@ impl Rng {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Draws a key of `lower..upper` that has a value, which may have expired. Returns `None` if the draw met
     /// garbage; the caller then tries another `seed`.
     ///
     /// # Errors
     /// As [`Engine::get_with_expired_in`].
-    #[doc(hidden)]
     pub fn sample_key(
         &self,
         mode: ReadMode<'_, V, I>,

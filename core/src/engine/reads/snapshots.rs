@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{CfId, Seq};
 
-use crate::engine::{Engine, Versions};
+use crate::engine::{Engine, ReadMode, Versions};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::sync::Arc;
@@ -30,10 +30,15 @@ impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
         self.time_ms
     }
 
-    /// Was it taken from `engine`?
-    #[doc(hidden)]
-    pub fn is_of(&self, engine: &Arc<Engine<V, I>>) -> bool {
-        Arc::ptr_eq(&self.engine, engine)
+    /// Whether it was taken from `engine`.
+    pub(super) fn is_of(&self, engine: &Engine<V, I>) -> bool {
+        core::ptr::eq(&*self.engine, engine)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> core::fmt::Debug for Snapshot<V, I> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Snapshot").field("seq", &self.seq).field("time_ms", &self.time_ms).finish()
     }
 }
 
@@ -49,7 +54,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (id, seq, time_ms) = self.snapshots.acquire(&self.publisher);
         Snapshot { engine: self.clone(), id, seq, time_ms }
     }
+}
 
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Seqs and times of the open snapshots, oldest first.
     pub fn open_snapshots(&self) -> Vec<(Seq, u64)> {
         self.snapshots.all()
@@ -63,7 +71,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Entries that expire up to this time may have been dropped.
-    #[doc(hidden)]
     pub fn expiry_cut_ms(&self) -> u64 {
         self.install.lock().manifest.state().expiry_cut
     }
@@ -79,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         lower: &[u8],
         upper: Option<&[u8]>,
     ) -> Result<Versions<V, I>> {
-        self.health.check_open()?;
+        self.check_readable(ReadMode::At(snapshot))?;
         Versions::new(self.view(), snapshot, cf, lower, upper)
     }
 }

@@ -29,7 +29,7 @@ impl Losses {
         first.user_key.truncate(KEY_BYTES_MAX);
         if last.user_key.len() > KEY_BYTES_MAX {
             last.user_key.truncate(KEY_BYTES_MAX);
-            last = match crate::engine::prefix_end(&last.user_key) {
+            last = match crate::keys::prefix_end(&last.user_key) {
                 Some(user_key) => KeyBuf { cf: last.cf, user_key },
                 None => LostRange::everything().last,
             };

@@ -134,8 +134,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    /// Roughly how many file bytes the keys of `cf` in `lower..upper` take, value log included, memtables
+    /// not.
+    pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> u64 {
+        sizes::approximate_size(&self.view().tables, cf, lower, upper)
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::stats`], without the counters and latencies, which take longest to add up.
-    #[doc(hidden)]
     pub fn usage_stats(&self) -> EngineStats {
         let view = self.view();
         let retired = self.retired.stats();
@@ -227,12 +235,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let scores = self.scores_now();
         let running = self.install.try_lock().map_or(0, |install| install.busy.running() as u64);
         self.compaction_counters.stats(&scores, running, self.options.pick.value_weight, alert_density)
-    }
-
-    /// Roughly how many file bytes the keys of `cf` in `lower..upper` take, value log included, memtables
-    /// not.
-    pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> u64 {
-        sizes::approximate_size(&self.view().tables, cf, lower, upper)
     }
 
     /// A key strictly between `lower` and `upper` that halves [`Engine::approximate_size`]. It need not be a

@@ -77,6 +77,7 @@ impl<V: Vfs, I: MemIndex> Drop for Pin<V, I> {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Lists a reader that holds `view` at `seq` for as long as the pin lives.
     pub fn pin_view(self: &Arc<Self>, owner: PinOwner, view: Arc<View<V, I>>, seq: Seq) -> Pin<V, I> {

@@ -47,71 +47,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal.retention.state(bytes);
     }
 
-    /// Keeps the writes after `seq` readable for a backup, in at most `bytes` of log and values. The backup
-    /// must be the only follower. [`Seq::MAX`] and 0 end the retention.
-    #[doc(hidden)]
-    pub fn retain_changes(&self, seq: Seq, bytes: u64) {
-        self.keep_for_backup(seq, bytes);
-        self.wal
-            .retention
-            .release_before(self.wal.log().map_or(0, |log| log.segment_of(Seq(seq.0.saturating_add(1)))));
-    }
-
-    /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after
-    /// `bytes`, even within a commit, and before the first operation that the log lacks.
-    #[doc(hidden)]
-    pub fn read_changes(&self, since: Seq, until: Seq, bytes: usize) -> Result<WriteBatch> {
-        self.read_changes_omitting(since, until, bytes, &|_, _| false)
-    }
-
-    /// As [`Engine::read_changes`]. If `omits` is true for a seq and its pointer, that pointer is not
-    /// resolved.
-    #[doc(hidden)]
-    pub fn read_changes_omitting(
-        &self,
-        since: Seq,
-        until: Seq,
-        bytes: usize,
-        omits: &dyn Fn(Seq, &[u8]) -> bool,
-    ) -> Result<WriteBatch> {
-        let mut batch = WriteBatch::new();
-        let mut next = since.0 + 1;
-        let found = match self.wal.log() {
-            Some(log) if since < until => log.seek(Seq(next))?,
-            _ => None,
-        };
-        let Some((log, from)) = found else { return Ok(batch) };
-
-        log.visit_while(from, &mut |record| {
-            let mut seq = record.first_seq.0;
-            let malformed = |m| Error::malformed("log record", record.start.offset, m);
-            for section in record.sections() {
-                let section = section.map_err(malformed)?;
-                for op in Ops::new(if section.kind == SECTION_BATCH { section.bytes } else { &[] }) {
-                    let op = op.map_err(malformed)?;
-                    if seq == next && op.kind == Kind::Pointer && omits(Seq(seq), op.value) {
-                        batch.push(&op)?;
-                        next += 1;
-                    } else if seq == next {
-                        match self.push_resolved(&mut batch, &op) {
-                            Err(_) if self.was_collected(&op, Seq(seq)) => return Ok(false),
-                            pushed => pushed?,
-                        }
-                        next += 1;
-                    }
-
-                    // `seq > next` is a gap: the log lacks the next operation.
-                    if seq > next || next > until.0 || batch.bytes() >= bytes {
-                        return Ok(false);
-                    }
-                    seq += 1;
-                }
-            }
-            Ok(true)
-        })?;
-        Ok(batch)
-    }
-
     /// Returns the published writes after `since` in commit order, each record with the seq of its first
     /// operation. Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
@@ -191,5 +126,70 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             None => Ok(changes),
         }
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Keeps the writes after `seq` readable for a backup, in at most `bytes` of log and values. The backup
+    /// must be the only follower. [`Seq::MAX`] and 0 end the retention.
+    pub fn retain_changes(&self, seq: Seq, bytes: u64) {
+        self.keep_for_backup(seq, bytes);
+        self.wal
+            .retention
+            .release_before(self.wal.log().map_or(0, |log| log.segment_of(Seq(seq.0.saturating_add(1)))));
+    }
+
+    /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after
+    /// `bytes`, even within a commit, and before the first operation that the log lacks.
+    pub fn read_changes(&self, since: Seq, until: Seq, bytes: usize) -> Result<WriteBatch> {
+        self.read_changes_omitting(since, until, bytes, &|_, _| false)
+    }
+
+    /// As [`Engine::read_changes`]. If `omits` is true for a seq and its pointer, that pointer is not
+    /// resolved.
+    pub fn read_changes_omitting(
+        &self,
+        since: Seq,
+        until: Seq,
+        bytes: usize,
+        omits: &dyn Fn(Seq, &[u8]) -> bool,
+    ) -> Result<WriteBatch> {
+        let mut batch = WriteBatch::new();
+        let mut next = since.0 + 1;
+        let found = match self.wal.log() {
+            Some(log) if since < until => log.seek(Seq(next))?,
+            _ => None,
+        };
+        let Some((log, from)) = found else { return Ok(batch) };
+
+        log.visit_while(from, &mut |record| {
+            let mut seq = record.first_seq.0;
+            let malformed = |m| Error::malformed("log record", record.start.offset, m);
+            for section in record.sections() {
+                let section = section.map_err(malformed)?;
+                for op in Ops::new(if section.kind == SECTION_BATCH { section.bytes } else { &[] }) {
+                    let op = op.map_err(malformed)?;
+                    if seq == next && op.kind == Kind::Pointer && omits(Seq(seq), op.value) {
+                        batch.push(&op)?;
+                        next += 1;
+                    } else if seq == next {
+                        match self.push_resolved(&mut batch, &op) {
+                            Err(_) if self.was_collected(&op, Seq(seq)) => return Ok(false),
+                            pushed => pushed?,
+                        }
+                        next += 1;
+                    }
+
+                    // `seq > next` is a gap: the log lacks the next operation.
+                    if seq > next || next > until.0 || batch.bytes() >= bytes {
+                        return Ok(false);
+                    }
+                    seq += 1;
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(batch)
     }
 }

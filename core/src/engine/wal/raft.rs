@@ -67,6 +67,7 @@ struct Live {
     bytes: usize,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The pointers of all Raft groups, by group.
     pub fn raft_pointers(&self) -> Vec<RaftPointer> {

@@ -100,6 +100,7 @@ pub type TypedVisit<'v> = &'v mut dyn FnMut(RecordKind, Position, &[u8]) -> Resu
 /// Visitor for all typed records: group, kind, WAL record position, payload.
 pub type GroupsVisit<'v> = &'v mut dyn FnMut(u64, RecordKind, Position, &[u8]) -> Result<()>;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Appends `sections` as one atomic WAL record. It survives a process crash on return, and a power
     /// failure after [`Engine::sync_log_to`] its end.
@@ -265,7 +266,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] or an I/O error if the segment is damaged or released; errors from `visit`.
-    #[doc(hidden)]
     pub fn read_typed(&self, from: Position, last: u64, visit: GroupsVisit<'_>) -> Result<()> {
         self.wal.log().ok_or(Error::Closed)?.visit_bodies(from, last, &mut |at, body| {
             Sections::new(body).try_for_each(|section| {

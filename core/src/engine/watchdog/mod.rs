@@ -211,6 +211,7 @@ pub(crate) struct Counters {
     last_unix: AtomicU64,
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Runs one watchdog pass and returns its decision.
     ///

@@ -20,7 +20,6 @@ thread_local! {
 }
 
 /// A value with its compressed form.
-#[doc(hidden)]
 pub struct CompressedValue {
     codec: Compression,
     value: Vec<u8>,
@@ -58,9 +57,9 @@ pub(in crate::engine) fn take(codec: Compression, value: &[u8]) -> Option<Vec<u8
     OFFERS.try_with(|offers| take(&mut offers.borrow_mut())).ok()?
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Compresses `value`, if its write to `cf` would.
-    #[doc(hidden)]
     pub fn compress_ahead(&self, cf: CfId, value: &[u8]) -> Option<CompressedValue> {
         let families = self.family_options.all();
         let family = families.of(cf);

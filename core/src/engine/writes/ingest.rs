@@ -77,19 +77,6 @@ impl<V: Vfs, I: MemIndex> Drop for WritePause<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Stops all other writes.
-    ///
-    /// # Errors
-    /// [`Error::Busy`] during another pause.
-    #[doc(hidden)]
-    pub fn pause_writes(&self) -> Result<WritePause<'_, V, I>> {
-        self.health.check_writable()?;
-        if core::mem::replace(&mut self.commit.lock().paused, true) {
-            return Err(Error::Busy("another ingest is in progress"));
-        }
-        Ok(WritePause { engine: self, watch: Some(self.health.panics.watch()) })
-    }
-
     /// Ingests tables written by a [`crate::table::TableBuilder`] on the same file system. The files are
     /// copied, not moved. With `replace`, atomically deletes that range's old contents. Returns the seq
     /// assigned to the entries.
@@ -100,39 +87,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// while another thread flushes.
     pub fn ingest(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         self.ingest_waiting(paths, replace, &|step| step())
-    }
-
-    /// Like [`Engine::ingest`], but copies the tables only once while `retry` repeats a step that is
-    /// [`Error::Busy`].
-    #[doc(hidden)]
-    pub fn ingest_waiting(
-        &self,
-        paths: &[&str],
-        replace: Option<&ReplacedRange>,
-        retry: Retry<'_>,
-    ) -> Result<Seq> {
-        self.health.check_writable()?;
-        let sizes = paths.iter().map(|path| Ok(Table::<V>::read_meta(self.fs(), path)?.file_bytes));
-        let bytes = sizes.sum::<Result<u64>>()?;
-        // Without tables, an ingest only deletes.
-        if bytes > 0 {
-            retry(&|| self.admit_file(bytes).map(|()| Seq::ZERO))?;
-        }
-
-        // Copy before the pause, so that writers do not wait for the bulk of the I/O.
-        let mut copies =
-            Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
-        for path in paths {
-            copies.add(path, replace)?;
-        }
-        let dir = self.directory.path(TABLE_DIR);
-        self.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
-
-        retry(&|| {
-            let pause = self.pause_writes()?;
-            let (seq, ticket) = pause.flush()?;
-            copies.commit(replace, seq, ticket).map(|()| seq)
-        })
     }
 
     /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are
@@ -173,6 +127,53 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.watermarks.note_flushed(last);
         self.publisher.done(ticket, last);
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Stops all other writes.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] during another pause.
+    pub fn pause_writes(&self) -> Result<WritePause<'_, V, I>> {
+        self.health.check_writable()?;
+        if core::mem::replace(&mut self.commit.lock().paused, true) {
+            return Err(Error::Busy("another ingest is in progress"));
+        }
+        Ok(WritePause { engine: self, watch: Some(self.health.panics.watch()) })
+    }
+
+    /// Like [`Engine::ingest`], but copies the tables only once while `retry` repeats a step that is
+    /// [`Error::Busy`].
+    pub fn ingest_waiting(
+        &self,
+        paths: &[&str],
+        replace: Option<&ReplacedRange>,
+        retry: Retry<'_>,
+    ) -> Result<Seq> {
+        self.health.check_writable()?;
+        let sizes = paths.iter().map(|path| Ok(Table::<V>::read_meta(self.fs(), path)?.file_bytes));
+        let bytes = sizes.sum::<Result<u64>>()?;
+        // Without tables, an ingest only deletes.
+        if bytes > 0 {
+            retry(&|| self.admit_file(bytes).map(|()| Seq::ZERO))?;
+        }
+
+        // Copy before the pause, so that writers do not wait for the bulk of the I/O.
+        let mut copies =
+            Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
+        for path in paths {
+            copies.add(path, replace)?;
+        }
+        let dir = self.directory.path(TABLE_DIR);
+        self.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
+
+        retry(&|| {
+            let pause = self.pause_writes()?;
+            let (seq, ticket) = pause.flush()?;
+            copies.commit(replace, seq, ticket).map(|()| seq)
+        })
     }
 
     /// Whether an ingest has paused writes.

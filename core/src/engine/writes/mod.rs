@@ -42,6 +42,7 @@ pub(super) mod compressed_ahead;
 pub(super) mod ingest;
 pub(super) mod markers;
 mod one_call;
+mod open_ranges;
 pub(super) mod range_check;
 pub(super) mod separate;
 pub(super) mod table_commit;
@@ -120,6 +121,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
+        batch.check_database(self.identity())?;
         self.become_writable()?;
         if batch.value_bytes_max() < self.value_threshold_min() {
             self.check_bytes(batch, batch.bytes())?;
@@ -381,6 +383,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.check_scans(next_ticket, scans, first, before)?;
         }
 
+        // Dropping a family takes no seq, and leaves no trace at its keys.
+        let is_dropped = |cf: CfId| cf > CfId::WRITE && self.catalog.families().dropped().contains_key(&cf);
+        if batch.preconditions().any(|condition| is_dropped(condition.key.cf)) {
+            return Err(Error::Conflict);
+        }
+
         // A key read at the latest seq cannot have changed, so a single writer needs no lookups.
         let mut open = batch.preconditions().filter(|c| c.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {
@@ -413,27 +421,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         Ok(())
-    }
-
-    /// Whether `key` may have been written after `since`. Also true if compaction may have removed the
-    /// evidence.
-    ///
-    /// # Errors
-    /// Corruption or an I/O error; [`Error::Closed`].
-    pub fn changed_since(&self, key: KeyRef<'_>, since: Seq) -> Result<bool> {
-        self.changed_since_in(ReadMode::Latest, key, since)
-    }
-
-    /// As [`Engine::changed_since`]. The answer is about the latest state in every mode. It is exact while a
-    /// snapshot at or before `since` has been open since that seq was published.
-    ///
-    /// # Errors
-    /// As [`Engine::changed_since`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
-    #[doc(hidden)]
-    pub fn changed_since_in(&self, mode: ReadMode<'_, V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
-        self.health.check_open()?;
-        spend_rows(mode.budget(), 1)?;
-        self.may_have_changed(&self.view.load(), key, since, mode.budget())
     }
 
     fn may_have_changed(
@@ -515,21 +502,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.publisher.published() >= ticket.last
     }
 
-    /// Were all writes that have a ticket applied?
-    pub fn is_drained(&self) -> bool {
-        let next = self.commit.lock().next_ticket;
-        self.publisher.is_drained(next)
-    }
-
-    /// Whether the batch is durable or has no WAL record to sync.
-    #[inline]
-    pub fn is_synced(&self, ticket: &Ticket<I>) -> bool {
-        match (ticket.end, self.wal.log()) {
-            (Some(end), Some(log)) => log.durable() >= end,
-            _ => true,
-        }
-    }
-
     /// Makes the batch, and everything before it in commit order, durable.
     ///
     /// # Errors
@@ -559,6 +531,66 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.sync_log()?;
         self.watermarks.note_synced(last);
         Ok(last)
+    }
+
+    pub(super) fn rotate_locked(&self, commit: &mut Commit<I>) -> Result<()> {
+        // Only this function adds sealed memtables, and the caller holds `commit`.
+        if self.view.load().sealed.len() >= self.options.sealed_memtables_max {
+            return Err(Error::Busy("memtables are waiting to be flushed"));
+        }
+        let batch_log = self.wal.log().ok_or(Error::Closed)?;
+        let fresh = Arc::new(Memtable::new(
+            &self.options.index,
+            self.options.memtable_bytes,
+            batch_log.end().segment,
+            commit.next_seq,
+        ));
+        commit.active.note_sealed_at(self.clock.monotonic_ns());
+        commit.active.seal(Seq(commit.next_seq.0 - 1));
+        let full = core::mem::replace(&mut commit.active, fresh.clone());
+        self.view.replace(|old| {
+            let sealed = core::iter::once(full).chain(old.sealed.iter().cloned()).collect();
+            View { id: old.id + 1, active: fresh, sealed, tables: old.tables.clone() }
+        });
+        Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Whether `key` may have been written after `since`. Also true if compaction may have removed the
+    /// evidence.
+    ///
+    /// # Errors
+    /// Corruption or an I/O error; [`Error::Closed`].
+    pub fn changed_since(&self, key: KeyRef<'_>, since: Seq) -> Result<bool> {
+        self.changed_since_in(ReadMode::Latest, key, since)
+    }
+
+    /// As [`Engine::changed_since`]. The answer is about the latest state in every mode. It is exact while a
+    /// snapshot at or before `since` has been open since that seq was published.
+    ///
+    /// # Errors
+    /// As [`Engine::changed_since`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    pub fn changed_since_in(&self, mode: ReadMode<'_, V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
+        self.health.check_open()?;
+        spend_rows(mode.budget(), 1)?;
+        self.may_have_changed(&self.view.load(), key, since, mode.budget())
+    }
+
+    /// Were all writes that have a ticket applied?
+    pub fn is_drained(&self) -> bool {
+        let next = self.commit.lock().next_ticket;
+        self.publisher.is_drained(next)
+    }
+
+    /// Whether the batch is durable or has no WAL record to sync.
+    #[inline]
+    pub fn is_synced(&self, ticket: &Ticket<I>) -> bool {
+        match (ticket.end, self.wal.log()) {
+            (Some(end), Some(log)) => log.durable() >= end,
+            _ => true,
+        }
     }
 
     /// As [`Engine::sync`], for callers that ask for a ticket afterwards ([`Engine::sync_to`]).
@@ -599,28 +631,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.rotate_locked(&mut commit)?;
         drop(commit);
         self.signals.work_ready();
-        Ok(())
-    }
-
-    pub(super) fn rotate_locked(&self, commit: &mut Commit<I>) -> Result<()> {
-        // Only this function adds sealed memtables, and the caller holds `commit`.
-        if self.view.load().sealed.len() >= self.options.sealed_memtables_max {
-            return Err(Error::Busy("memtables are waiting to be flushed"));
-        }
-        let batch_log = self.wal.log().ok_or(Error::Closed)?;
-        let fresh = Arc::new(Memtable::new(
-            &self.options.index,
-            self.options.memtable_bytes,
-            batch_log.end().segment,
-            commit.next_seq,
-        ));
-        commit.active.note_sealed_at(self.clock.monotonic_ns());
-        commit.active.seal(Seq(commit.next_seq.0 - 1));
-        let full = core::mem::replace(&mut commit.active, fresh.clone());
-        self.view.replace(|old| {
-            let sealed = core::iter::once(full).chain(old.sealed.iter().cloned()).collect();
-            View { id: old.id + 1, active: fresh, sealed, tables: old.tables.clone() }
-        });
         Ok(())
     }
 }

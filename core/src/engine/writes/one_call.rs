@@ -51,6 +51,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if batch.is_empty() {
             return Ok(None);
         }
+        if let Some(committed) = self.commit_shortened(batch, |short| self.commit_alone(short))? {
+            return Ok(committed);
+        }
 
         self.enable_space_reviews();
         self.work_off_stall()?;

@@ -24,13 +24,13 @@ use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 use crate::write::batch::{RangeCondition, ScanConditions, WriteBatch};
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Does the part of the validation of `batch`'s ranges that may read from disk, so that [`Engine::log`]
     /// holds up other writers only briefly. Optional: `log` checks whatever is left.
     ///
     /// # Errors
     /// [`Error::Conflict`], or a read error.
-    #[doc(hidden)]
     pub fn precheck_ranges(&self, batch: &mut WriteBatch) -> Result<()> {
         if batch.is_empty() {
             return Ok(());

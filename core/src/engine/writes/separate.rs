@@ -17,11 +17,11 @@ use crate::vfs::Vfs;
 use crate::vlog::{BulkAppender, SegmentInfo, StoredValue};
 use crate::write::WriteBatch;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Adds `ops`, which are encoded in `bytes`, to `batch`. Their large values go straight to the value log.
     /// Keep the guard until the batch is published or given up. After [`Error::Busy`], wait for space and
     /// start with a fresh batch.
-    #[doc(hidden)]
     pub fn push_separated<'a>(
         &self,
         batch: &mut WriteBatch,
@@ -52,7 +52,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// A value could not be written. The database is then read-only.
-    #[doc(hidden)]
     pub fn write_back_values(&self) -> Result<()> {
         self.vlog.write_back().inspect_err(|error| self.note_value_log_error(error))
     }

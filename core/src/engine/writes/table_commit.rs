@@ -8,12 +8,13 @@
 //! | c. the [commit](super::markers) of the tables and value-log segments | all of them, or none |
 //!
 //! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a
-//! repair needs no manifest. All are published at once.
+//! repair needs no manifest. Range deletes come first, in a table with one seq. All are published at once.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use nokv_formats::batch::Op;
-use nokv_formats::{EntryRef, Seq};
+use nokv_formats::{EntryRef, Kind, NEVER, Seq, Version};
 
 use crate::compact::run::Outputs;
 use crate::engine::space::FULLER_THAN_IT_SEEMED;
@@ -22,12 +23,13 @@ use crate::engine::writes::separate::Separator;
 use crate::engine::{Engine, WritePause};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::range_set::RangeSet;
 use crate::vfs::Vfs;
 use crate::write::WriteBatch;
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether `ops`, which are encoded in `bytes`, can be committed as a batch.
-    #[doc(hidden)]
     pub fn fits_memtable<'a>(&self, ops: impl Iterator<Item = Op<'a>>, bytes: usize) -> bool {
         // A pointer can be longer than its value, but not by this factor.
         bytes <= self.options.memtable_bytes / 16
@@ -36,9 +38,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
-    /// Commits `ops` durably if the preconditions of `conditions` hold, and returns the last seq. The
-    /// operations are puts and deletes in key order, encoded in `bytes`. A put may be followed by the delete
-    /// of its key that preceded it.
+    /// Commits the range deletes of `head` and then `ops` durably, if the preconditions of `head` hold.
+    /// Returns the last seq. The operations are puts and deletes in key order, encoded in `bytes`. A put may
+    /// be followed by the delete of its key that preceded it.
     ///
     /// # Errors
     /// [`Error::Busy`] while another thread flushes; [`Error::Conflict`]; an I/O error. A full
@@ -47,21 +49,20 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         &self,
         ops: impl Iterator<Item = Op<'a>>,
         bytes: usize,
-        conditions: &WriteBatch,
+        head: &WriteBatch,
     ) -> Result<Seq> {
-        self.commit_ops(ops, bytes, conditions)
-            .inspect_err(|error| self.engine.note_write_error(error, bytes))
+        self.commit_ops(ops, bytes, head).inspect_err(|error| self.engine.note_write_error(error, bytes))
     }
 
     fn commit_ops<'a>(
         &self,
         ops: impl Iterator<Item = Op<'a>>,
         bytes: usize,
-        conditions: &WriteBatch,
+        head: &WriteBatch,
     ) -> Result<Seq> {
         let engine = self.engine;
         let (first, ticket) = self.flush()?;
-        engine.check_preconditions(ticket, conditions, first, &[])?;
+        engine.check_preconditions(ticket, head, first, &[])?;
         engine.check_free_space(bytes as u64)?;
 
         // GC must not remove the segments of these values before the tables that point to them are installed.
@@ -70,8 +71,9 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let mut outputs = NewTables::new(engine, (first, first));
         let mut separator = Separator::new(engine);
         let mut tally = engine.counters.tally();
-        let written =
-            self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
+        let written = self.write_range_deletes(head, first, &mut outputs).and_then(|next| {
+            self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), next, &mut separator, &mut outputs)
+        });
         separator.finish();
 
         if written.as_ref().is_err_and(Error::is_no_space) {
@@ -93,6 +95,39 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         tally.done(bytes);
         engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
         Ok(last)
+    }
+
+    /// Writes the deletes of `head` into a table with the seq `seq`, if there are any. Returns the next seq.
+    fn write_range_deletes(
+        &self,
+        head: &WriteBatch,
+        seq: Seq,
+        outputs: &mut NewTables<'_, V, I>,
+    ) -> Result<Seq> {
+        if head.is_empty() {
+            return Ok(seq);
+        }
+        // Writers are paused, so the short ends need no precondition.
+        let short = self.engine.shortened(head)?;
+        let head = short.as_ref().map_or(head, |(short, _)| short);
+
+        let mut ranges = RangeSet::new();
+        let mut last_keys = BTreeSet::new();
+        for Op { kind, key, value: end, .. } in head.iter() {
+            match kind {
+                Kind::RangeDelete if key.user_key < end => ranges.insert(key.cf, key.user_key, end, seq),
+                Kind::RangeDelete => {}
+                _ => _ = last_keys.insert(key),
+            }
+        }
+
+        let mut table = outputs.create()?;
+        let kind = Kind::Delete;
+        let delete = EntryRef { version: Version::MAX, seq, kind, meta: 0, expires_at: NEVER, value: &[] };
+        last_keys.into_iter().try_for_each(|key| table.add(key, &delete))?;
+        ranges.to_deletes().for_each(|range| table.add_range_delete(&range));
+        outputs.finished(table.finish()?)?;
+        Ok(Seq(seq.0 + 1))
     }
 
     /// Writes `ops` into tables with seqs from `first` on. Returns the last seq that the tables use.

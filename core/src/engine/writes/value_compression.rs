@@ -57,9 +57,9 @@ impl ValueCompression {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Sets whether new values may be compressed. A node forbids that while its cluster can still roll back.
-    #[doc(hidden)]
     pub fn allow_value_compression(&self, is_allowed: bool) {
         self.value_compression.is_allowed.store(is_allowed, Ordering::Release);
     }

@@ -24,10 +24,12 @@ use crate::vfs::Vfs;
 
 mod charges;
 mod dead_keys;
+mod ends;
 mod source;
 mod view_sources;
 
 use charges::Switches;
+pub use ends::Ends;
 pub use source::{SourceCursor, sources};
 pub(crate) use view_sources::ViewRun;
 use view_sources::{Row, ViewSources};
@@ -105,6 +107,15 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         })
     }
 
+    /// Creates another scan of the same rows, which is not positioned.
+    fn fork(&self) -> Result<Self> {
+        let (view, options) = (self.view().clone(), self.merge.sources.options);
+        let mut fork =
+            Self::within(view, self.range.clone(), self.seq(), self.now_ms, options, self.budget.clone())?;
+        fork.see_version(self.bounds.version);
+        Ok(fork)
+    }
+
     /// Includes expired entries that no merge has dropped yet.
     pub const fn see_expired(&mut self) {
         self.now_ms = 0;
@@ -146,7 +157,6 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     ///
     /// # Errors
     /// [`crate::Error::WouldBlock`] if that exceeds the budget.
-    #[doc(hidden)]
     #[inline]
     pub fn spend_value(&self, bytes: usize) -> Result<()> {
         spend_value(self.budget(), bytes)
@@ -176,7 +186,6 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// The current row, if its value is stored inline with the metadata byte 0, and need not be charged to a
     /// budget.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn plain_row(&self, lender: &mut Lender) -> Option<(Vec<u8>, Value)> {
         let Row { key, entry, block } = self.merge.sources.row(self.visible_source?)?;

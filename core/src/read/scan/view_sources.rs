@@ -62,7 +62,7 @@ pub(super) struct ViewSources<V: Vfs, I: MemIndex> {
     memtables: Vec<I::Cursor>,
     /// The sorted runs. Before `open`, it holds those of an earlier scan, for their buffers.
     runs: Vec<ViewRun>,
-    options: CursorOptions,
+    pub(super) options: CursorOptions,
     tier: ReadTier,
     pub(super) view: Arc<View<V, I>>,
 }

@@ -95,10 +95,10 @@ impl Catalog {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs> Backups<V> {
     /// Builds the catalog of the directory. It detects missing files, but reads only the manifests and the
     /// last segment of each run.
-    #[doc(hidden)]
     pub fn catalog(&self) -> Result<Catalog> {
         let mut catalog = Catalog {
             plan: Plan::default(),
@@ -184,7 +184,6 @@ impl<V: Vfs> Backups<V> {
 
     /// Builds the catalog as [`Backups::catalog`] does, and also reads every backup and every segment. A
     /// backup whose earlier backup is missing counts as damage too.
-    #[doc(hidden)]
     pub fn verify_all(&self, progress: Progress<'_>) -> Result<Catalog> {
         let mut catalog = self.catalog()?;
         let mut rows = 0;

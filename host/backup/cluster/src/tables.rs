@@ -67,7 +67,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
         what.encode(&mut row);
         let table = match &mut self.table {
             Some(table) => table,
-            None => self.table.insert(TableWriter::create_on(&self.backups.fs, &self.path(), COMPRESSION)?),
+            None => self.table.insert(TableWriter::create_on(&self.backups.fs, self.path(), COMPRESSION)?),
         };
         table.put_versioned(CfId::DEFAULT, key, Version(version), &row, meta)?;
         self.backup.changes += 1;

@@ -32,7 +32,6 @@ mod restore;
 mod tests;
 mod writer;
 
-#[doc(hidden)]
 pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},

@@ -10,7 +10,6 @@ mod location;
 #[cfg(feature = "s3")]
 mod s3;
 
-#[doc(hidden)]
 pub use self::{
     error::LocationError,
     location::{KEY_HINT, Location, is_url},

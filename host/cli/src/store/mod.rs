@@ -269,7 +269,6 @@ pub trait Backend {
     fn repair(&self, dir: &Path, apply: bool, progress: &Progress) -> Result<RepairReport>;
 
     /// What to do after [`Backend::check`] has found damage.
-    #[doc(hidden)]
     fn advice_on_damage(&self, _dir: &Path) -> &'static str {
         REPAIR_ADVICE
     }
@@ -311,7 +310,6 @@ pub trait Store {
     ///
     /// # Errors
     /// As [`Store::set`]. The default implementation always fails.
-    #[doc(hidden)]
     fn set_with_ttl(&self, _key: &[u8], _value: &[u8], _ttl: Duration) -> Result<()> {
         Err(Failure::new("this database has no expiry times", "--ttl", "leave it out"))
     }
@@ -340,7 +338,6 @@ pub trait Store {
     ///
     /// # Errors
     /// As [`Store::set`].
-    #[doc(hidden)]
     fn remove_many(&self, keys: &[Vec<u8>]) -> Result<()> {
         keys.iter().try_for_each(|key| self.remove(key))
     }
@@ -461,13 +458,11 @@ pub trait Store {
     fn redis(&self) -> Result<RedisStore>;
 
     /// The embedded database, if this is one.
-    #[doc(hidden)]
     fn database(&self) -> Option<nokv_db::Db> {
         None
     }
 
     /// The caches of an engine in this process.
-    #[doc(hidden)]
     fn caches(&self) -> Option<std::sync::Arc<nokv_db::core::table::TableShared>> {
         None
     }

@@ -65,13 +65,13 @@ impl Chunks {
     }
 }
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Replaces the head of a chunked string, which was read at the timestamp `at`, by the string. Returns
     /// any other value unchanged.
     ///
     /// # Errors
     /// As [`Cluster::scan`]; [`ClusterError::Invalid`] if the string is corrupt.
-    #[doc(hidden)]
     pub async fn joined(&self, at: u64, key: &[u8], value: Value) -> Result<Value> {
         let Some(chunks) = Chunks::of(key, &value) else { return Ok(value) };
         let mut string = chunks.zeroed()?;
@@ -90,7 +90,6 @@ impl<N: Net> Cluster<N> {
     ///
     /// # Errors
     /// As [`Cluster::joined`].
-    #[doc(hidden)]
     pub async fn get_joined(&self, mut at: u64, key: &Bytes) -> Result<Option<Value>> {
         if at == 0 {
             let found = self.get(key.clone()).await?;

@@ -3,8 +3,8 @@
 use nokv_client::space::FIRST_KEY;
 use nokv_client::space::front::{NOTES, SYSTEM};
 use nokv_client::{Bytes, Client, Span};
-use nokv_core::engine::prefix_end;
 use nokv_core::formats::redis::SYSTEM_BUILDING;
+use nokv_core::keys::prefix_end;
 use nokv_proto::attached;
 use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress, StoreInfo};
 

@@ -326,19 +326,6 @@ impl Node {
         self.server.address()
     }
 
-    /// The address at which this process can connect to the node.
-    #[doc(hidden)]
-    pub fn own_address(&self) -> String {
-        self_address(self.address())
-    }
-
-    /// The node's store, for a client in this process: see [`Wire::with_local`]. Such a client has the node's
-    /// own permissions.
-    #[doc(hidden)]
-    pub fn local_store(&self) -> Arc<dyn LocalStore> {
-        OwnStore::shared(self.server.local(), self.address())
-    }
-
     /// The node's storage engine, for inspecting statistics and files. Do not write to it.
     pub const fn db(&self) -> &Db {
         &self.db
@@ -354,21 +341,9 @@ impl Node {
         self.server.traffic()
     }
 
-    /// The node's latency histograms and event counters.
-    #[doc(hidden)]
-    pub fn diagnostics(&self) -> nokv_raftstore::internal::Diagnostics {
-        self.server.diagnostics()
-    }
-
     /// Returns whether the node has stopped on its own. [`Node::stop`] then returns the cause.
     pub fn has_ended(&self) -> bool {
         self.server.has_ended()
-    }
-
-    /// Tells the cluster and health checks that [`Node::stop`] will follow. The node keeps serving.
-    #[doc(hidden)]
-    pub fn announce_stop(&self) {
-        self.server.announce_stop();
     }
 
     /// Stops the node and closes its database. The node first transfers its leaders to other nodes and
@@ -385,6 +360,30 @@ impl Node {
             Err(error) if error.is_no_space() => Ok(()),
             closed => Ok(closed?),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// The address at which this process can connect to the node.
+    pub fn own_address(&self) -> String {
+        self_address(self.address())
+    }
+
+    /// The node's store, for a client in this process: see [`Wire::with_local`]. Such a client has the node's
+    /// own permissions.
+    pub fn local_store(&self) -> Arc<dyn LocalStore> {
+        OwnStore::shared(self.server.local(), self.address())
+    }
+
+    /// The node's latency histograms and event counters.
+    pub fn diagnostics(&self) -> nokv_raftstore::internal::Diagnostics {
+        self.server.diagnostics()
+    }
+
+    /// Tells the cluster and health checks that [`Node::stop`] will follow. The node keeps serving.
+    pub fn announce_stop(&self) {
+        self.server.announce_stop();
     }
 }
 

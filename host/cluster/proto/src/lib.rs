@@ -38,5 +38,4 @@ pub mod pb {
 pub const RESTORE_MARK: &[u8] = b"\xffrestore";
 
 /// The bytes of `Commit::secondaries` that a store keeps. Each key counts with two more bytes.
-#[doc(hidden)]
 pub const SECONDARIES_BYTES_MAX: usize = 96 << 10;

@@ -91,7 +91,7 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
         rows::state_at(db, &snapshot, peer)?.filter(|state| state.installing == 0).unwrap_or_default();
     let Some(region) = &state.region else { return Ok(None) };
 
-    let row = db.get_at(&snapshot, rows::FAMILY, &rows::counters_key(region.id), Version::MAX)?;
+    let row = db.get_at(&snapshot, rows::FAMILY, rows::counters_key(region.id), Version::MAX)?;
     let row = row.map(|row| CounterRow::decode(&row.value)).transpose()?;
     let Some(stored) = row.filter(|row| row.region_version == region.version) else { return Ok(None) };
 
@@ -112,7 +112,7 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
                 // Step over a few co-located rows, but seek past those of a large collection.
                 other_rows += 1;
                 if other_rows > ATTACHED_STEPS {
-                    iter.seek(&attached::behind(attached::owner(key)), cf)?;
+                    iter.seek(attached::behind(attached::owner(key)), cf)?;
                 } else {
                     iter.next_entry()?;
                 }

@@ -46,7 +46,7 @@ pub(crate) const COUNTERS_WANTED: u64 = 0;
 /// Fails if the batch rejects the row as too large, which cannot happen for metadata rows.
 pub fn put_state(batch: &mut WriteBatch, state: &PeerState) -> Result<()> {
     let peer = state.peer.as_ref().map_or(0, |peer| peer.id);
-    batch.put(FAMILY, &state_key(peer), &state.encode_to_vec())
+    batch.put(FAMILY, state_key(peer), state.encode_to_vec())
 }
 
 /// Adds a replica's apply state to `batch`.
@@ -54,7 +54,7 @@ pub fn put_state(batch: &mut WriteBatch, state: &PeerState) -> Result<()> {
 /// # Errors
 /// See [`put_state`].
 pub fn put_applied(batch: &mut WriteBatch, peer: u64, applied: &AppliedState) -> Result<()> {
-    batch.put(FAMILY, &key(b'a', peer), &applied.encode_to_vec())
+    batch.put(FAMILY, key(b'a', peer), applied.encode_to_vec())
 }
 
 /// Adds the store's identity (cluster, store and disk ids) to `batch`.
@@ -62,12 +62,12 @@ pub fn put_applied(batch: &mut WriteBatch, peer: u64, applied: &AppliedState) ->
 /// # Errors
 /// See [`put_state`].
 pub fn put_identity(batch: &mut WriteBatch, identity: &StoreIdentity) -> Result<()> {
-    batch.put(FAMILY, IDENTITY, &identity.encode_to_vec())
+    batch.put(FAMILY, IDENTITY, identity.encode_to_vec())
 }
 
 /// Adds a store's disk id and address to `batch`.
 pub(crate) fn put_store(batch: &mut WriteBatch, known: &KnownStore) -> Result<()> {
-    batch.put(FAMILY, &key(b'd', known.store), &known.encode_to_vec())
+    batch.put(FAMILY, key(b'd', known.store), known.encode_to_vec())
 }
 
 /// Adds this store's bootstrap vote and assigned id to `batch`. The default value deletes the row.
@@ -75,7 +75,7 @@ pub(crate) fn put_founder_vote(batch: &mut WriteBatch, vote: FounderVote) -> Res
     if vote == FounderVote::default() {
         batch.delete(FAMILY, FOUNDER)
     } else {
-        batch.put(FAMILY, FOUNDER, &vote.encode_to_vec())
+        batch.put(FAMILY, FOUNDER, vote.encode_to_vec())
     }
 }
 
@@ -107,10 +107,10 @@ pub fn addresses<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<BTreeMap<u64, Str
 /// # Errors
 /// See [`put_state`].
 pub fn remove_peer(batch: &mut WriteBatch, removed: RemovedPeer) -> Result<()> {
-    batch.delete(FAMILY, &state_key(removed.peer))?;
-    batch.delete(FAMILY, &key(b'a', removed.peer))?;
-    batch.delete(FAMILY, &counters_key(removed.region))?;
-    batch.put(FAMILY, &key(b'r', removed.region), &removed.encode_to_vec())
+    batch.delete(FAMILY, state_key(removed.peer))?;
+    batch.delete(FAMILY, key(b'a', removed.peer))?;
+    batch.delete(FAMILY, counters_key(removed.region))?;
+    batch.put(FAMILY, key(b'r', removed.region), removed.encode_to_vec())
 }
 
 /// The metadata that a store loads at startup.
@@ -196,7 +196,7 @@ pub fn state_at<V: Vfs, I: MemIndex>(
     snapshot: &nokv_db::Snapshot<V, I>,
     peer: u64,
 ) -> Result<Option<PeerState>> {
-    state_of(db.get_at(snapshot, FAMILY, &state_key(peer), nokv_db::Version::MAX)?)
+    state_of(db.get_at(snapshot, FAMILY, state_key(peer), nokv_db::Version::MAX)?)
 }
 
 /// Decodes the entry under a [`state_key`].
@@ -213,7 +213,7 @@ pub fn applied_seq_at<V: Vfs, I: MemIndex>(
     snapshot: &nokv_db::Snapshot<V, I>,
     peer: u64,
 ) -> Result<nokv_db::Seq> {
-    let entry = db.get_at(snapshot, FAMILY, &key(b'a', peer), nokv_db::Version::MAX)?;
+    let entry = db.get_at(snapshot, FAMILY, key(b'a', peer), nokv_db::Version::MAX)?;
     Ok(entry.map_or(snapshot.seq(), |entry| entry.seq))
 }
 
@@ -226,6 +226,6 @@ pub fn applied_at<V: Vfs, I: MemIndex>(
     snapshot: &nokv_db::Snapshot<V, I>,
     peer: u64,
 ) -> Result<Option<AppliedState>> {
-    let entry = db.get_at(snapshot, FAMILY, &key(b'a', peer), nokv_db::Version::MAX)?;
+    let entry = db.get_at(snapshot, FAMILY, key(b'a', peer), nokv_db::Version::MAX)?;
     entry.map(|entry| decode(&entry.value)).transpose()
 }

@@ -106,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
 
         // Include the region's counters, so that the replica can lead without counting its keys again.
         for key in [rows::COUNTERS_WANTED, region.id].map(rows::counters_key) {
-            if let Some(row) = self.db.get_at(&self.snapshot, rows::FAMILY, &key, Version::MAX)? {
+            if let Some(row) = self.db.get_at(&self.snapshot, rows::FAMILY, key, Version::MAX)? {
                 let key = key.to_vec().into();
                 let value = row.value.into_vec().into();
                 let entry = SnapshotEntry {
@@ -334,7 +334,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let region = state.region.clone().unwrap_or_default();
         self.write(|batch| clear(&self.db, batch, &region))?;
         let mut batch = WriteBatch::new();
-        batch.delete(rows::FAMILY, &rows::counters_key(region.id))?;
+        batch.delete(rows::FAMILY, rows::counters_key(region.id))?;
         while let Some(list) = frames.next()? {
             let mut list = &list[..];
             while !list.is_empty() {

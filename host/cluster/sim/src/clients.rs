@@ -187,7 +187,6 @@ impl Clients {
     }
 
     /// Like [`Clients::client`], on the machine of a store, whose failed links it shares.
-    #[doc(hidden)]
     pub fn client_beside(&self, machine: u64, options: ClusterOptions) -> Cluster<SimNet> {
         SimNet { machine, ..self.net.clone() }.client(options)
     }

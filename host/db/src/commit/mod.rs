@@ -57,6 +57,11 @@ pub struct WriteOptions {
     pub deadline: Option<Instant>,
 }
 
+impl WriteOptions {
+    /// The write survives a power failure once it has returned.
+    pub const SYNC: Self = Self { sync: Some(true), disable_wal: false, deadline: None };
+}
+
 /// The leader's message to a queued writer: a promotion to leader, or the result of logging the writer's
 /// batch.
 enum Reply<I> {

@@ -119,10 +119,10 @@ impl ClientKeys {
     }
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Returns the tracker for client requests. From then on the caller counts reads and writes, and the
     /// database no longer does.
-    #[doc(hidden)]
     pub fn client_keys(&self) -> ClientKeys {
         let hot = &self.inner.hot;
         if !hot.options.enabled {

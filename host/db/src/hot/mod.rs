@@ -281,7 +281,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn hot_report(&self) -> HotReport {
         self.inner.hot.report()
     }
+}
 
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// The current multiplier of `write_batch_max_count` and `write_batch_max_bytes` for a write to `key` in
     /// the default column family: `hot_write_batch_multiplier` if the key is hot, otherwise 1.
     pub fn write_scale(&self, key: &[u8]) -> u32 {

@@ -121,7 +121,7 @@ impl Host {
     }
 }
 
-#[cfg(all(test, not(nokv_lite)))]
+#[cfg(all(test, feature = "toml"))]
 mod tests {
     use super::*;
     use crate::OPTION_FIELDS;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 use ::toml::de::DeValue;
 use nokv_core::clock::Clock;
 use nokv_core::table::Compression;
@@ -23,7 +23,7 @@ pub(crate) mod hosts;
 mod hot;
 mod page;
 pub(crate) mod size;
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 pub(crate) mod toml;
 mod value;
 
@@ -48,7 +48,7 @@ pub struct OptionField {
     pub doc: &'static [&'static str],
     show: fn(&Options, OptionKind) -> String,
     copy: fn(&Options, &mut Options),
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     parse: fn(&mut Options, &DeValue<'_>, OptionKind) -> Result<(), String>,
 }
 
@@ -79,7 +79,7 @@ impl OptionField {
         self.doc.first().is_some_and(|line| line.trim_start().starts_with("Superseded:"))
     }
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse_into(&self, options: &mut Options, value: &DeValue<'_>) -> Result<(), String> {
         (self.parse)(options, value, self.kind)
     }
@@ -153,7 +153,7 @@ macro_rules! options {
                 doc: &[$($doc),+],
                 show: |options, kind| options.$name.show(kind),
                 copy: |from, to| to.$name.clone_from(&from.$name),
-                #[cfg(not(nokv_lite))]
+                #[cfg(feature = "toml")]
                 parse: |options, value, kind| {
                     options.$name = Setting::parse(value, kind)?;
                     Ok(())

@@ -14,7 +14,7 @@ between opens. For server settings, see [Redis server](../redis.md) and [Deploy 
 [Operate](../operate.md).
 
 `nokv options` lists the current values, with their names in the Go original. `nokv options --toml` prints a complete
-file; load it with `--config FILE` or `Options::from_toml_file`. The only environment variable is
+file; load it with `--config FILE` or, with the feature `toml`, `Options::from_toml_file`. The only environment variable is
 [`NOKV_MMAP=0`](guarantees.md#memory-mapped-writes), which turns off all memory maps. The clock, the event
 listener, the file system, `background_threads` and `seed` can only be set in code.
 

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nokv_core::table::{Compression, is_available};
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 use toml::de::DeValue;
 
 use crate::index::MemTableEngine;
@@ -74,7 +74,7 @@ const fn ends_with(name: &str, end: &str) -> bool {
     true
 }
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 type Parsed<T> = Result<T, String>;
 
 /// A Rust type that an option can have.
@@ -84,7 +84,7 @@ pub(crate) trait Setting: Sized {
     const KIND: OptionKind;
 
     /// Parses a TOML value. The error text says what the value must be.
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, kind: OptionKind) -> Parsed<Self>;
 
     /// Formats the value as TOML.
@@ -92,7 +92,7 @@ pub(crate) trait Setting: Sized {
 }
 
 /// Describes a TOML value for a wrong-type error message.
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 fn describe(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("the string {text:?}"),
@@ -105,7 +105,7 @@ fn describe(value: &DeValue<'_>) -> String {
     }
 }
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 fn wrong(expected: &str, value: &DeValue<'_>) -> String {
     format!("must be {expected}, not {}", describe(value))
 }
@@ -123,7 +123,7 @@ const TIME_UNITS: [(&str, u128); 7] = [
 ];
 
 /// Parses an integer with a unit suffix and converts it to the base unit.
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 fn with_unit(text: &str, units: &[(&str, u128)], example: &str) -> Parsed<u128> {
     let wanted = || {
         let names: Vec<&str> = units.iter().rev().map(|(name, _)| *name).collect();
@@ -150,7 +150,7 @@ fn in_units(number: u128, units: &[(&str, u128)]) -> String {
     unit.map_or_else(|| number.to_string(), |(name, times)| format!("{}{name}", number / times))
 }
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 fn whole_number(value: &DeValue<'_>, kind: OptionKind) -> Parsed<u128> {
     match value {
         DeValue::Integer(number) if number.as_str().starts_with('-') => {
@@ -173,7 +173,7 @@ macro_rules! whole_numbers {
         impl Setting for $ty {
             const KIND: OptionKind = OptionKind::Count;
 
-            #[cfg(not(nokv_lite))]
+            #[cfg(feature = "toml")]
             fn parse(value: &DeValue<'_>, kind: OptionKind) -> Parsed<Self> {
                 let number = whole_number(value, kind)?;
                 <$ty>::try_from(number).map_err(|_| format!("must be at most {}, not {number}", <$ty>::MAX))
@@ -195,7 +195,7 @@ whole_numbers!(u8, u16, u32, u64, usize);
 impl Setting for bool {
     const KIND: OptionKind = OptionKind::Bool;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         match value {
             DeValue::Boolean(on) => Ok(*on),
@@ -211,7 +211,7 @@ impl Setting for bool {
 impl Setting for f64 {
     const KIND: OptionKind = OptionKind::Ratio;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         let text = match value {
             DeValue::Float(number) => number.as_str(),
@@ -230,7 +230,7 @@ impl Setting for f64 {
 impl Setting for Duration {
     const KIND: OptionKind = OptionKind::Duration;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         let DeValue::String(text) = value else {
             return Err(wrong("a time with a unit, such as \"30s\" or \"250ms\"", value));
@@ -252,7 +252,7 @@ impl Setting for Duration {
 impl Setting for PathBuf {
     const KIND: OptionKind = OptionKind::Path;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         match value {
             DeValue::String(text) => Ok(Self::from(text.as_ref())),
@@ -261,15 +261,15 @@ impl Setting for PathBuf {
     }
 
     fn show(&self, _: OptionKind) -> String {
-        #[cfg(nokv_lite)]
+        #[cfg(not(feature = "toml"))]
         return format!("{self:?}");
-        #[cfg(not(nokv_lite))]
+        #[cfg(feature = "toml")]
         toml::Value::String(self.to_string_lossy().into_owned()).to_string()
     }
 }
 
 /// Parses a string against `words`, a list of (name, value, whether this build supports it).
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "toml")]
 fn word<T: Copy>(value: &DeValue<'_>, words: &[(&str, T, bool)]) -> Parsed<T> {
     let names = || {
         let here: Vec<&str> = words.iter().filter(|(_, _, here)| *here).map(|(name, ..)| *name).collect();
@@ -294,7 +294,7 @@ const COMPRESSIONS: [(&str, Compression, bool); 3] = [
 impl Setting for Compression {
     const KIND: OptionKind = OptionKind::Word;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         word(value, &COMPRESSIONS)
     }
@@ -321,7 +321,7 @@ const ENGINES: &[(&str, MemTableEngine, bool)] = &[
 impl Setting for MemTableEngine {
     const KIND: OptionKind = OptionKind::Word;
 
-    #[cfg(not(nokv_lite))]
+    #[cfg(feature = "toml")]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         // Errors do not offer `none`, with which no built-in index opens.
         let offered: Vec<_> = ENGINES.iter().copied().filter(|(name, ..)| *name != "none").collect();

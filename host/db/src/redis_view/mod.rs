@@ -110,9 +110,9 @@ pub(crate) fn is_of_redis(family: &str) -> bool {
     redis::families::NAMES.contains(&family)
 }
 
+#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Whether plain calls on `cf` see the keys of the Redis server.
-    #[doc(hidden)]
     #[inline]
     pub fn has_redis_keys(&self, cf: CfId) -> bool {
         cf == CfId::DEFAULT && self.inner.has_redis_families.load(Ordering::Relaxed)
@@ -145,7 +145,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// As [`Db::get_cf`].
-    #[doc(hidden)]
     #[inline]
     pub fn stored_key<'k>(
         &self,
@@ -168,7 +167,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let (family, stored) = self.stored_key(mode(), CfId::DEFAULT, key)?;
         let stored = KeyRef::new(family, &stored);
         let hit = match snapshot {
-            Some(snapshot) => self.inner.engine.get_at(&snapshot.0, stored, version)?,
+            Some(snapshot) => self.inner.engine.get_at(&snapshot.point, stored, version)?,
             None => self.inner.engine.get(stored, version)?,
         };
         if !hit.as_ref().is_some_and(|hit| has_head(hit.meta)) {

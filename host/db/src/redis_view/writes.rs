@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let Upkeep { mut rows, written, .. } = upkeep;
         for (key, time) in written.iter().filter(|(_, time)| **time != NEVER) {
             if let Some((index, row)) = self.index_row(view, key, *time) {
-                rows.put(index, &row, &redis::expiry_value(redis::Kind::String, 0))?;
+                rows.put(index, &row, redis::expiry_value(redis::Kind::String, 0))?;
             }
         }
         rows.iter().try_for_each(|op| batch.push(&op))?;

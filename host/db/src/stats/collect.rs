@@ -43,45 +43,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.stats_with(self.hot_report())
     }
 
-    /// Like [`Db::stats`], for a caller that also needs the column families of the hot keys.
-    #[doc(hidden)]
-    pub fn stats_with(&self, hot_report: HotReport) -> StatsSnapshot {
-        let e = self.engine().stats();
-        let write = self.write_stats(hot_report.hot_key_limited);
-        let hot_bytes = memory_of_rings(&hot_report);
-        let (hot, value_log_hot) = hot(hot_report);
-        let compaction = self.engine().compaction_stats(self.options().compaction_value_alert_threshold);
-        let regions = self.inner.stats.regions.read().clone();
-        let redis = self.inner.stats.redis.read().clone();
-
-        StatsSnapshot {
-            entries: signed(e.levels.iter().map(|l| l.entries).sum::<u64>() + e.memtable_entries),
-            flush: flush(&e),
-            compaction: self.compaction_stats(&compaction),
-            value_log: self.value_log_stats(&e),
-            wal: self.wal_stats(&e),
-            raft: self.raft_stats(),
-            region: regions.map(|regions| regions.counts()).unwrap_or_default(),
-            hot,
-            redis: redis.map(|redis| redis.counts()).unwrap_or_default(),
-            cache: cache(&e),
-            lsm: self.lsm_stats(&e, &compaction),
-            engine: EngineSnapshot { value_log_hot, ..self.engine_section(&e, &write, hot_bytes) },
-            write,
-            ..StatsSnapshot::default()
-        }
-    }
-
-    /// The memory and the sizes of the files, at a fraction of the cost of [`Db::stats`]. The write
-    /// amplification is not computed.
-    #[doc(hidden)]
-    pub fn usage(&self) -> (super::MemorySnapshot, super::SpaceSnapshot) {
-        let e = self.engine().usage_stats();
-        let hot_report = self.hot_report();
-        let write = self.write_stats(hot_report.hot_key_limited);
-        (self.memory(&e, &write, memory_of_rings(&hot_report)), super::section::space(&e))
-    }
-
     fn write_stats(&self, hot_key_limited: u64) -> WriteStatsSnapshot {
         let queue = self.write_snapshot();
         WriteStatsSnapshot {
@@ -213,6 +174,46 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             (name, ColumnFamilySnapshot { writes: counts.writes, reads: counts.reads })
         };
         self.cfs().into_iter().map(row).collect()
+    }
+}
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Like [`Db::stats`], for a caller that also needs the column families of the hot keys.
+    pub fn stats_with(&self, hot_report: HotReport) -> StatsSnapshot {
+        let e = self.engine().stats();
+        let write = self.write_stats(hot_report.hot_key_limited);
+        let hot_bytes = memory_of_rings(&hot_report);
+        let (hot, value_log_hot) = hot(hot_report);
+        let compaction = self.engine().compaction_stats(self.options().compaction_value_alert_threshold);
+        let regions = self.inner.stats.regions.read().clone();
+        let redis = self.inner.stats.redis.read().clone();
+
+        StatsSnapshot {
+            entries: signed(e.levels.iter().map(|l| l.entries).sum::<u64>() + e.memtable_entries),
+            flush: flush(&e),
+            compaction: self.compaction_stats(&compaction),
+            value_log: self.value_log_stats(&e),
+            wal: self.wal_stats(&e),
+            raft: self.raft_stats(),
+            region: regions.map(|regions| regions.counts()).unwrap_or_default(),
+            hot,
+            redis: redis.map(|redis| redis.counts()).unwrap_or_default(),
+            cache: cache(&e),
+            lsm: self.lsm_stats(&e, &compaction),
+            engine: EngineSnapshot { value_log_hot, ..self.engine_section(&e, &write, hot_bytes) },
+            write,
+            ..StatsSnapshot::default()
+        }
+    }
+
+    /// The memory and the sizes of the files, at a fraction of the cost of [`Db::stats`]. The write
+    /// amplification is not computed.
+    pub fn usage(&self) -> (super::MemorySnapshot, super::SpaceSnapshot) {
+        let e = self.engine().usage_stats();
+        let hot_report = self.hot_report();
+        let write = self.write_stats(hot_report.hot_key_limited);
+        (self.memory(&e, &write, memory_of_rings(&hot_report)), super::section::space(&e))
     }
 }
 

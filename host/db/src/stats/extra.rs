@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
 use super::hot_key::HotKeyStat;
@@ -13,7 +13,7 @@ use super::snapshot::RingSnapshot;
 
 /// Engine statistics that the Go original does not have.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct EngineSnapshot {
     /// Whether these statistics were computed from the database files alone, in which case all counters
     /// are 0.
@@ -79,7 +79,7 @@ pub struct EngineSnapshot {
 
 /// Sequence numbers that mark how far writes have progressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct SeqSnapshot {
     /// The sequence number of the last write visible to reads.
     pub published: u64,
@@ -91,7 +91,7 @@ pub struct SeqSnapshot {
 
 /// The current number and size of memtables.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct MemtableSnapshot {
     /// Immutable memtables that are not yet flushed; equal to `flush.pending`.
     pub sealed: u64,
@@ -104,7 +104,7 @@ pub struct MemtableSnapshot {
 /// Timings of a flush's value-log sync (stage 2) and manifest update (stage 4) since the database was opened.
 /// [`super::FlushStatsSnapshot`] has the other stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct FlushStages {
     /// Mean time in milliseconds that a flush takes to sync the value log, before its SSTable may point into
     /// it (flush stage 2).
@@ -125,7 +125,7 @@ pub struct FlushStages {
 /// A breakdown of one level's SSTable bytes. Live, dead and expired bytes add up to the size of the level
 /// including its ingest set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct LevelBytes {
     /// The level number, starting at 0.
     pub level: u64,
@@ -146,7 +146,7 @@ pub struct LevelBytes {
 /// A breakdown of one value-log segment. Live, dead, expired and pinned bytes add up to the file size without
 /// its header. Only the split between live and expired bytes is an estimate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct SegmentBytes {
     /// The value-log bucket that the segment belongs to.
     pub bucket: u32,
@@ -169,7 +169,7 @@ pub struct SegmentBytes {
 
 /// Disk usage and amplification.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct SpaceSnapshot {
     /// Total size of all SSTable files.
     pub table_bytes: u64,
@@ -192,7 +192,7 @@ pub struct SpaceSnapshot {
 /// The write stall state. Growth rates compare the current statistics with the oldest of up to 16 earlier
 /// samples, taken at least a second apart. The rates are 0 the first time statistics are read.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct StallSnapshot {
     /// `none`, `slow` (each write is delayed) or `stop` (writes wait for background work).
     pub state: String,
@@ -217,7 +217,7 @@ pub struct StallSnapshot {
 
 /// Memory usage and configured limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct MemorySnapshot {
     /// Memory used by all consumers together.
     pub used_bytes: u64,
@@ -240,7 +240,7 @@ pub struct MemorySnapshot {
 
 /// The memory usage of one consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct MemoryUse {
     /// The memory currently in use.
     pub used_bytes: u64,
@@ -251,7 +251,7 @@ pub struct MemoryUse {
 /// Block cache usage and open SSTable files. Lookups are counted since the database was opened; compactions
 /// bypass the cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct CacheDetail {
     /// Blocks currently in the block cache.
     pub blocks: u64,
@@ -274,7 +274,7 @@ pub struct CacheDetail {
 /// The latency distribution of one operation since the database was opened. A percentile is the upper bound
 /// of a histogram bucket: never too low, and at most 12.5% too high.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct LatencySnapshot {
     /// One operation in this many is timed; 1 means all.
     pub sampled_one_in: u64,
@@ -296,7 +296,7 @@ pub struct LatencySnapshot {
 
 /// Open snapshots and iterators, which keep obsolete files and entries from being deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct PinsSnapshot {
     /// Open snapshots, including those of transactions.
     pub snapshots: u64,
@@ -312,7 +312,7 @@ pub struct PinsSnapshot {
 
 /// One open snapshot or iterator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct PinSnapshot {
     /// The kind of reader: `snapshot`, `iterator` or `internal_iterator`.
     pub owner: String,
@@ -328,7 +328,7 @@ pub struct PinSnapshot {
 
 /// The recovery that ran when the database was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RecoverySnapshot {
     /// Whether the database had been closed cleanly.
     pub clean: bool,
@@ -353,12 +353,12 @@ pub struct RecoverySnapshot {
 /// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it is
 /// disabled.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHotSnapshot {
     /// The keys whose values are most often written to the value log, hottest first.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Vec::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub keys: Vec<HotKeyStat>,
     /// The tracker's configuration and counters.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Option::is_none"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub ring: Option<RingSnapshot>,
 }

@@ -2,12 +2,12 @@
 //!
 //! They contain no values. The metrics endpoint also leaves out the keys, unless `hot_ring_enabled` is set.
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
 /// Call counts, latencies and the slow log of the Redis server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RedisCommands {
     /// Commands executed since the server started.
     pub calls: u64,
@@ -23,7 +23,7 @@ pub struct RedisCommands {
 
 /// The call count and latency of one Redis command. Percentiles are at most 3% too high.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct CommandTimes {
     /// The command name, such as `get` or `config|set`.
     pub command: String,
@@ -37,7 +37,7 @@ pub struct CommandTimes {
 
 /// A slow log entry without the command's values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct SlowCommand {
     /// When the command finished, in seconds since the Unix epoch.
     pub at_unix: u64,
@@ -67,7 +67,7 @@ pub struct RedisWaits {
 /// The keys of a Redis server, and their use. A gateway has its cluster's keys and size.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize))]
+#[cfg_attr(feature = "serde", derive(Serialize))]
 pub struct RedisKeyspace {
     /// The number of keys in all databases; `None` until they are counted.
     pub keys: Option<u64>,

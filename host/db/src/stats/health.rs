@@ -1,7 +1,7 @@
 //! The health report of a database.
 
 use nokv_core::{MemIndex, Vfs};
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 use serde::Serialize;
 
 use super::PinSnapshot;
@@ -10,7 +10,7 @@ use crate::Db;
 
 /// Whether a database accepts writes, and the conditions that an operator should know about.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize))]
+#[cfg_attr(feature = "serde", derive(Serialize))]
 pub struct Health {
     /// Whether the database accepts writes. False while a full disk refuses new data, although deletes may
     /// still work.

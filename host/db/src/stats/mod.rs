@@ -23,6 +23,7 @@ mod hot_key;
 mod section;
 mod snapshot;
 
+pub use crate::hot::{HotReport, HotRingReport};
 pub use extra::{
     CacheDetail, EngineSnapshot, FlushStages, LatencySnapshot, LevelBytes, MemorySnapshot, MemoryUse,
     MemtableSnapshot, PinSnapshot, PinsSnapshot, RecoverySnapshot, SegmentBytes, SeqSnapshot, SpaceSnapshot,

@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
 use super::extra::EngineSnapshot;
 use super::hot_key::HotKeyStat;
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 fn is_zero(number: &f64) -> bool {
     *number == 0.0
 }
@@ -26,7 +26,7 @@ fn is_zero(number: &f64) -> bool {
 /// first event. Other fields describe the current state. Sources are read one after another, so under load
 /// two numbers may be a few operations apart.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct StatsSnapshot {
     /// Entries in SSTables and memtables, including all versions, tombstones, and overwritten and expired
     /// entries. This is not a key count.
@@ -75,7 +75,7 @@ impl StatsSnapshot {
 /// The memtable flush queue, and the timings of a flush's wait (stage 1), SSTable build (stage 3) and WAL
 /// removal (stage 5). [`super::FlushStages`] has the other stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct FlushStatsSnapshot {
     /// Immutable (sealed) memtables that are not yet flushed.
     pub pending: i64,
@@ -111,7 +111,7 @@ pub struct FlushStatsSnapshot {
 /// Compaction statistics for all levels. A level's *ingest set* holds overlapping SSTables that were moved to
 /// the level but are not yet merged into its sorted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct CompactionStatsSnapshot {
     /// Levels and ingest sets with a compaction score of at least 1.
     pub backlog: i64,
@@ -127,31 +127,31 @@ pub struct CompactionStatsSnapshot {
     /// Compactions that merged SSTables of an ingest set into its level.
     pub ingest_runs: i64,
     /// Compactions that merged SSTables within an ingest set that could not be drained into its level.
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_runs"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_runs"))]
     pub merge_runs: i64,
     /// Total duration of the compactions counted in `ingest_runs`, in milliseconds.
     pub ingest_ms: f64,
     /// Total duration of the compactions within ingest sets, in milliseconds.
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_ms"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_ms"))]
     pub merge_ms: f64,
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables: i64,
     /// SSTables consumed by compactions within ingest sets (the levels' buffers of overlapping, unmerged
     /// SSTables).
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_tables"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_tables"))]
     pub merge_tables: i64,
     /// The configured `Options::compaction_value_weight`.
     pub value_weight: f64,
     /// A suggested `compaction_value_weight` that would compact the level with the highest value density
     /// (share of value-log bytes) sooner. The last level and inputs of running compactions are ignored. 0,
     /// and omitted from JSON, unless a density exceeds `compaction_value_alert_threshold`.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "is_zero"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "is_zero"))]
     pub value_weight_suggested: f64,
 }
 
 /// Statistics of the value log, which stores large values outside the LSM tree.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogStatsSnapshot {
     /// Value-log segment files, including the active ones.
     pub segments: i64,
@@ -161,7 +161,7 @@ pub struct ValueLogStatsSnapshot {
     /// `value_log_gc_discard_ratio`. Segments that GC sampled and decided not to collect are excluded.
     pub discard_queue: i64,
     /// The newest segment of each non-empty bucket, by bucket number.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "BTreeMap::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "BTreeMap::is_empty"))]
     pub heads: BTreeMap<u32, ValueLogHead>,
     /// Counters of value-log garbage collection.
     pub gc: ValueLogGcSnapshot,
@@ -170,22 +170,22 @@ pub struct ValueLogStatsSnapshot {
 /// The newest segment of a value-log bucket. Values are appended to it, but after the database is reopened
 /// they go to a new segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHead {
     /// Always 0. The field exists for compatibility with the Go original.
-    #[cfg_attr(not(nokv_lite), serde(rename = "Len"))]
+    #[cfg_attr(feature = "serde", serde(rename = "Len"))]
     pub len: u32,
     /// The segment's length in bytes.
-    #[cfg_attr(not(nokv_lite), serde(rename = "Offset"))]
+    #[cfg_attr(feature = "serde", serde(rename = "Offset"))]
     pub offset: u64,
     /// The segment's number within its bucket.
-    #[cfg_attr(not(nokv_lite), serde(rename = "Fid"))]
+    #[cfg_attr(feature = "serde", serde(rename = "Fid"))]
     pub fid: u32,
 }
 
 /// Counters of value-log garbage collection (GC).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogGcSnapshot {
     /// Completed GC runs; equal to `engine.counters.gc_runs`.
     pub gc_runs: u64,
@@ -211,7 +211,7 @@ pub struct ValueLogGcSnapshot {
 
 /// Statistics of the write-ahead log (WAL).
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct WalStatsSnapshot {
     /// The number of the WAL segment being appended to.
     pub active_segment: i64,
@@ -233,7 +233,7 @@ pub struct WalStatsSnapshot {
     /// `wal_typed_record_warn_segments` segments hold Raft records. Always false if the watchdog is disabled.
     pub typed_record_warning: bool,
     /// The reason for `typed_record_warning`; omitted if there is no warning.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "String::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "String::is_empty"))]
     pub typed_record_reason: String,
     /// WAL watchdog passes that removed segments.
     pub auto_gc_runs: u64,
@@ -245,7 +245,7 @@ pub struct WalStatsSnapshot {
 
 /// The contents of the live WAL by kind. One WAL record can hold several sections, and each is counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RecordCounts {
     /// Sections with a commit group of write batches.
     pub entries: u64,
@@ -261,7 +261,7 @@ pub struct RecordCounts {
 
 /// How far the Raft groups that store records in the WAL lag behind its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RaftStatsSnapshot {
     /// Raft groups that have records in the WAL, or have registered a WAL position from which records must be
     /// kept.
@@ -283,7 +283,7 @@ pub struct RaftStatsSnapshot {
 
 /// Statistics of the group-commit queue. A commit group is a set of batches that are logged together.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct WriteStatsSnapshot {
     /// Batches waiting in the commit queue, excluding those that the group leader is committing.
     pub queue_depth: i64,
@@ -299,7 +299,7 @@ pub struct WriteStatsSnapshot {
     /// `write_batch_wait`, or for full memtables to be flushed.
     pub avg_request_wait_ms: f64,
     /// Mean time in milliseconds to append large values to the value log, over the batches that have any.
-    #[cfg_attr(not(nokv_lite), serde(rename = "avg_vlog_ms"))]
+    #[cfg_attr(feature = "serde", serde(rename = "avg_vlog_ms"))]
     pub avg_value_log_ms: f64,
     /// Mean time in milliseconds to insert a batch into its memtable, sampled for about one batch in 64.
     pub avg_apply_ms: f64,
@@ -313,7 +313,7 @@ pub struct WriteStatsSnapshot {
 
 /// Regions by state. A cluster node counts its replicas once a second, including that of the control region.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RegionStatsSnapshot {
     /// Regions in any state.
     pub total: i64,
@@ -331,19 +331,19 @@ pub struct RegionStatsSnapshot {
 
 /// The most frequently accessed keys. All fields are omitted unless `hot_ring_enabled` is set.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct HotStatsSnapshot {
     /// The most frequently read keys, hottest first.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Vec::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub read_keys: Vec<HotKeyStat>,
     /// The configuration and counters of the read tracker.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Option::is_none"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub read_ring: Option<RingSnapshot>,
     /// The most frequently written keys, hottest first.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Vec::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub write_keys: Vec<HotKeyStat>,
     /// The configuration and counters of the write tracker.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Option::is_none"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub write_ring: Option<RingSnapshot>,
 }
 
@@ -351,7 +351,7 @@ pub struct HotStatsSnapshot {
 /// tables and periodically replaces the older one. The configuration and key count then describe the active
 /// table, and the counters from `touches` to `sample_drops` cover both.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RingSnapshot {
     /// The number of hash buckets.
     pub buckets: u64,
@@ -394,7 +394,7 @@ pub struct RingSnapshot {
 /// Cache hit rates since the database was opened, from 0 to 1; 0 before the first lookup. Compactions bypass
 /// the block cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct CacheStatsSnapshot {
     /// The block cache hit rate for level 0.
     pub block_l0_hit_rate: f64,
@@ -412,10 +412,10 @@ pub struct CacheStatsSnapshot {
 
 /// Statistics of the LSM tree.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct LsmStatsSnapshot {
     /// Every level, starting at level 0.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Vec::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub levels: Vec<LsmLevelStats>,
     /// Bytes of value-log records that any SSTable points to.
     pub value_bytes_total: i64,
@@ -426,19 +426,19 @@ pub struct LsmStatsSnapshot {
     /// option is 0.
     pub value_density_alert: bool,
     /// Read and write counts of every existing column family, by name.
-    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "BTreeMap::is_empty"))]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "BTreeMap::is_empty"))]
     pub column_families: BTreeMap<String, ColumnFamilySnapshot>,
 }
 
 /// Statistics of one level, with sizes in bytes. A level consists of a sorted run and an *ingest set* of
 /// overlapping SSTables that are not yet merged into the run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct LsmLevelStats {
     /// The level number, starting at 0.
     pub level: i64,
     /// SSTables in the sorted run; for level 0, all SSTables.
-    #[cfg_attr(not(nokv_lite), serde(rename = "tables"))]
+    #[cfg_attr(feature = "serde", serde(rename = "tables"))]
     pub table_count: i64,
     /// The total file size of the sorted run.
     pub size_bytes: i64,
@@ -463,19 +463,19 @@ pub struct LsmLevelStats {
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables_compacted: i64,
     /// Compactions that merged SSTables within the ingest set because it could not be drained.
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_runs"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_runs"))]
     pub merge_runs: i64,
     /// Total duration of the compactions within the ingest set, in milliseconds.
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_ms"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_ms"))]
     pub merge_ms: f64,
     /// SSTables consumed by the compactions within the ingest set.
-    #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_tables"))]
+    #[cfg_attr(feature = "serde", serde(rename = "ingest_merge_tables"))]
     pub merge_tables: i64,
 }
 
 /// Read and write counts of one column family.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct ColumnFamilySnapshot {
     /// Operations written to the column family.
     pub writes: u64,
@@ -485,7 +485,7 @@ pub struct ColumnFamilySnapshot {
 
 /// Raft traffic from this node to other stores. A message is one batch of Raft traffic for one store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default, rename_all = "PascalCase"))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default, rename_all = "PascalCase"))]
 pub struct TransportSnapshot {
     /// Connection attempts to other stores.
     pub dials_total: u64,
@@ -519,7 +519,7 @@ pub struct TransportSnapshot {
 
 /// Counters of the Redis server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
 pub struct RedisSnapshot {
     /// Commands received from clients.
     pub commands_total: u64,

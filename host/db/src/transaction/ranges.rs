@@ -5,6 +5,7 @@
 //!    which can cause a needless conflict but never hides one.
 
 use nokv_core::formats::CfId;
+use nokv_core::formats::key::compare;
 
 /// The number of ranges above which neighbours in one column family are joined.
 pub(super) const RANGES_MAX: usize = 1024;
@@ -29,13 +30,13 @@ pub(super) struct ScannedRanges(pub(super) Vec<ScannedRange>);
 impl ScannedRanges {
     /// Adds `start..end`. Extending a range, as each step of an iterator does, reuses its buffers.
     pub(super) fn add(&mut self, cf: CfId, start: &[u8], end: Option<&[u8]>) {
-        if end.is_some_and(|end| end <= start) {
+        if end.is_some_and(|end| compare(end, start).is_le()) {
             return;
         }
 
         let ranges = &mut self.0;
-        let ends_before = |r: &ScannedRange| r.end.as_deref().is_some_and(|end| end < start);
-        let starts_within = |r: &ScannedRange| end.is_none_or(|end| r.start.as_slice() <= end);
+        let ends_before = |r: &ScannedRange| r.end.as_deref().is_some_and(|end| compare(end, start).is_lt());
+        let starts_within = |r: &ScannedRange| end.is_none_or(|end| compare(&r.start, end).is_le());
         let from = ranges.partition_point(|r| r.cf < cf || (r.cf == cf && ends_before(r)));
         let to = from + ranges[from..].partition_point(|r| r.cf == cf && starts_within(r));
         if from == to {
@@ -46,13 +47,15 @@ impl ScannedRanges {
             return;
         }
 
-        self.join(from, to);
+        if to > from + 1 {
+            self.join(from, to);
+        }
         let range = &mut self.0[from];
-        if start < range.start.as_slice() {
+        if compare(start, &range.start).is_lt() {
             start.clone_into(&mut range.start);
         }
         match (&mut range.end, end) {
-            (Some(own), Some(end)) if own.as_slice() < end => end.clone_into(own),
+            (Some(own), Some(end)) if compare(own, end).is_lt() => end.clone_into(own),
             (own, None) => *own = None,
             _ => {}
         }

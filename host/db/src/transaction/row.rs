@@ -56,9 +56,17 @@ impl Row {
             value.map_or(DELETES, |_| PUTS) | flag(!expiry.is_empty(), EXPIRES) | flag(is_expired, EXPIRED);
         let flags = u64::from(flags).to_le_bytes();
         let key_len = ((CF_BYTES + key.user_key.len()) as u32).to_le_bytes();
-        let parts =
-            [&flags[..], &key_len, &key.cf.0.to_be_bytes(), key.user_key, expiry, value.unwrap_or_default()];
-        Self { prefix: prefix_of(key), bytes: parts.concat().into() }
+        let value = value.unwrap_or_default();
+
+        let mut bytes =
+            Vec::with_capacity(HEADER_BYTES + CF_BYTES + key.user_key.len() + expiry.len() + value.len());
+        bytes.extend_from_slice(&flags);
+        bytes.extend_from_slice(&key_len);
+        bytes.extend_from_slice(&key.cf.0.to_be_bytes());
+        for part in [key.user_key, expiry, value].into_iter().filter(|part| !part.is_empty()) {
+            bytes.extend_from_slice(part);
+        }
+        Self { prefix: prefix_of(key), bytes: bytes.into() }
     }
 
     fn has(&self, flags: u8) -> bool {
@@ -90,12 +98,22 @@ impl Row {
         self.key_and_rest().0
     }
 
+    #[inline]
+    pub(super) fn key(&self) -> KeyRef<'_> {
+        split_sort_key(self.sort_key())
+    }
+
     /// Returns the value that the transaction reads; `None` for a delete or an expired put.
+    #[inline]
     pub(super) fn value(&self) -> Option<&[u8]> {
-        self.ops().next_back().filter(|op| op.kind == Kind::Put && !self.has(EXPIRED)).map(|op| op.value)
+        if !self.has(PUTS) || self.has(EXPIRED) {
+            return None;
+        }
+        Some(&self.key_and_rest().1[if self.has(EXPIRES) { 8 } else { 0 }..])
     }
 
     /// The operations to commit, oldest first.
+    #[inline]
     pub(super) fn ops(&self) -> impl DoubleEndedIterator<Item = Op<'_>> {
         let (key, rest) = self.key_and_rest();
         let (expires_at, value) = if self.has(EXPIRES) {
@@ -142,7 +160,7 @@ impl Borrow<[u8]> for Row {
 
 impl Ord for Row {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.prefix.cmp(&other.prefix).then_with(|| self.sort_key().cmp(other.sort_key()))
+        self.prefix.cmp(&other.prefix).then_with(|| self.key().cmp(&other.key()))
     }
 }
 

@@ -1,10 +1,13 @@
 //! A sorted set of rows, in which ascending keys are appended without a search.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound::{self, Unbounded};
 use std::ops::RangeBounds;
 
-use super::row::Row;
+use nokv_core::formats::KeyRef;
+
+use super::row::{Row, sort_key};
 
 #[derive(Default)]
 pub(super) struct SortedRows {
@@ -14,21 +17,37 @@ pub(super) struct SortedRows {
 }
 
 impl SortedRows {
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Row> {
-        if key < self.tail.first()?.sort_key() {
-            return self.tree.get(key);
+    pub(super) fn get(&self, key: KeyRef<'_>) -> Option<&Row> {
+        // A loop over a scan mostly asks for the row at one end, or for one beyond it.
+        for (end, beyond) in [(self.last()?, Ordering::Greater), (self.first()?, Ordering::Less)] {
+            match key.cmp(&end.key()) {
+                Ordering::Equal => return Some(end),
+                order if order == beyond => return None,
+                _ => {}
+            }
         }
-        self.tail.binary_search_by(|row| row.sort_key().cmp(key)).ok().map(|at| &self.tail[at])
+        if key < self.tail[0].key() {
+            return self.tree.get(&sort_key(key.cf, key.user_key)[..]);
+        }
+        self.tail.binary_search_by(|row| row.key().cmp(&key)).ok().map(|at| &self.tail[at])
+    }
+
+    pub(super) fn first(&self) -> Option<&Row> {
+        self.tree.first().or(self.tail.first())
+    }
+
+    pub(super) fn last(&self) -> Option<&Row> {
+        self.tail.last()
     }
 
     /// The row with the key of `row`.
     pub(super) fn find(&self, row: &Row) -> Option<&Row> {
-        if row > self.tail.last()? {
+        if row > self.last()? || row < self.first()? {
             None
         } else if row < self.tail.first()? {
             self.tree.get(row)
         } else {
-            self.get(row.sort_key())
+            self.get(row.key())
         }
     }
 
@@ -75,7 +94,7 @@ impl SortedRows {
 mod tests {
     use std::ops::Bound::{Excluded, Included};
 
-    use nokv_core::formats::{CfId, KeyRef, NEVER};
+    use nokv_core::formats::{CfId, NEVER};
     use nokv_core::splitmix;
 
     use super::*;
@@ -93,8 +112,8 @@ mod tests {
             assert!(rows.find(&row(key)) == model.get(&row(key)));
             assert!(rows.replace(row(key)) == model.replace(row(key)));
             let (start, end) = (row(from), row(from + 9));
+            assert!(rows.get(start.key()) == model.get(start.sort_key()));
             let (start, end) = (start.sort_key(), end.sort_key());
-            assert!(rows.get(start) == model.get(start));
             for range in [
                 (Included(start), Excluded(end)),
                 (Excluded(start), Included(end)),

@@ -5,13 +5,36 @@
 //! 2. A *gap* reaches from one deleted key to another, and the transaction sees no key between them.
 //!    Iterators find gaps, and later ones jump over them, so draining a queue takes linear time. A put splits
 //!    its gap.
+//! 3. A range delete replaces the puts in its range by deletes. So a row is never older than a range delete
+//!    that covers it, unless it is a delete too.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
 
-use super::row::{Row, Size, sort_key, split_sort_key};
+use nokv_core::formats::{CfId, KeyRef, NEVER};
+
+use super::cleared::ClearedRanges;
+use super::row::{Row, Size, sort_key};
 use super::sorted_rows::SortedRows;
-use crate::CfId;
+
+/// A range of user keys: its inclusive start, and its exclusive end if it has one.
+pub(super) type KeySpan<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The writes that one iterator sees.
+pub(super) struct Seen {
+    stamp: u64,
+    cleared: Option<Arc<ClearedRanges>>,
+}
+
+impl Seen {
+    /// The deleted range that holds `key`.
+    #[inline]
+    pub(super) fn cleared_around(&self, cf: CfId, key: &[u8]) -> Option<KeySpan<'_>> {
+        self.cleared.as_ref()?.around(cf, key)
+    }
+}
 
 struct Gap {
     last: Vec<u8>,
@@ -27,15 +50,24 @@ pub(super) struct WriteSet {
     /// For each key, the replaced rows that open iterators may still see, oldest first.
     replaced: BTreeMap<Vec<u8>, Vec<Row>>,
     next_stamp: u64,
-    open_iterators: BTreeSet<u64>,
+    /// Their stamps, in ascending order.
+    open_iterators: Vec<u64>,
+    cleared: Option<Arc<ClearedRanges>>,
     /// The known gaps by their first keys. They are disjoint.
     gaps: BTreeMap<Vec<u8>, Gap>,
+    last_write_stamp: u64,
+    /// The stamp of the last put or range delete.
     last_put_stamp: u64,
 }
 
 impl WriteSet {
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Row> {
+    pub(super) fn get(&self, key: KeyRef<'_>) -> Option<&Row> {
         self.rows.get(key)
+    }
+
+    /// Whether a range delete hides the stored row of `key`.
+    pub(super) fn is_cleared(&self, key: KeyRef<'_>) -> bool {
+        self.cleared.as_ref().is_some_and(|cleared| cleared.around(key.cf, key.user_key).is_some())
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
@@ -49,7 +81,7 @@ impl WriteSet {
     /// The next column family with a row.
     pub(super) fn family_after(&self, cf: CfId) -> Option<CfId> {
         let start = sort_key(CfId(cf.0.checked_add(1)?), &[]);
-        Some(split_sort_key(self.rows.range((Included(&start[..]), Unbounded)).next()?.sort_key()).cf)
+        Some(self.rows.range((Included(&start[..]), Unbounded)).next()?.key().cf)
     }
 
     /// Adds `row`, unless `check` refuses the size that the set would have.
@@ -73,49 +105,83 @@ impl WriteSet {
             self.last_put_stamp = self.next_stamp;
             self.split_gap(row.sort_key());
         }
+        self.last_write_stamp = self.next_stamp;
         self.next_stamp += 1;
 
         // Keep the replaced row if an open iterator may see it, and drop the newest kept rows that none sees.
         let open = &self.open_iterators;
         if let Some(old) = self.rows.replace(row).filter(|old| open.last() >= Some(&old.stamp())) {
             let kept = self.replaced.entry(old.sort_key().to_vec()).or_default();
-            while kept.pop_if(|older| open.range(older.stamp()..old.stamp()).next().is_none()).is_some() {}
+            let opened_before = |row: &Row| open.partition_point(|stamp| *stamp < row.stamp());
+            while kept.pop_if(|older| opened_before(older) == opened_before(&old)).is_some() {}
             kept.push(old);
         }
         Ok(())
     }
 
-    /// Returns the stamp of a new iterator.
-    pub(super) fn open_iterator(&mut self) -> u64 {
-        self.open_iterators.insert(self.next_stamp);
+    /// Deletes the keys of `cf` in `start..end`, which is not empty.
+    pub(super) fn clear(&mut self, cf: CfId, start: Vec<u8>, end: Option<Vec<u8>>) {
+        let puts = self.rows_in(cf, (&start, end.as_deref())).filter(|row| row.value().is_some());
+        for delete in Vec::from_iter(puts.map(|put| Row::new(put.key(), None, NEVER, false))) {
+            let Ok(()) = self.write(delete, |_| Ok::<_, Infallible>(()));
+        }
+        Arc::make_mut(self.cleared.get_or_insert_default()).add(cf, start, end);
+        self.last_put_stamp = self.next_stamp;
+        self.last_write_stamp = self.next_stamp;
         self.next_stamp += 1;
-        self.next_stamp - 1
     }
 
-    pub(super) const fn has_put_after(&self, stamp: u64) -> bool {
-        self.last_put_stamp > stamp
+    pub(super) fn open_iterator(&mut self) -> Seen {
+        let stamp = self.next_stamp;
+        self.next_stamp += 1;
+        self.open_iterators.push(stamp);
+        Seen { stamp, cleared: self.cleared.clone() }
     }
 
-    pub(super) fn close_iterator(&mut self, stamp: u64) {
-        self.open_iterators.remove(&stamp);
-        if self.open_iterators.is_empty() {
+    pub(super) const fn is_unchanged_since(&self, seen: &Seen) -> bool {
+        self.last_write_stamp <= seen.stamp
+    }
+
+    /// Whether all later writes are deletes of single keys.
+    pub(super) const fn has_only_deletes_since(&self, seen: &Seen) -> bool {
+        self.last_put_stamp <= seen.stamp
+    }
+
+    pub(super) fn close_iterator(&mut self, seen: &Seen) {
+        if let Ok(at) = self.open_iterators.binary_search(&seen.stamp) {
+            self.open_iterators.remove(at);
+        }
+        if self.open_iterators.is_empty() && !self.replaced.is_empty() {
             self.replaced.clear();
         }
     }
 
-    /// The rows in a range that the iterator with `stamp` sees.
-    pub(super) fn seen_by(
+    fn rows_in(
         &self,
-        stamp: u64,
-        range: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> impl DoubleEndedIterator<Item = &Row> {
-        self.rows.range(range).filter_map(move |row| {
-            if row.stamp() <= stamp {
+        cf: CfId,
+        (start, end): KeySpan<'_>,
+    ) -> impl DoubleEndedIterator<Item = &Row> + use<'_> {
+        let next_family = || Some(sort_key(CfId(cf.0.checked_add(1)?), &[]));
+        let end = end.map(|end| sort_key(cf, end)).or_else(next_family);
+        self.rows.range((Included(&sort_key(cf, start)), end.as_deref().map_or(Unbounded, Excluded)))
+    }
+
+    /// The first or, with `reverse`, the last row in `span` that an iterator sees.
+    pub(super) fn first_seen(&self, seen: &Seen, cf: CfId, span: KeySpan<'_>, reverse: bool) -> Option<&Row> {
+        let (start, end) = span;
+        let (start, end) = (KeyRef::new(cf, start), end.map(|end| KeyRef::new(cf, end)));
+        let (lowest, highest) = (self.rows.first()?.key(), self.rows.last()?.key());
+        if highest < start || end.is_some_and(|end| end <= start.max(lowest)) {
+            return None;
+        }
+        let mut rows = self.rows_in(cf, span).filter_map(|row| {
+            if row.stamp() <= seen.stamp {
                 return Some(row);
             }
             let older = self.replaced.get(row.sort_key())?;
-            older[..older.partition_point(|row| row.stamp() <= stamp)].last()
-        })
+            older[..older.partition_point(|row| row.stamp() <= seen.stamp)].last()
+        });
+        if reverse { rows.next_back() } else { rows.next() }
     }
 
     /// The last gap that overlaps `first..=last`.
@@ -131,18 +197,19 @@ impl WriteSet {
         self.gaps.remove_entry(&start)
     }
 
-    /// The first and the last key of the gap around `key`, for the iterator with `stamp`.
-    pub(super) fn gap_around(&self, stamp: u64, key: &[u8]) -> Option<[&[u8]; 2]> {
+    /// The first and the last key of the gap around `key`, for an iterator.
+    pub(super) fn gap_around(&self, seen: &Seen, key: &[u8]) -> Option<[&[u8]; 2]> {
         self.gap_in(key, key)
-            .filter(|(_, gap)| gap.stamp <= stamp)
+            .filter(|(_, gap)| gap.stamp <= seen.stamp)
             .map(|(first, gap)| [&first[..], &gap.last])
     }
 
-    /// Records that the iterator with `stamp` saw no key in `first..=last`.
-    pub(super) fn add_gap(&mut self, mut stamp: u64, mut first: Vec<u8>, mut last: Vec<u8>) {
-        if self.has_put_after(stamp) {
+    /// Records that an iterator saw no key in `first..=last`.
+    pub(super) fn add_gap(&mut self, seen: &Seen, mut first: Vec<u8>, mut last: Vec<u8>) {
+        if !self.has_only_deletes_since(seen) {
             return;
         }
+        let mut stamp = seen.stamp;
         while let Some((start, gap)) = self.take_gap_in(&first, &last) {
             first = first.min(start);
             last = last.max(gap.last);

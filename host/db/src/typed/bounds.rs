@@ -37,8 +37,14 @@ impl Bounds {
     }
 }
 
+impl crate::KeyRange for Bounds {
+    fn bounds(&self) -> (Vec<u8>, Option<Vec<u8>>) {
+        (self.start.clone(), Some(self.end.clone()))
+    }
+}
+
 fn end_of(prefix: &[u8]) -> Vec<u8> {
-    nokv_core::engine::prefix_end(prefix).expect("a row's first byte is not ff")
+    nokv_core::keys::prefix_end(prefix).expect("a row's first byte is not ff")
 }
 
 pub trait Sealed<K> {

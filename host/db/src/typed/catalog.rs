@@ -20,6 +20,7 @@ fn family_name(table: &str) -> Result<String> {
     Ok(format!("{FAMILY_PREFIX}{table}"))
 }
 
+/// # Typed tables
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Opens the [typed table](crate::typed) `name`, with keys `K` and values `T`. Creates it if it is
     /// missing. A name has 1 to 122 ASCII letters, digits, `_`, `-` and `.`.
@@ -75,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         if !may_create {
             return Err(Error::UnknownFamily(family));
         }
-        self.set_cf(cf, DESCRIPTOR_KEY, &[&[TYPED_TABLE], key_type.as_bytes()].concat())?;
+        self.set_cf(cf, DESCRIPTOR_KEY, [&[TYPED_TABLE], key_type.as_bytes()].concat())?;
         Ok(cf)
     }
 }

@@ -1,5 +1,4 @@
-//! The iterator over typed rows. It holds one untyped iterator for each direction, and ends where the two
-//! meet.
+//! The iterator over typed rows.
 
 use std::iter::FusedIterator;
 use std::marker::PhantomData;
@@ -7,9 +6,10 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::bounds::Bounds;
 use super::{Key, ROW, value, wrong_type};
-use crate::{BoxedIter, CfId, IterOptions, Result};
+use crate::{Result, Value};
+
+type StoredRow = Result<(Vec<u8>, Value)>;
 
 /// The rows of a table in key order, as of the iterator's creation. `rev` and `next_back` start at the last
 /// key.
@@ -18,45 +18,25 @@ use crate::{BoxedIter, CfId, IterOptions, Result};
 /// follows. Any other error ends the iteration.
 pub struct Range<K, T> {
     table: Arc<str>,
-    /// The ascending and the descending end. `None` once the iteration has ended.
-    ends: Option<[End; 2]>,
+    /// `None` once the iteration has ended.
+    rows: Option<Box<dyn DoubleEndedIterator<Item = StoredRow> + Send>>,
     types: PhantomData<fn() -> (K, T)>,
 }
 
-struct End {
-    rows: BoxedIter,
-    /// The stored key of the last row that this end returned.
-    last: Option<Vec<u8>>,
-}
-
 impl<K: Key, T: DeserializeOwned> Range<K, T> {
-    /// Creates an iterator over `bounds`. `open` must give both of its iterators the same view. They read
-    /// nothing until they are advanced.
     pub(super) fn new(
         table: &Arc<str>,
-        cf: CfId,
-        bounds: Bounds,
-        open: impl Fn(IterOptions) -> Result<BoxedIter>,
-    ) -> Result<Self> {
-        let lower = Some(bounds.start);
-        let upper = Some(bounds.end);
-        let ascending = IterOptions { cf, lower, upper, ..IterOptions::default() };
-        let descending = IterOptions { reverse: true, ..ascending.clone() };
-        let ends = [open(ascending)?, open(descending)?].map(|rows| End { rows, last: None });
-        Ok(Self { table: table.clone(), ends: Some(ends), types: PhantomData })
+        rows: impl DoubleEndedIterator<Item = StoredRow> + Send + 'static,
+    ) -> Self {
+        Self { table: table.clone(), rows: Some(Box::new(rows)), types: PhantomData }
     }
 
     fn advance(&mut self, reverse: bool) -> Option<Result<(K, T)>> {
-        let [front, back] = self.ends.as_mut()?;
-        let (this, other) = if reverse { (back, front) } else { (front, back) };
-        match this.rows.next() {
-            // Both ends see the same rows, so this end cannot pass the other without reaching its last key.
-            Some(Ok((key, value))) if other.last.as_ref() != Some(&key) => {
-                let key = this.last.insert(key);
-                Some(decode_row(&self.table, key, &value))
-            }
+        let rows = self.rows.as_mut()?;
+        match if reverse { rows.next_back() } else { rows.next() } {
+            Some(Ok((key, value))) => Some(decode_row(&self.table, &key, &value)),
             ended => {
-                self.ends = None;
+                self.rows = None;
                 ended?.err().map(Err)
             }
         }

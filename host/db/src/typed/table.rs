@@ -12,7 +12,7 @@ use super::{
     AsKey, BatchTable, Key, KeyPrefix, KeyRange, Range, SnapshotTable, TransactionTable, row_key, value,
 };
 use crate::{
-    BuiltinIndex, CfId, Db, Expiry, MemIndex, Result, Snapshot, StdFs, Transaction, Vfs, WriteBatch,
+    BuiltinIndex, CfId, Db, Expiry, Family, MemIndex, Result, Snapshot, StdFs, Transaction, Vfs, WriteBatch,
 };
 
 /// An ordered map from `K` to `T` in a database, from [`Db::open_table`]. Like [`Db`], it is a cheap handle
@@ -21,16 +21,20 @@ use crate::{
 /// Each call stands alone. To combine calls, also on several tables, use [`Table::at`], [`Table::in_batch`]
 /// or [`Table::in_tx`].
 pub struct Table<K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
-    pub(super) db: Db<V, I>,
+    pub(super) family: Family<V, I>,
     pub(super) name: Arc<str>,
-    pub(super) cf: CfId,
     pub(super) read_back: value::ReadBack,
     types: PhantomData<fn() -> (K, T)>,
 }
 
 impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V, I> {
     pub(super) fn new(db: Db<V, I>, name: &str, cf: CfId) -> Self {
-        Self { db, name: name.into(), cf, read_back: value::read_back::<T>, types: PhantomData }
+        Self {
+            family: Family { db, id: cf },
+            name: name.into(),
+            read_back: value::read_back::<T>,
+            types: PhantomData,
+        }
     }
 
     /// The name that the table was opened with.
@@ -45,7 +49,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// [`Db::get_cf`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<T>> {
         let key = row_key(&key);
-        self.db.get_cf(self.cf, &key)?.map(|stored| value::decode(&self.name, &key, &stored)).transpose()
+        self.family.get(&key)?.map(|stored| value::decode(&self.name, &key, &stored)).transpose()
     }
 
     /// Returns whether `key` has a value, without decoding it.
@@ -53,7 +57,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn contains_key(&self, key: impl AsKey<K>) -> Result<bool> {
-        Ok(self.db.get_cf(self.cf, &row_key(&key))?.is_some())
+        Ok(self.family.get(row_key(&key))?.is_some())
     }
 
     /// Iterates over all rows.
@@ -69,7 +73,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// # Errors
     /// As [`Db::iter`].
     pub fn range(&self, range: impl KeyRange<K>) -> Result<Range<K, T>> {
-        self.at(&self.db.snapshot()?).range(range)
+        Ok(Range::new(&self.name, self.family.range(range.bounds())?))
     }
 
     /// Iterates over the rows whose keys start with `prefix`.
@@ -77,7 +81,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// # Errors
     /// As [`Db::iter`].
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<Range<K, T>> {
-        self.at(&self.db.snapshot()?).prefix(prefix)
+        Ok(Range::new(&self.name, self.family.range(Bounds::of_prefix(&prefix))?))
     }
 
     /// Sets `key` to `value`, which is a `&T` or a borrowed form such as `&str`. Does not read the old value.
@@ -89,7 +93,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     where
         T: Borrow<B>,
     {
-        self.db.write_one(self.cf, |batch| self.in_batch(batch).insert(key, value))
+        self.family.db.write_one(self.family.id, |batch| self.in_batch(batch).insert(key, value))
     }
 
     /// Like [`Table::insert`], but the row expires.
@@ -105,7 +109,9 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     where
         T: Borrow<B>,
     {
-        self.db.write_one(self.cf, |batch| self.in_batch(batch).insert_with_ttl(key, value, expiry))
+        self.family
+            .db
+            .write_one(self.family.id, |batch| self.in_batch(batch).insert_with_ttl(key, value, expiry))
     }
 
     /// Removes `key`, if it exists.
@@ -113,17 +119,16 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// # Errors
     /// As [`Db::del_cf`].
     pub fn remove(&self, key: impl AsKey<K>) -> Result<()> {
-        self.db.del_cf(self.cf, &row_key(&key))
+        self.family.del(row_key(&key))
     }
 
     /// Removes all keys in `range` with one write, without reading them. `remove_range(..)` empties the
     /// table.
     ///
     /// # Errors
-    /// As [`Db::delete_range`].
+    /// As [`Db::del_range`].
     pub fn remove_range(&self, range: impl KeyRange<K>) -> Result<()> {
-        let Bounds { start, end } = range.bounds();
-        self.db.delete_range(self.cf, &start, &end)
+        self.family.del_range(range.bounds())
     }
 
     /// The table as `snapshot` sees it.
@@ -131,8 +136,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
         SnapshotTable { table: self, snapshot }
     }
 
-    /// Adds writes of this table to `batch`. Commit it with [`Db::write`] on this table's database: a batch
-    /// names tables by number, so another database would apply it to other tables.
+    /// Adds writes of this table to `batch`. Commit it with [`Db::write`] on this table's database.
     pub const fn in_batch<'a>(&'a self, batch: &'a mut WriteBatch) -> BatchTable<'a, K, T, V, I> {
         BatchTable { table: self, batch }
     }
@@ -148,12 +152,12 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
 
 impl<K, T, V: Vfs, I: MemIndex> Clone for Table<K, T, V, I> {
     fn clone(&self) -> Self {
-        Self { db: self.db.clone(), name: self.name.clone(), ..*self }
+        Self { family: self.family.clone(), name: self.name.clone(), ..*self }
     }
 }
 
 impl<K, T, V: Vfs, I: MemIndex> std::fmt::Debug for Table<K, T, V, I> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Table").field("db", &self.db).field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Table").field("db", &self.family.db).field("name", &self.name).finish_non_exhaustive()
     }
 }

@@ -1,37 +1,18 @@
 //! A typed table in a snapshot, a batch or a transaction.
-//!
-//! A table's column family number means nothing in another database, so snapshots and transactions of one are
-//! rejected.
 
 use std::borrow::Borrow;
 
-use nokv_core::formats::NEVER;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::bounds::Bounds;
 use super::{AsKey, Key, KeyPrefix, KeyRange, Range, Table, row_key, value};
-use crate::{
-    BuiltinIndex, Error, Expiry, MemIndex, Result, Snapshot, StdFs, Transaction, Value, Version, Vfs,
-    WriteBatch,
-};
-
-impl<K, T, V: Vfs, I: MemIndex> Table<K, T, V, I> {
-    fn check_database(&self, snapshot: &Snapshot<V, I>) -> Result<()> {
-        if snapshot.0.is_of(self.db.engine()) {
-            return Ok(());
-        }
-        let name = &self.name;
-        Err(Error::InvalidArgument(format!(
-            "table {name}: the snapshot or transaction is of another database"
-        )))
-    }
-}
+use crate::{BuiltinIndex, Expiry, MemIndex, Result, Snapshot, StdFs, Transaction, Value, Vfs, WriteBatch};
 
 /// A table as a snapshot sees it, from [`Table::at`].
 ///
 /// # Errors
-/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a snapshot of another
+/// Its methods fail as those of [`Table`] do, and with [`InvalidArgument`](crate::Error::InvalidArgument) for a snapshot of another
 /// database.
 pub struct SnapshotTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) table: &'a Table<K, T, V, I>,
@@ -66,17 +47,11 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> SnapshotTable<'_, K, T, V
     }
 
     fn read(&self, key: &[u8]) -> Result<Option<Value>> {
-        let Self { table, snapshot } = self;
-        table.check_database(snapshot)?;
-        Ok(table.db.get_at(snapshot, table.cf, key, Version::MAX)?.map(|entry| entry.value))
+        self.snapshot.get(&self.table.family, key)
     }
 
     fn scan(&self, bounds: Bounds) -> Result<Range<K, T>> {
-        let Self { table, snapshot } = self;
-        table.check_database(snapshot)?;
-        Range::new(&table.name, table.cf, bounds, |options| {
-            Ok(Box::new(table.db.iter_at(snapshot, options)?))
-        })
+        Ok(Range::new(&self.table.name, self.snapshot.range(&self.table.family, bounds)?))
     }
 }
 
@@ -96,11 +71,8 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
     where
         T: Borrow<B>,
     {
-        self.batch.put(
-            self.table.cf,
-            &row_key(&key),
-            &value::encode(&self.table.name, value, self.table.read_back)?,
-        )
+        let Table { family, name, read_back, .. } = self.table;
+        self.batch.put(family, row_key(&key), value::encode(name, value, *read_back)?)
     }
 
     /// Adds an expiring put to the batch, as in [`Table::insert_with_ttl`]. A TTL counts from this call, not
@@ -114,33 +86,28 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
     where
         T: Borrow<B>,
     {
-        let Table { db, name, cf, .. } = self.table;
-        self.batch.put_expiring(
-            *cf,
-            &row_key(&key),
-            &value::encode(name, value, self.table.read_back)?,
-            db.expires_at(expiry),
-        )
+        let Table { family, name, read_back, .. } = self.table;
+        let value = value::encode(name, value, *read_back)?;
+        self.batch.put_expiring(family, row_key(&key), value, family.db.expires_at(expiry))
     }
 
     /// Adds a delete to the batch, as in [`Table::remove`].
     pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
-        self.batch.delete(self.table.cf, &row_key(&key))
+        self.batch.delete(&self.table.family, row_key(&key))
     }
 
     /// Adds a range delete to the batch, as in [`Table::remove_range`].
     pub fn remove_range(&mut self, range: impl KeyRange<K>) -> Result<()> {
-        let Bounds { start, end } = range.bounds();
-        self.batch.delete_range(self.table.cf, &start, &end)
+        self.batch.del_range(&self.table.family, range.bounds())
     }
 }
 
 /// A table in a transaction, from [`Table::in_tx`]. Reads see the transaction's own writes, and the commit
-/// validates them as [`Transaction::get`] and [`Transaction::iter`] describe. A [`Range`] does not borrow the
+/// validates them as [`Transaction::get`] and [`Transaction::range`] describe. A [`Range`] does not borrow the
 /// transaction, so a loop over it may write.
 ///
 /// # Errors
-/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a transaction of
+/// Its methods fail as those of [`Table`] do, and with [`InvalidArgument`](crate::Error::InvalidArgument) for a transaction of
 /// another database.
 pub struct TransactionTable<'a, 'db, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) table: &'a Table<K, T, V, I>,
@@ -149,13 +116,13 @@ pub struct TransactionTable<'a, 'db, K, T, V: Vfs = StdFs, I: MemIndex = Builtin
 
 impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, K, T, V, I> {
     /// Reads the value of `key` in the transaction, as [`Table::get`] does.
-    pub fn get(&mut self, key: impl AsKey<K>) -> Result<Option<T>> {
+    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<T>> {
         let key = row_key(&key);
         self.read(&key)?.map(|stored| value::decode(&self.table.name, &key, &stored)).transpose()
     }
 
     /// Returns whether `key` has a value in the transaction, as [`Table::contains_key`] does.
-    pub fn contains_key(&mut self, key: impl AsKey<K>) -> Result<bool> {
+    pub fn contains_key(&self, key: impl AsKey<K>) -> Result<bool> {
         Ok(self.read(&row_key(&key))?.is_some())
     }
 
@@ -179,7 +146,8 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
     where
         T: Borrow<B>,
     {
-        self.write(&row_key(&key), &value::encode(&self.table.name, value, self.table.read_back)?, NEVER)
+        let Table { family, name, read_back, .. } = self.table;
+        self.tx.set(family, row_key(&key), value::encode(name, value, *read_back)?)
     }
 
     /// Sets `key` with an expiry when the transaction commits, as in [`Table::insert_with_ttl`]. A TTL counts
@@ -193,29 +161,25 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
     where
         T: Borrow<B>,
     {
-        let Table { db, name, .. } = self.table;
-        self.write(&row_key(&key), &value::encode(name, value, self.table.read_back)?, db.expires_at(expiry))
+        let Table { family, name, read_back, .. } = self.table;
+        self.tx.set_with_ttl(family, row_key(&key), value::encode(name, value, *read_back)?, expiry)
     }
 
     /// Removes `key` when the transaction commits, as in [`Table::remove`].
     pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
-        self.table.check_database(self.tx.snapshot())?;
-        self.tx.del(self.table.cf, &row_key(&key))
+        self.tx.del(&self.table.family, row_key(&key))
     }
 
-    fn read(&mut self, key: &[u8]) -> Result<Option<Value>> {
-        self.table.check_database(self.tx.snapshot())?;
-        self.tx.get(self.table.cf, key)
+    /// Removes all keys in `range` when the transaction commits, as [`Transaction::del_range`] does.
+    pub fn remove_range(&mut self, range: impl KeyRange<K>) -> Result<()> {
+        self.tx.del_range(&self.table.family, range.bounds())
+    }
+
+    fn read(&self, key: &[u8]) -> Result<Option<Value>> {
+        self.tx.get(&self.table.family, key)
     }
 
     fn scan(&self, bounds: Bounds) -> Result<Range<K, T>> {
-        let Self { table, tx } = self;
-        table.check_database(tx.snapshot())?;
-        Range::new(&table.name, table.cf, bounds, |options| Ok(Box::new(tx.iter(options)?)))
-    }
-
-    fn write(&mut self, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
-        self.table.check_database(self.tx.snapshot())?;
-        self.tx.set_expiring(self.table.cf, key, value, expires_at)
+        Ok(Range::new(&self.table.name, self.tx.range(&self.table.family, bounds)?))
     }
 }

@@ -118,7 +118,6 @@ impl Authenticator {
     }
 
     /// Unless the store has other credentials, requires the secret in `file` from the moment that it exists.
-    #[doc(hidden)]
     pub fn or_secret(self, file: PathBuf) -> io::Result<Self> {
         Ok(Self { credentials: self.credentials.or_secret(file)?, ..self })
     }

@@ -215,7 +215,6 @@ impl Call {
     }
 
     /// Describes the caller for the audit log.
-    #[doc(hidden)]
     pub fn actor(&self) -> Actor {
         match &self.caller {
             Caller::Token(grant) => self.peer.named(&format!("token {}", grant.name)),

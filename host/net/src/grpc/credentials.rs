@@ -134,7 +134,6 @@ impl Credentials {
     }
 
     /// Unless there are other credentials, uses the secret in `file` from the moment that it exists.
-    #[doc(hidden)]
     pub fn or_secret(self, file: PathBuf) -> io::Result<Self> {
         if self.files != CredentialFiles::default() {
             return Ok(self);
@@ -150,7 +149,6 @@ impl Credentials {
 
     /// Fails if every store would refuse the certificate, for example because it has expired. Loading does
     /// not check this, because the files may be renewed before the first connection.
-    #[doc(hidden)]
     pub fn checked(self) -> io::Result<Self> {
         if let (Some(tls), Some(cert)) = (&self.tls, &self.files.cert) {
             tls.get().check_own(cert)?;
@@ -159,7 +157,6 @@ impl Credentials {
     }
 
     /// Reloads the certificates if their files have changed. Otherwise only a new connection does so.
-    #[doc(hidden)]
     pub async fn reload(&self) {
         if let Some(tls) = &self.tls {
             tls.fresh().await;

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Slots reserved for connections that have not authenticated yet.
-#[doc(hidden)]
 pub const UNAUTHENTICATED_MIN: usize = 256;
 /// Memory for the calls of those connections to public services.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 20;
@@ -268,7 +267,6 @@ impl Account {
     }
 
     /// Returns the connection id, which a server never reuses.
-    #[doc(hidden)]
     pub const fn connection(&self) -> u64 {
         self.id
     }
@@ -294,7 +292,6 @@ impl Account {
     }
 
     /// Resets the connection's idle time.
-    #[doc(hidden)]
     pub fn touch(&self) {
         self.shared.usage.active_us.store(self.quota().now_us(), Ordering::Relaxed);
     }

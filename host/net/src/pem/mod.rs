@@ -27,7 +27,6 @@ pub mod x509;
 use flaws::{ADVICE, Usage};
 use x509::Certificate;
 
-#[doc(hidden)]
 pub use dates::record_expiry;
 
 /// A PEM file: its label in error messages, and its path.
@@ -70,7 +69,6 @@ pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
 }
 
 /// Like [`ca_certificates`], and also returns the certificates themselves.
-#[doc(hidden)]
 pub fn trusted(file: PemFile<'_>) -> io::Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>)> {
     let (certificates, lists) = file.certificates_and_lists()?;
     revoked::apply(file, &lists, &certificates)?;
@@ -126,7 +124,6 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
 }
 
 /// Like [`identity`], but also fails if clients would refuse the certificate whichever CAs they trust.
-#[doc(hidden)]
 pub fn server_identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<CertifiedKey>> {
     let identity = identity(cert, key)?;
     cert.check(&identity, Usage::Server)?;
@@ -134,7 +131,6 @@ pub fn server_identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Ce
 }
 
 /// Rewords the error of a server's handshake, if the client's certificate caused it.
-#[doc(hidden)]
 pub fn explain_handshake(error: io::Error) -> io::Error {
     let reason = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(cause @ Error::InvalidCertificate(_)) => {
@@ -158,7 +154,6 @@ pub fn verifier(roots: Arc<RootCertStore>, are_optional: bool) -> io::Result<Arc
 }
 
 /// The configuration of a client that checks the server's chain, name and revocation.
-#[doc(hidden)]
 pub fn client(
     roots: Arc<RootCertStore>,
     own: Option<Arc<CertifiedKey>>,

@@ -167,7 +167,6 @@ pub struct Gateway<N: Net = Wire> {
 impl Gateway {
     /// Creates a gateway, and returns it also as a backend. Not generic, so that it is compiled with this
     /// package's optimisation level.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn on_wire(client: Client) -> (Arc<Self>, Arc<dyn Backend>) {
         let gateway = Arc::new(Self::new(client));
@@ -230,7 +229,6 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     /// The connector that attaches a Redis server to this gateway.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn server_connector(self: Arc<Self>) -> Box<dyn nokv_redis::internal::Connector> {
         crate::frontend::connector(self)

@@ -36,7 +36,6 @@ const OUTPUT_BYTES_MIN: usize = 1 << 20;
 const LARGE_VALUE_BYTES: usize = 4 << 10;
 
 /// Memory that all requests share.
-#[doc(hidden)]
 pub trait MemorySource: std::fmt::Debug + Send + Sync {
     /// Returns whether the attempt may hold `bytes` in all.
     fn cover(&self, bytes: usize) -> bool;
@@ -117,13 +116,11 @@ impl Budget {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
     }
 
-    #[doc(hidden)]
     pub const fn is_tentative(&self) -> bool {
         self.is_tentative
     }
 
     /// Takes all further charges from `source` too.
-    #[doc(hidden)]
     #[must_use]
     pub fn drawing_on(self, source: Arc<dyn MemorySource>) -> Self {
         Self { source: Some(Backing { source, covered: 0 }), ..self }
@@ -131,7 +128,6 @@ impl Budget {
 
     /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments
     /// are left out, because the connection charges them.
-    #[doc(hidden)]
     pub fn draw(&mut self) -> Answer<()> {
         let bytes = self.total().saturating_sub(self.input).saturating_add(self.used.output);
         if let Some(Backing { source, covered }) = &mut self.source
@@ -148,7 +144,6 @@ impl Budget {
 
     /// Charges a reply that is a single value, which its handler does not charge. A request that `writes`
     /// must not commit if the reply would end its connection.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_value(&mut self, bytes: usize, writes: bool) -> Answer<()> {
         self.check_tentative(bytes)?;
@@ -164,7 +159,6 @@ impl Budget {
     }
 
     /// Limits what a tentative attempt may [`Budget::spend`].
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_effort_max(mut self, effort: usize) -> Self {
         self.effort_left = Some(effort);
@@ -173,7 +167,6 @@ impl Budget {
 
     /// Charges CPU work in advance, where neither memory nor the rows read account for it. `effort` is
     /// roughly in nanoseconds. Only a tentative attempt has a limit.
-    #[doc(hidden)]
     #[inline]
     pub fn spend(&mut self, effort: usize) -> Answer<()> {
         let Some(left) = self.effort_left else { return Ok(()) };
@@ -197,7 +190,6 @@ impl Budget {
 
     /// Fails with `WouldBlock` if the attempt is tentative and a value of `bytes` would exceed its memory
     /// limit.
-    #[doc(hidden)]
     pub const fn check_tentative(&self, bytes: usize) -> Answer<()> {
         if self.is_tentative && bytes > self.memory_max {
             Err(Fail::Store(nokv_core::Error::WouldBlock))

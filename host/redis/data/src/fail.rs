@@ -62,13 +62,11 @@ impl Fail {
     }
 
     /// Returns whether the reply has the protocol's code for a request that may succeed when it is repeated.
-    #[doc(hidden)]
     pub fn is_try_again(&self) -> bool {
         matches!(self, Self::Said(line) if line.starts_with("TRYAGAIN"))
     }
 
     /// The description of the damage, if the error is about corrupt stored data.
-    #[doc(hidden)]
     pub fn corruption(&self) -> Option<String> {
         match self {
             Self::Said(_) | Self::Store(Error::Corrupt { .. }) => {

@@ -12,43 +12,30 @@
 //! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread
 //! and inside a storage node. What it needs from its executor comes through [`commands::Session`] and
 //! [`commands::Host`].
+#![doc(hidden)]
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod budget;
-#[doc(hidden)]
 pub mod commands;
-#[doc(hidden)]
 pub mod cursors;
 pub mod encodings;
-#[doc(hidden)]
 pub mod envelope;
 pub mod eviction;
-#[doc(hidden)]
 pub mod fail;
-#[doc(hidden)]
 pub mod glob;
-#[doc(hidden)]
 pub mod long_double;
-#[doc(hidden)]
 pub mod rdb;
-#[doc(hidden)]
 pub mod resp;
-#[doc(hidden)]
 pub mod steps;
 pub mod store;
 #[cfg(test)]
 mod testing;
-#[doc(hidden)]
 pub mod types;
-#[doc(hidden)]
 pub mod unit;
 
-#[doc(hidden)]
 pub use nokv_db::internal::within_budget;
 
 /// For the other packages of NoKV. Not part of the API: any release may change it.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::store::check::finding::is_redis_place;
 }

@@ -15,35 +15,24 @@
 //! ```
 //!
 //! Nothing here knows sockets, clients or an async runtime.
+#![doc(hidden)]
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod batch;
-#[doc(hidden)]
 pub mod catalog;
 mod changes;
-#[doc(hidden)]
 pub mod executor;
-#[doc(hidden)]
 pub mod journal;
-#[doc(hidden)]
 pub mod leader;
 mod multi;
-#[doc(hidden)]
 pub mod planted;
-#[doc(hidden)]
 pub mod prefetch;
-#[doc(hidden)]
 pub mod replication;
-#[doc(hidden)]
 pub mod runtime;
-#[doc(hidden)]
 pub mod scripts;
-#[doc(hidden)]
 pub mod site;
 
 use nokv_redis_data::{budget, commands, fail, glob, resp, store, types};
 
 /// The Redis version whose commands and messages the server follows.
-#[doc(hidden)]
 pub const REDIS_VERSION: &str = "8.8.0";

@@ -11,7 +11,6 @@ use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::store::backend::Table;
 
-#[doc(hidden)]
 impl Executor<'_> {
     /// Runs a transaction.
     pub fn multi(&mut self, multi: &Multi) -> Answer<Reply> {

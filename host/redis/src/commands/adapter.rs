@@ -94,7 +94,6 @@ impl Call<'_> {
 
 impl State {
     /// The settings that data commands depend on.
-    #[doc(hidden)]
     pub fn data_settings(&self) -> Settings {
         Settings {
             bulk_bytes_max: self.config.bulk_bytes_max,

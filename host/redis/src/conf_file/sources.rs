@@ -109,7 +109,6 @@ impl Config {
     }
 
     /// Returns whether a line of settings or `CONFIG SET` gave the setting `name` its value.
-    #[doc(hidden)]
     pub fn is_chosen(&self, name: &str) -> bool {
         !matches!(self.sources.current(name), Source::Default | Source::Derived)
     }

@@ -75,7 +75,6 @@ pub fn load(
 ///
 /// # Errors
 /// As [`load`].
-#[doc(hidden)]
 pub fn load_from(
     mut input: impl Read,
     from: u64,

@@ -65,7 +65,6 @@ pub struct Saver {
     /// The seq of the last write in that save.
     pub seq: u64,
     /// The committed changes since the snapshot of that save, or since startup.
-    #[doc(hidden)]
     pub changes: u64,
     /// The duration of the last save, in seconds.
     pub seconds: Option<u64>,

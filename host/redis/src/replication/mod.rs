@@ -303,7 +303,6 @@ impl State {
     }
 
     /// Unblocks the clients when the server becomes a replica, since only the master writes from then on.
-    #[doc(hidden)]
     pub fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";

@@ -18,7 +18,6 @@ use crate::server::state::State;
 /// The script cache, the function libraries and the state of the running script.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    #[doc(hidden)]
     pub cache: ScriptCache,
     /// Functions.
     pub libraries: Libraries,

@@ -44,7 +44,6 @@ impl std::fmt::Debug for Busy {
 }
 
 impl Busy {
-    #[doc(hidden)]
     pub fn new(client: &ClientRef, request: Request<'_>, db: u8, execution: Option<Execution>) -> Self {
         let client = client.borrow().id;
         let args = request.args.iter().map(|arg| arg.to_vec()).collect();
@@ -53,7 +52,6 @@ impl Busy {
         Self { client, args, entry, multi, db, execution, started: Instant::now() }
     }
 
-    #[doc(hidden)]
     pub fn is_of(&self, client: &ClientRef) -> bool {
         self.client == client.borrow().id
     }

@@ -150,38 +150,6 @@ impl Bound {
         Self::checked(config).map(drop)
     }
 
-    /// Sets the host under which other gateways list this one, unless `cluster-announce-ip` is set. The
-    /// default is the address that it listens on.
-    #[doc(hidden)]
-    pub fn set_host(&mut self, host: Option<String>) {
-        self.host = host;
-    }
-
-    /// Declares that the caller runs `nokv-backup`. The caller keeps `lines`, a part of `INFO persistence`,
-    /// current.
-    #[doc(hidden)]
-    pub fn report_backup(&mut self, lines: Arc<std::sync::Mutex<String>>) {
-        self.backup = Some(lines);
-    }
-
-    /// Makes the server keep `standing` current.
-    #[doc(hidden)]
-    pub fn share_standing(&mut self, standing: SharedStanding) {
-        self.standing = Some(standing);
-    }
-
-    /// Says what is known about the database's directory.
-    #[doc(hidden)]
-    pub fn declare_directory(&mut self, directory: Directory) {
-        self.directory = directory;
-    }
-
-    /// Names the native port of this process, which must be as closed as the server's own ports.
-    #[doc(hidden)]
-    pub fn run_beside(&mut self, native: Arc<dyn NativePort>) {
-        self.native = Some(native);
-    }
-
     /// Validates the settings. Resolves host names only once, so that the addresses checked are the addresses
     /// bound.
     fn checked(config: &Config) -> io::Result<Checked> {
@@ -246,26 +214,6 @@ impl Bound {
         })
     }
 
-    /// Lowers the memory limit of one request. The effective limit is still at least an eighth of
-    /// `maxmemory-clients`.
-    #[doc(hidden)]
-    pub fn limit_requests(&mut self, bytes: usize) {
-        self.request_bytes = self.request_bytes.min(bytes);
-    }
-
-    /// Lets `caches` use the part of `maxmemory-clients` that clients leave idle.
-    #[doc(hidden)]
-    pub fn lend_to(&mut self, caches: Arc<nokv_core::table::TableShared>) {
-        self.loan = Some(CacheLoan::new(caches, self.config.clients_limit()));
-    }
-
-    /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot
-    /// be raised.
-    #[doc(hidden)]
-    pub fn keep_descriptors(&mut self, count: usize) {
-        self.descriptors_kept = count;
-    }
-
     /// The bound TCP addresses, TLS last.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         let all = self.listeners.iter().chain(&self.encrypted);
@@ -300,27 +248,6 @@ impl Bound {
             return Err(ServeError::Store("a cluster is served by nokv redis --cluster".to_owned()));
         }
         self.run_with(backend, None, stop)
-    }
-
-    /// Serves `backend` like [`Bound::run`]. Given the `connector` of a remote `backend`, the server is its
-    /// gateway.
-    ///
-    /// # Errors
-    /// [`ServeError`].
-    #[doc(hidden)]
-    pub fn run_with(
-        self,
-        backend: Arc<dyn Backend>,
-        connector: Option<Box<dyn remote::Connector>>,
-        stop: oneshot::Receiver<()>,
-    ) -> Result<(), ServeError> {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.thread_name("nokv-redis-work").thread_stack_size(WORKER_STACK_BYTES);
-        let runtime = runtime.enable_io().enable_time().build()?;
-        let result = LocalSet::new().block_on(&runtime, self.serve(backend, connector, stop));
-        // A worker may be waiting for a region that is down.
-        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-        result
     }
 
     async fn serve(
@@ -497,6 +424,73 @@ impl Bound {
             Some(failure) => return Err(failure),
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl Bound {
+    /// Sets the host under which other gateways list this one, unless `cluster-announce-ip` is set. The
+    /// default is the address that it listens on.
+    pub fn set_host(&mut self, host: Option<String>) {
+        self.host = host;
+    }
+
+    /// Declares that the caller runs `nokv-backup`. The caller keeps `lines`, a part of `INFO persistence`,
+    /// current.
+    pub fn report_backup(&mut self, lines: Arc<std::sync::Mutex<String>>) {
+        self.backup = Some(lines);
+    }
+
+    /// Makes the server keep `standing` current.
+    pub fn share_standing(&mut self, standing: SharedStanding) {
+        self.standing = Some(standing);
+    }
+
+    /// Says what is known about the database's directory.
+    pub fn declare_directory(&mut self, directory: Directory) {
+        self.directory = directory;
+    }
+
+    /// Names the native port of this process, which must be as closed as the server's own ports.
+    pub fn run_beside(&mut self, native: Arc<dyn NativePort>) {
+        self.native = Some(native);
+    }
+
+    /// Lowers the memory limit of one request. The effective limit is still at least an eighth of
+    /// `maxmemory-clients`.
+    pub fn limit_requests(&mut self, bytes: usize) {
+        self.request_bytes = self.request_bytes.min(bytes);
+    }
+
+    /// Lets `caches` use the part of `maxmemory-clients` that clients leave idle.
+    pub fn lend_to(&mut self, caches: Arc<nokv_core::table::TableShared>) {
+        self.loan = Some(CacheLoan::new(caches, self.config.clients_limit()));
+    }
+
+    /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot
+    /// be raised.
+    pub fn keep_descriptors(&mut self, count: usize) {
+        self.descriptors_kept = count;
+    }
+
+    /// Serves `backend` like [`Bound::run`]. Given the `connector` of a remote `backend`, the server is its
+    /// gateway.
+    ///
+    /// # Errors
+    /// [`ServeError`].
+    pub fn run_with(
+        self,
+        backend: Arc<dyn Backend>,
+        connector: Option<Box<dyn remote::Connector>>,
+        stop: oneshot::Receiver<()>,
+    ) -> Result<(), ServeError> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.thread_name("nokv-redis-work").thread_stack_size(WORKER_STACK_BYTES);
+        let runtime = runtime.enable_io().enable_time().build()?;
+        let result = LocalSet::new().block_on(&runtime, self.serve(backend, connector, stop));
+        // A worker may be waiting for a region that is down.
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+        result
     }
 }
 

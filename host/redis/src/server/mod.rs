@@ -24,34 +24,25 @@
 pub(crate) mod access;
 pub(crate) mod background;
 pub mod busy;
-#[doc(hidden)]
 pub mod clients;
 mod clock;
-#[doc(hidden)]
 pub(crate) mod connection;
-#[doc(hidden)]
 pub mod diagnostics;
 mod directory;
-#[doc(hidden)]
 pub(crate) mod dispatch;
 pub mod exec;
 pub mod listen;
-#[doc(hidden)]
 pub mod memory;
 pub(crate) mod net;
 mod parsed;
 pub mod pipeline;
 pub(crate) mod prefetch;
 pub(crate) mod prepare;
-#[doc(hidden)]
 pub(crate) mod remote;
-#[doc(hidden)]
 pub(crate) mod request;
 pub(crate) mod shutdown;
-#[doc(hidden)]
 pub mod simulated;
 pub mod state;
-#[doc(hidden)]
 pub mod streamed;
 
 #[cfg(test)]

@@ -64,14 +64,11 @@ pub struct State {
     /// Pub/Sub subscriptions.
     pub pubsub: PubSub,
     /// The store, if other servers share it.
-    #[doc(hidden)]
     pub remote: Option<Rc<dyn Remote>>,
-    #[doc(hidden)]
     pub remote_status: RemoteStatus,
     pub(crate) topology: Topology,
     pub(crate) health: super::diagnostics::health::Health,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
-    #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,
     pub(crate) sentinel: Sentinel,
     /// The running command is known to reveal no write that still needs a sync.
@@ -243,7 +240,6 @@ impl State {
     }
 
     /// The present path of the directory that `dir` named at startup; empty without that setting.
-    #[doc(hidden)]
     pub fn dir(&self) -> std::io::Result<std::path::PathBuf> {
         self.directory.locate(&self.config.dir)
     }
@@ -267,7 +263,6 @@ impl State {
     }
 
     /// How long a command has to take for SLOWLOG or LATENCY to keep it.
-    #[doc(hidden)]
     pub fn slow_from(&self) -> Option<Duration> {
         let slow = if self.config.slow_kept > 0 { u64::try_from(self.config.slow_micros).ok() } else { None };
         let spike = (self.config.latency_ms != 0).then(|| Duration::from_millis(self.config.latency_ms));
@@ -312,7 +307,6 @@ impl State {
     }
 
     /// Makes the ids of new clients start after `base`.
-    #[doc(hidden)]
     pub const fn number_clients_from(&mut self, base: u64) {
         self.next_client = base;
     }

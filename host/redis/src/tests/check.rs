@@ -150,11 +150,11 @@ fn rows_without_a_key_are_a_fault_unless_they_await_deletion() {
     let prefix = prefix_of(&db, "set");
     db.del_cf(cf(&db, redis::FAMILY_KEYS), b"\x01set").expect("a delete");
     let record = [redis::SYSTEM_BUILDING, &prefix[1..]].concat();
-    db.set_cf(cf(&db, FAMILY_SYSTEM), &record, &[1]).expect("a write");
+    db.set_cf(cf(&db, FAMILY_SYSTEM), &record, [1]).expect("a write");
     assert_eq!(faults(&db).expect("a check"), [""; 0]);
     db.del_cf(cf(&db, FAMILY_SYSTEM), &record).expect("a delete");
     let live = [redis::SYSTEM_BUILDING, &prefix_of(&db, "list")[1..]].concat();
-    db.set_cf(cf(&db, FAMILY_SYSTEM), &live, &[1]).expect("a write");
+    db.set_cf(cf(&db, FAMILY_SYSTEM), &live, [1]).expect("a write");
     assert_repaired(&db, &["200 rows of collection", "\"list\": its rows"]);
     assert_eq!(rows(&db, FAMILY_ELEMENTS, &prefix_of(&db, "list")).len(), 201);
 }
@@ -167,7 +167,7 @@ fn missing_and_stray_expiry_rows_are_reported_and_repaired() {
         db.del_cf(cf(&db, FAMILY_EXPIRIES), &row).expect("a delete");
     }
     let stray = redis::expiry_key(1, 1 << 45, b"gone");
-    db.set_cf(cf(&db, FAMILY_EXPIRIES), &stray, &redis::expiry_value(redis::Kind::String, 0))
+    db.set_cf(cf(&db, FAMILY_EXPIRIES), &stray, redis::expiry_value(redis::Kind::String, 0))
         .expect("a write");
     assert_repaired(
         &db,
@@ -181,11 +181,11 @@ fn wrong_counters_are_reported_and_counted_again() {
     let (_bench, db) = filled(true);
     let (system, mut value) = (cf(&db, FAMILY_SYSTEM), Vec::new());
     let mut row =
-        Row::decode(&db.get_cf(system, &[PREFIX, 1]).expect("a read").expect("a row")).expect("a row");
+        Row::decode(&db.get_cf(system, [PREFIX, 1]).expect("a read").expect("a row")).expect("a row");
     // The row accounts for its own write, so it stays valid.
     (row.writes, row.totals.keys) = (row.writes + 1, row.totals.keys + 1);
     row.encode(&mut value);
-    db.set_cf(system, &[PREFIX, 1], &value).expect("a write");
+    db.set_cf(system, [PREFIX, 1], &value).expect("a write");
     assert_repaired(&db, &["Redis database 1: the counters"]);
 }
 

@@ -190,12 +190,8 @@ fn expiring_keys_from_before_the_first_server_are_counted() {
     let db = nokv_db::Db::open_on(fs.clone(), nokv_db::Options::new("db")).expect("a database");
     db.set(b"lasting", b"value").expect("a write");
     for n in 0..20_000u32 {
-        db.set_with_ttl(
-            &n.to_be_bytes(),
-            b"value",
-            nokv_db::Expiry::In(std::time::Duration::from_secs(3600)),
-        )
-        .expect("a write");
+        db.set_with_ttl(n.to_be_bytes(), b"value", nokv_db::Expiry::In(std::time::Duration::from_secs(3600)))
+            .expect("a write");
     }
     db.close().expect("a close");
     assert_eq!(start(&fs).0.run("DBSIZE"), ":20001");

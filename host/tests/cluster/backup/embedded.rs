@@ -36,7 +36,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     redis("--workdir", &data, fill);
     let db = Db::open(Options::new(&data)).unwrap();
     let orders = db.create_cf("orders").unwrap();
-    db.set_cf(orders, b"large", &[5; 100_000]).unwrap();
+    db.set_cf(orders, b"large", [5; 100_000]).unwrap();
     let promote = ["cluster", "promote", "--workdir", &data];
     assert!(!nokv(&promote).status.success(), "the database is open");
     db.close().unwrap();
@@ -108,7 +108,7 @@ fn small(dir: &str) -> Options {
 fn after_a_crash_at_any_step_the_old_database_opens_or_the_promotion_can_be_finished() {
     let fs = MemFs::new();
     let db = Db::open_on(fs.clone(), small("data")).unwrap();
-    db.set(b"flushed", &[1; 9000]).unwrap();
+    db.set(b"flushed", [1; 9000]).unwrap();
     db.flush().unwrap();
     db.set_cf(CfId::LOCK, b"logged", b"2").unwrap();
     db.sync().unwrap();
@@ -160,7 +160,7 @@ fn a_database_that_does_not_fit_a_cluster_stays_as_it_is() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new(dir.path());
     let db = Db::open(options.clone()).unwrap();
-    db.set(b"huge", &vec![0; 8 << 20]).unwrap();
+    db.set(b"huge", vec![0; 8 << 20]).unwrap();
     db.close().unwrap();
     drop(db);
     let refused = nokv::cluster::backup::promote(&options, &mut |_| {});

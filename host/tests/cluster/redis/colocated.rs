@@ -310,7 +310,7 @@ fn missing_and_stale_expiry_index_entries_are_harmless() {
     assert_eq!(redis.all("SMEMBERS c;DEL c"), "[x] :1");
     until("no row is left", || world.rows().is_empty().then_some(()));
     // The delete of the watched key is collected, too.
-    until("a sweep", || world.nodes[0].db().get(&key("aw")).expect("a read").is_none().then_some(()));
+    until("a sweep", || world.nodes[0].db().get(key("aw")).expect("a read").is_none().then_some(()));
     assert_eq!(watcher.all("MULTI;SET d 1;EXEC"), "+OK +QUEUED nil");
 }
 

@@ -75,14 +75,14 @@ pub trait Transactional: Engine {
         false
     }
 
-    /// In one transaction, scans all rows and deletes those that `keeps` rejects. `None` if that is not
+    /// In one transaction, scans the rows from `start` on, and deletes those that `keeps` rejects. `None` if that is not
     /// measured.
-    fn retain(&self, _keeps: fn(&[u8]) -> bool) -> Option<()> {
+    fn retain(&self, _start: &[u8], _keeps: fn(&[u8]) -> bool) -> Option<()> {
         None
     }
 
-    /// In one transaction, finds and deletes the first row `count` times. `None` if that is not measured.
-    fn pop_first(&self, _count: u64) -> Option<()> {
+    /// In one transaction, finds and deletes the first or the last row `count` times. `None` if that is not measured.
+    fn pop(&self, _is_last: bool, _count: u64) -> Option<()> {
         None
     }
 

@@ -90,9 +90,23 @@ impl Transactional for Nokv {
         tx.commit(&WriteOptions { sync: Some(sync), ..WriteOptions::default() }).expect("nokv commit");
     }
 
-    fn retain(&self, keeps: fn(&[u8]) -> bool) -> Option<()> {
+    fn read_all(&self, keys: &mut dyn Iterator<Item = Vec<u8>>, count: usize) -> usize {
+        let snapshot = self.db.snapshot().expect("nokv snapshot");
+        let read = |key: Vec<u8>| match count {
+            1 => self.db.get(&key[..]).expect("nokv get").map_or(0, |value| value.len()),
+            _ => {
+                let options = IterOptions { lower: Some(key), ..IterOptions::default() };
+                let rows = self.db.iter_at(&snapshot, options).expect("nokv iter").take(count);
+                rows.map(|row| row.expect("nokv row").1.len()).sum()
+            }
+        };
+        keys.map(read).sum()
+    }
+
+    fn retain(&self, start: &[u8], keeps: fn(&[u8]) -> bool) -> Option<()> {
         let mut tx = self.db.begin().expect("nokv transaction");
-        for row in tx.iter(IterOptions::default()).expect("nokv iterator") {
+        let options = IterOptions { lower: Some(start.to_vec()), ..IterOptions::default() };
+        for row in tx.iter(options).expect("nokv iterator") {
             let (key, _) = row.expect("nokv scan");
             if !keeps(&key) {
                 tx.del(CfId::DEFAULT, &key).expect("nokv del");
@@ -102,10 +116,11 @@ impl Transactional for Nokv {
         Some(())
     }
 
-    fn pop_first(&self, count: u64) -> Option<()> {
+    fn pop(&self, is_last: bool, count: u64) -> Option<()> {
         let mut tx = self.db.begin().expect("nokv transaction");
         for _ in 0..count {
-            let first = tx.iter(IterOptions::default()).expect("nokv iterator").next().expect("a row");
+            let options = IterOptions { reverse: is_last, ..IterOptions::default() };
+            let first = tx.iter(options).expect("nokv iterator").next().expect("a row");
             tx.del(CfId::DEFAULT, &first.expect("nokv scan").0).expect("nokv del");
         }
         tx.commit(&WriteOptions { sync: Some(true), ..WriteOptions::default() }).expect("nokv commit");

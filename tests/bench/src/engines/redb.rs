@@ -105,17 +105,22 @@ impl Transactional for Redb {
         keys.map(read).sum()
     }
 
-    fn retain(&self, keeps: fn(&[u8]) -> bool) -> Option<()> {
+    fn retain(&self, start: &[u8], keeps: fn(&[u8]) -> bool) -> Option<()> {
         let txn = self.db.begin_write().expect("redb transaction");
-        txn.open_table(TABLE).expect("redb table").retain(|key, _| keeps(key)).expect("redb retain");
+        txn.open_table(TABLE)
+            .expect("redb table")
+            .retain_in(start.., |key, _| keeps(key))
+            .expect("redb retain");
         txn.commit().expect("redb commit");
         Some(())
     }
 
-    fn pop_first(&self, count: u64) -> Option<()> {
+    fn pop(&self, is_last: bool, count: u64) -> Option<()> {
         let txn = self.db.begin_write().expect("redb transaction");
         let mut table = txn.open_table(TABLE).expect("redb table");
-        (0..count).for_each(|_| _ = table.pop_first().expect("redb pop").expect("a row"));
+        for _ in 0..count {
+            if is_last { table.pop_last() } else { table.pop_first() }.expect("redb pop").expect("a row");
+        }
         drop(table);
         txn.commit().expect("redb commit");
         Some(())

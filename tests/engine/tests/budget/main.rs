@@ -57,7 +57,7 @@ fn a_get_from_a_memtable_allocates_what_its_value_needs() {
         let db = Db::open(options).unwrap();
         for (i, len) in [0, 1, 10, 100, 1000, 3000].into_iter().enumerate() {
             let key = key(i as u64);
-            db.set(&key, &vec![1; len]).unwrap();
+            db.set(&key, vec![1; len]).unwrap();
             // The first ones track the key, and take the thread's number.
             (0..10).for_each(|_| assert_eq!(db.get(&key).unwrap().map(|v| v.len()), Some(len)));
             for _ in 0..100 {
@@ -110,9 +110,9 @@ fn an_open_database_stays_within_memtables_caches_and_a_slack() {
         for _ in 0..8 {
             for i in 0..8_000 {
                 let len = if i % 40 == 0 { 6_000 } else { 300 };
-                db.set(&key(rng.below(20_000)), &vec![i as u8; len]).unwrap();
+                db.set(key(rng.below(20_000)), vec![i as u8; len]).unwrap();
                 if i % 4 == 0 {
-                    db.get(&key(rng.below(20_000))).unwrap();
+                    db.get(key(rng.below(20_000))).unwrap();
                 }
             }
             let scanned = db.iter(IterOptions::default()).unwrap().take(5_000).filter(Result::is_ok).count();

@@ -135,7 +135,7 @@ fn check_accepts_an_index_that_preallocates() {
 fn a_preallocated_memtable_is_full_only_after_its_size_was_inserted() {
     let memtable = Memtable::<Index>::new(&Quirk::Preallocates, BYTES, 1, Seq(1));
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, b"key", &[0; 1024]).unwrap();
+    batch.put(CfId::DEFAULT, b"key", [0; 1024]).unwrap();
     let op = batch.iter().next().unwrap();
     let full_at = (1..=1024).find(|&seq| {
         memtable.apply(&op, Seq(seq));

@@ -12,7 +12,7 @@ use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op};
 /// A database whose memtable overwrites all of its one table.
 fn overwritten(fs: &FaultFs<MemFs>) -> TestDb {
     let db = open_db(fs.clone(), Options::new("db")).unwrap();
-    let write = || (0..=u8::MAX).for_each(|key| db.set(&[key], b"value").unwrap());
+    let write = || (0..=u8::MAX).for_each(|key| db.set([key], b"value").unwrap());
     write();
     db.compact().unwrap();
     write();
@@ -58,7 +58,7 @@ fn reclaiming_ranges_of_one_table_keeps_the_pace_and_rewrites_it_once() {
         let up_to = db.published_seq();
         for start in [0, 100, 200] {
             db.reclaim_range(CfId::DEFAULT, &[start], Some(&[start + 50]), up_to)?;
-            db.set(&[start + 1], b"newer")?;
+            db.set([start + 1], b"newer")?;
             assert!(db.engine().is_range_compacted(CfId::DEFAULT, &[], None, up_to));
         }
         Ok(())
@@ -96,7 +96,7 @@ fn with_deleted_table(
     let engine = Engine::open_with(fs.clone(), "db", options, environment, caches, &cadence).unwrap();
 
     let mut batch = WriteBatch::new();
-    (0..5000u16).for_each(|key| batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 2000]).unwrap());
+    (0..5000u16).for_each(|key| batch.put(CfId::DEFAULT, key.to_be_bytes(), [7; 2000]).unwrap());
     engine.write(&batch).unwrap();
     engine.flush_all().unwrap();
     if has_checkpoint {
@@ -104,7 +104,7 @@ fn with_deleted_table(
     }
 
     let mut batch = WriteBatch::new();
-    (0..5000u16).for_each(|key| batch.delete(CfId::DEFAULT, &key.to_be_bytes()).unwrap());
+    (0..5000u16).for_each(|key| batch.delete(CfId::DEFAULT, key.to_be_bytes()).unwrap());
     engine.write(&batch).unwrap();
     engine.flush_all().unwrap();
     while !engine.compact_range_step(CfId::DEFAULT, None, None).unwrap() {}

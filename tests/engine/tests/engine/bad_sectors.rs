@@ -22,7 +22,7 @@ fn gc_reports_a_bad_sector_and_writes_continue() {
             ..Options::new("db")
         };
         let db = open_db(fs.clone(), options).unwrap();
-        (0..100).chain(1..50).for_each(|key| db.set(&[key], VALUE).unwrap());
+        (0..100).chain(1..50).for_each(|key| db.set([key], VALUE).unwrap());
         let sector = u64::from(damaged) * VALUE.len() as u64 + 8000;
         fs.add_rule(
             Rule::new(Op::Read, IoErrorKind::Other).path("00001.vlog").bytes(sector..sector + 512).sticky(),
@@ -31,8 +31,8 @@ fn gc_reports_a_bad_sector_and_writes_continue() {
         db.compact().unwrap();
 
         assert!(db.engine().problems().iter().any(|problem| matches!(problem, Problem::GcRefused(_))));
-        assert_eq!(Vec::from_iter((0..100).filter(|key| db.get(&[*key]).is_err())), [damaged]);
-        db.set(&[damaged], VALUE).unwrap();
-        assert_eq!(db.get(&[damaged]).unwrap().unwrap(), VALUE);
+        assert_eq!(Vec::from_iter((0..100).filter(|key| db.get([*key]).is_err())), [damaged]);
+        db.set([damaged], VALUE).unwrap();
+        assert_eq!(db.get([damaged]).unwrap().unwrap(), VALUE);
     }
 }

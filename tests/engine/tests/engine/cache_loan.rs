@@ -15,12 +15,12 @@ fn a_cache_loan_ends_disk_reads_for_missing_keys_and_its_recall_frees_the_memory
         ..Options::new("db")
     };
     let db = open_db(fs.clone(), options).unwrap();
-    (0..80_000_u32).for_each(|n| db.set(&(2 * n).to_be_bytes(), &[0; 40]).unwrap());
+    (0..80_000_u32).for_each(|n| db.set((2 * n).to_be_bytes(), [0; 40]).unwrap());
     db.flush().unwrap();
     let bytes_read = |is_missing: bool| {
         let before = fs.traffic()[0];
         for key in (0..2000).map(|n| n * 7919 % 80_000 * 2 + u32::from(is_missing)) {
-            assert_eq!(db.get(&key.to_be_bytes()).unwrap().is_none(), is_missing);
+            assert_eq!(db.get(key.to_be_bytes()).unwrap().is_none(), is_missing);
         }
         fs.traffic()[0] - before
     };

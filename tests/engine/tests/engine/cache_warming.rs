@@ -23,12 +23,12 @@ fn filled(block_cache_bytes: usize) -> TestDb {
     let options =
         Options { background_threads: false, block_bytes: 512, block_cache_bytes, ..Options::new("db") };
     let db = open_db(FaultFs::new(MemFs::new()), options).unwrap();
-    (0..KEYS).for_each(|n| db.set(&key(n), &[7; 100]).unwrap());
+    (0..KEYS).for_each(|n| db.set(key(n), [7; 100]).unwrap());
     db
 }
 
 fn read(db: &TestDb, keys: Range<usize>) {
-    keys.for_each(|n| assert!(db.get(&key(n)).unwrap().is_some()));
+    keys.for_each(|n| assert!(db.get(key(n)).unwrap().is_some()));
 }
 
 fn cached(db: &TestDb, keys: Range<usize>) -> usize {
@@ -60,7 +60,7 @@ fn a_flush_takes_a_quarter_of_the_cache_at_most() {
 fn a_compaction_carries_over_the_hot_blocks_and_no_others() {
     let db = filled(8 << 20);
     db.flush().unwrap();
-    (0..KEYS).step_by(50).for_each(|n| db.set(&key(n), &[8; 150]).unwrap());
+    (0..KEYS).step_by(50).for_each(|n| db.set(key(n), [8; 150]).unwrap());
     db.flush().unwrap();
     read(&db, HOT);
     read(&db, HOT);

@@ -1,6 +1,8 @@
 //! The methods of iterators and transactions, called in random order and compared with a `BTreeMap`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
 
 use nokv_db::{CfId, Error, IterOptions, Options, Result, TransactionIter, Value, WriteOptions};
 use nokv_testkit::{Rng, TestDb, open_db};
@@ -20,7 +22,22 @@ fn open() -> TestDb {
 }
 
 fn random_key(rng: &mut Rng) -> Vec<u8> {
+    // A range without an end must reach such a key too.
+    if rng.one_in(100) {
+        return vec![0xff; rng.choose(&[32, 33, 65_535])];
+    }
     (0..=rng.below(3)).map(|_| rng.choose(&[0, b'a', b'b', 0xff])).collect()
+}
+
+type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+
+fn random_range(rng: &mut Rng) -> Range {
+    let mut bound = || match rng.below(5) {
+        0 => Unbounded,
+        1 | 2 => Included(random_key(rng)),
+        _ => Excluded(random_key(rng)),
+    };
+    (bound(), bound())
 }
 
 fn random_options(rng: &mut Rng) -> IterOptions {
@@ -35,10 +52,14 @@ fn random_options(rng: &mut Rng) -> IterOptions {
     }
 }
 
-/// Sets or deletes a key, and returns it.
+/// Sets or deletes a key, and returns it, or deletes a range.
 fn random_write(rng: &mut Rng, db: &TestDb, model: &mut Model) -> Vec<u8> {
     let key = random_key(rng);
-    if rng.one_in(4) {
+    if rng.one_in(30) {
+        let range = random_range(rng);
+        model.retain(|key, _| !range.contains(key));
+        db.del_range(range).unwrap();
+    } else if rng.one_in(4) {
         db.del(&key).unwrap();
         model.remove(&key);
     } else {
@@ -90,36 +111,62 @@ struct Cursor {
     at: Option<usize>,
     is_fresh: bool,
     is_unread: bool,
+    /// The rows that were taken from the back.
+    taken: usize,
+    has_ended: bool,
 }
 
 impl Cursor {
+    fn move_to(&mut self, at: Option<usize>) {
+        self.at = at.filter(|at| *at < self.rows.len());
+        (self.is_fresh, self.is_unread, self.taken, self.has_ended) = (false, true, 0, false);
+    }
+
     fn seek(&mut self, is_target: impl FnMut(&Row) -> bool) {
-        (self.at, self.is_fresh, self.is_unread) = (self.rows.iter().position(is_target), false, true);
+        self.move_to(self.rows.iter().position(is_target));
     }
 
     /// Moves in the direction of a loop, or against it.
     fn step(&mut self, is_onward: bool) {
-        let at = self.at.and_then(|at| if is_onward { Some(at + 1) } else { at.checked_sub(1) });
-        (self.at, self.is_unread) = (at.filter(|at| *at < self.rows.len()), true);
+        self.move_to(self.at.and_then(|at| if is_onward { Some(at + 1) } else { at.checked_sub(1) }));
     }
 
-    fn read(&mut self) -> Option<Row> {
-        self.is_unread = false;
+    fn read(&self) -> Option<Row> {
         self.at.map(|at| self.rows[at].clone())
     }
 
-    fn next_row(&mut self) -> Option<Row> {
-        if self.is_fresh {
-            self.seek(|_| true);
-        } else if !self.is_unread {
-            self.step(true);
+    /// The number of the next row from the front.
+    fn front(&self) -> usize {
+        match self.at {
+            _ if self.is_fresh => 0,
+            Some(at) => at + usize::from(!self.is_unread),
+            None => self.rows.len(),
         }
-        self.read()
+    }
+
+    fn next_row(&mut self) -> Option<Row> {
+        if self.has_ended {
+            return None;
+        }
+        let front = self.front();
+        self.at = (front < self.rows.len()).then_some(front);
+        (self.is_fresh, self.is_unread) = (false, false);
+        self.has_ended = front + self.taken >= self.rows.len();
+        if self.has_ended { None } else { self.read() }
+    }
+
+    fn last_row(&mut self) -> Option<Row> {
+        self.has_ended |= self.front() + self.taken >= self.rows.len();
+        if self.has_ended {
+            return None;
+        }
+        self.taken += 1;
+        Some(self.rows[self.rows.len() - self.taken].clone())
     }
 }
 
 #[test]
-fn a_loop_after_a_seek_starts_at_the_row_found_unless_it_was_read() {
+fn a_loop_after_a_seek_starts_at_the_row_found_even_if_it_was_read() {
     let db = open();
     for key in [b"a", b"c", b"e", b"g"] {
         db.set(key, b"1").unwrap();
@@ -133,16 +180,24 @@ fn a_loop_after_a_seek_starts_at_the_row_found_unless_it_was_read() {
     assert_eq!(keys(iter.by_ref().map(plain).collect()), b"aceg");
     iter.seek(b"b", CF).unwrap();
     assert_eq!(iter.key(), Some(&b"c"[..]));
-    assert_eq!(keys(iter.map(plain).collect()), b"eg");
+    assert_eq!(keys(iter.map(plain).collect()), b"ceg");
 }
 
 fn call_iterator(rng: &mut Rng, db: &TestDb, model: &mut Model, seed: u64) {
     let options = random_options(rng);
-    let mut cursor = Cursor { rows: rows_of(model, &options), at: None, is_fresh: true, is_unread: false };
+    let mut cursor = Cursor {
+        rows: rows_of(model, &options),
+        at: None,
+        is_fresh: true,
+        is_unread: false,
+        taken: 0,
+        has_ended: false,
+    };
     let (reverse, snapshot) = (options.reverse, db.snapshot().unwrap());
-    let mut iter = if rng.one_in(2) { db.iter(options) } else { db.iter_at(&snapshot, options) }.unwrap();
+    let mut iter = if rng.one_in(2) { db.iter(options) } else { snapshot.iter(options) }.unwrap();
     for _ in 0..60 {
-        match rng.below(14) {
+        match rng.below(18) {
+            14.. => assert_eq!(iter.next_back().map(plain), cursor.last_row(), "seed {seed}"),
             0 => {
                 iter.rewind().unwrap();
                 cursor.seek(|_| true);
@@ -202,78 +257,158 @@ fn iterator_calls_in_random_order_match_the_model() {
     }
 }
 
+#[test]
+fn ranges_select_the_same_keys_in_a_database_a_family_a_snapshot_a_transaction_and_the_engine() {
+    for seed in 0..SEEDS {
+        let rng = &mut Rng::new(seed);
+        let (db, model) = filled(rng);
+        let (family, snapshot, tx) =
+            (db.family("default").unwrap(), db.snapshot().unwrap(), db.begin().unwrap());
+        for _ in 0..20 {
+            let range = random_range(rng);
+            let rows = model.iter().rev().filter(|(key, _)| range.contains(*key));
+            let expected = Vec::from_iter(rows.map(|(key, value)| (key.clone(), value.clone())));
+            let iters: [Box<dyn DoubleEndedIterator<Item = _>>; 5] = [
+                Box::new(db.range(range.clone()).unwrap()),
+                Box::new(family.range(range.clone()).unwrap()),
+                Box::new(snapshot.range(&family, range.clone()).unwrap()),
+                Box::new(tx.range(&family, range.clone()).unwrap()),
+                Box::new(db.engine().range(CF, range).unwrap()),
+            ];
+            for iter in iters {
+                assert_eq!(Vec::from_iter(iter.rev().map(plain)), expected, "seed {seed}");
+            }
+        }
+    }
+}
+
+/// The writes of a transaction.
+#[derive(Clone, Default)]
+struct Written {
+    /// They precede `keys`.
+    ranges: Vec<Range>,
+    keys: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+}
+
+impl Written {
+    fn covers(&self, key: &Vec<u8>) -> bool {
+        self.keys.contains_key(key) || self.ranges.iter().any(|range| range.contains(key))
+    }
+}
+
 /// An open iterator of a transaction.
 struct Scan {
     iter: TransactionIter,
     options: IterOptions,
     /// The transaction's writes when it was created.
-    written: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// What each call of `next` returned.
-    returned: Vec<Option<Row>>,
+    written: Written,
+    /// What each call returned, and whether that was `next_back`.
+    returned: Vec<(Option<Row>, bool)>,
 }
 
 impl Scan {
+    fn advance(&mut self, from_back: bool) -> Option<Row> {
+        let row = if from_back { self.iter.next_back() } else { self.iter.next() }.map(plain);
+        self.returned.push((row.clone(), from_back));
+        row
+    }
+
     /// Whether it would have returned the same on the database `stored`.
     fn matches(&self, stored: &Model) -> bool {
-        let rows = rows_of(&overlaid(stored, &self.written), &self.options);
-        self.returned.iter().enumerate().all(|(at, row)| row.as_ref() == rows.get(at))
+        is_result(&self.returned, &overlaid(stored, &self.written), &self.options)
     }
 }
 
-fn overlaid(stored: &Model, written: &BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> Model {
+fn is_result(returned: &[(Option<Row>, bool)], seen: &Model, options: &IterOptions) -> bool {
+    let mut rows = rows_of(seen, options).into_iter();
+    returned.iter().all(|(row, from_back)| *row == if *from_back { rows.next_back() } else { rows.next() })
+}
+
+fn overlaid(stored: &Model, written: &Written) -> Model {
     let mut model = stored.clone();
-    model.retain(|key, _| !written.contains_key(key));
-    model.extend(written.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))));
+    model.retain(|key, _| !written.covers(key));
+    model.extend(written.keys.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))));
     model
 }
 
 /// Returns whether the transaction committed.
 fn call_transaction(rng: &mut Rng, db: &TestDb, model: &mut Model, seed: u64) -> bool {
     let (mut tx, snapshot) = (db.begin().unwrap(), model.clone());
-    let (mut written, mut scans) = (BTreeMap::new(), Vec::<Scan>::new());
+    let (mut written, mut scans) = (Written::default(), Vec::<Scan>::new());
     let (mut read, mut changed) = (BTreeSet::new(), BTreeSet::new());
-    for _ in 0..rng.below(40) {
+    let (queue, mut taken) = (random_options(rng), Vec::new());
+    for _ in 0..rng.below(60) {
         let key = random_key(rng);
-        match rng.below(14) {
-            0 | 1 => {
+        match rng.below(20) {
+            0..=2 => {
                 let value = rng.bytes(4);
                 tx.set(CF, &key, &value).unwrap();
-                written.insert(key, Some(value));
+                written.keys.insert(key, Some(value));
             }
-            2 => {
+            3 => {
                 tx.del(CF, &key).unwrap();
-                written.insert(key, None);
+                written.keys.insert(key, None);
             }
-            3 | 4 => {
+            4 | 5 => {
                 let value = tx.get(CF, &key).unwrap().map(|value| value.to_vec());
                 assert_eq!(value.as_ref(), overlaid(&snapshot, &written).get(&key), "seed {seed}");
-                if !written.contains_key(&key) {
+                if !written.covers(&key) {
                     read.insert(key);
                 }
             }
-            5 => {
+            6 => {
                 tx.require_unchanged(CF, &key);
                 read.insert(key);
             }
-            6 => {
+            7 => {
                 changed.insert(random_write(rng, db, model));
             }
-            7 | 8 => {
-                let options = random_options(rng);
+            8 if rng.one_in(3) => {
+                let range = random_range(rng);
+                tx.del_range(CF, range.clone()).unwrap();
+                written.keys.retain(|key, _| !range.contains(key));
+                written.ranges.push(range);
+            }
+            9 | 10 => {
+                let options = if rng.one_in(2) { queue.clone() } else { random_options(rng) };
                 let iter = tx.iter(options.clone()).unwrap();
                 scans.push(Scan { iter, options, written: written.clone(), returned: Vec::new() });
+            }
+            // Take a row from a queue. The iterator is dropped, so that the next one may resume it.
+            11..=14 => {
+                let iter = tx.iter(queue.clone()).unwrap();
+                let mut scan =
+                    Scan { iter, options: queue.clone(), written: written.clone(), returned: Vec::new() };
+                if let Some((key, _)) = scan.advance(rng.one_in(4)) {
+                    tx.del(CF, &key).unwrap();
+                    written.keys.insert(key, None);
+                }
+                assert!(scan.matches(&snapshot), "seed {seed}");
+                taken.push((scan.written, scan.returned));
             }
             _ => {
                 let at = rng.index(scans.len());
                 if let Some(scan) = scans.get_mut(at) {
-                    scan.returned.push(scan.iter.next().map(plain));
+                    scan.advance(rng.one_in(3));
                 }
             }
         }
     }
-    let may_commit = written.is_empty()
+
+    // Now and then the transaction is too large for a memtable.
+    let is_large = rng.one_in(20);
+    if is_large {
+        (0..600u32).for_each(|n| tx.set(CfId::LOCK, n.to_be_bytes(), [0; 2000]).unwrap());
+    }
+    let is_empty =
+        |range: &Range| matches!(nokv_db::KeyRange::bounds(range), (start, Some(end)) if start >= end);
+    let is_read_only = !is_large && written.keys.is_empty() && written.ranges.iter().all(is_empty);
+    let may_commit = is_read_only
         || (read.iter().all(|key| snapshot.get(key) == model.get(key))
-            && scans.iter().all(|scan| scan.matches(model)));
+            && scans.iter().all(|scan| scan.matches(model))
+            && taken
+                .iter()
+                .all(|(written, returned)| is_result(returned, &overlaid(model, written), &queue)));
     let result = if rng.one_in(5) { None } else { Some(tx.commit(&WriteOptions::default())) };
     match &result {
         Some(Ok(_)) => {
@@ -287,8 +422,7 @@ fn call_transaction(rng: &mut Rng, db: &TestDb, model: &mut Model, seed: u64) ->
     }
     // An iterator keeps its view after the commit.
     for scan in &mut scans {
-        scan.returned.extend(scan.iter.by_ref().map(|row| Some(plain(row))));
-        scan.returned.push(None);
+        while scan.advance(false).is_some() {}
         assert!(scan.matches(&snapshot), "seed {seed}: {:?}", scan.options);
     }
     matches!(result, Some(Ok(_)))
@@ -304,6 +438,9 @@ fn transaction_calls_in_random_order_match_the_model() {
             commits += u64::from(call_transaction(rng, &db, &mut model, seed));
             let stored: Model = db.iter(IterOptions::default()).unwrap().map(plain).collect();
             assert_eq!(stored, model, "seed {seed}");
+            while model.len() < 20 {
+                random_write(rng, &db, &mut model);
+            }
         }
     }
     assert!(commits > SEEDS, "only {commits} commits");

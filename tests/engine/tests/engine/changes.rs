@@ -11,7 +11,7 @@ fn changes_since_reads_about_the_gap_also_after_recovery() {
     let disk = MemFs::new();
     let fs = FaultFs::new(disk.clone());
     let db = open_db(fs.clone(), options.clone()).unwrap();
-    (1..=3000u64).for_each(|seq| db.set(&seq.to_be_bytes(), &[1; 3000]).unwrap());
+    (1..=3000u64).for_each(|seq| db.set(seq.to_be_bytes(), [1; 3000]).unwrap());
     db.sync().unwrap();
     let crashed = FaultFs::new(disk.crash_clone(1, CrashMode::Posix, CrashImage::None));
     for (db, fs) in [(db, fs), (open_db(crashed.clone(), options).unwrap(), crashed)] {
@@ -46,7 +46,7 @@ fn a_follower_within_the_retained_size_outlasts_flushes_and_reopens_but_no_erasu
         };
         let mut db = open();
         for round in 1..=80_u64 {
-            (0..25).for_each(|n| db.set(&[n], &[n; 1000]).unwrap());
+            (0..25).for_each(|n| db.set([n], [n; 1000]).unwrap());
             db.flush().unwrap();
             if round % 30 == 0 {
                 db.close().unwrap();
@@ -82,7 +82,7 @@ fn a_retained_size_above_the_disk_does_not_stop_writes() {
     fs.set_capacity(8 << 20);
     let db = open_db(fs, small()).unwrap();
     db.retain_log(u64::MAX).unwrap();
-    (0..20_000).for_each(|_| db.set(b"key", &[7; 1000]).unwrap());
+    (0..20_000).for_each(|_| db.set(b"key", [7; 1000]).unwrap());
     assert_eq!(db.changes_since(Seq(19_500)).unwrap().len(), 500);
     assert!(matches!(db.changes_since(Seq(20_001)), Err(Error::InvalidArgument(_))));
 }

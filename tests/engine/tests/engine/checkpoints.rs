@@ -13,7 +13,7 @@ fn value(round: u64, key: u8) -> Vec<u8> {
 }
 
 fn rewrite(db: &TestDb, round: u64) {
-    (0..200).for_each(|key| db.set(&[key], &value(round, key)).unwrap());
+    (0..200).for_each(|key| db.set([key], value(round, key)).unwrap());
     db.compact().and_then(|()| db.run_background_work()).unwrap();
 }
 
@@ -37,7 +37,7 @@ fn a_checkpoint_is_whole_although_all_files_are_replaced_while_it_copies() {
     db.checkpoint("copy").unwrap();
     fs.observe(|_, _| {});
     for (db, round) in [(open_db(fs, Options::new("copy")).unwrap(), 0), (db, 1)] {
-        assert!((0..200).all(|key| db.get(&[key]).unwrap().unwrap() == value(round, key)));
+        assert!((0..200).all(|key| db.get([key]).unwrap().unwrap() == value(round, key)));
     }
 }
 

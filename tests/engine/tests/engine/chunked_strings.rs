@@ -19,7 +19,7 @@ fn reads_join_the_chunks_of_their_own_snapshot() -> Result<()> {
     let elements = db.create_cf(FAMILY_ELEMENTS)?;
     let row = [&collection_prefix(0, 7)[..], &chunked::part_at(2048)[..]].concat();
     db.set_cf(elements, &row, b"ab")?;
-    let (snapshot, mut iter, mut tx) = (db.snapshot()?, db.iter(IterOptions::default())?, db.begin()?);
+    let (snapshot, mut iter, tx) = (db.snapshot()?, db.iter(IterOptions::default())?, db.begin()?);
     db.set_cf(elements, &row, b"cd")?;
     let [old, new] = [b"ab", b"cd"].map(|end| [vec![0; 2048], end.to_vec()].concat());
 

@@ -106,7 +106,7 @@ fn a_group_that_waits_for_a_flush_does_not_wait_for_itself() {
                 for k in 0..150u32 {
                     let mut batch = WriteBatch::new();
                     let key = (t << 16 | k).to_be_bytes();
-                    batch.put(CfId::DEFAULT, &key, &[t as u8; 3000]).unwrap();
+                    batch.put(CfId::DEFAULT, key, [t as u8; 3000]).unwrap();
                     if k % 3 == 0 {
                         batch.require_unchanged(CfId::DEFAULT, &key, db.published_seq());
                     }
@@ -130,7 +130,7 @@ fn closing_beside_writers_and_background_calls_ends_them_and_leaves_a_clean_data
                     scope.spawn(move || {
                         let mut count = 0u32;
                         loop {
-                            match db.set(&(t << 16 | count).to_be_bytes(), &[7; 2000]) {
+                            match db.set((t << 16 | count).to_be_bytes(), [7; 2000]) {
                                 Ok(()) => count += 1,
                                 Err(Error::Closed) => return count,
                                 Err(error) => panic!("{error}"),
@@ -173,7 +173,7 @@ fn a_full_disk_is_reported_to_writers_and_flushes_until_space_returns() {
     fs.set_capacity(fs.used() + (100 << 10));
     let mut refused = None;
     for k in 0..2000u32 {
-        if let Err(error) = db.set(&k.to_be_bytes(), &[1; 1000]) {
+        if let Err(error) = db.set(k.to_be_bytes(), [1; 1000]) {
             refused = Some((k, error));
             break;
         }

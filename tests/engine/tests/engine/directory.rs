@@ -34,16 +34,16 @@ fn write_across(top: &str, disturb: impl FnOnce(), really: &Path) {
     let db = open(StdFs::new(), format!("{top}/db"));
     let log = Log::open(fs.clone(), &format!("{top}/log"), options.clone()).unwrap();
     let mut store = Store::open(fs.clone(), &format!("{top}/store"), 16 << 10, 512 << 10).unwrap();
-    db.set(b"before", &[1; 9000]).unwrap();
+    db.set(b"before", [1; 9000]).unwrap();
     disturb();
     for index in 1..=100u64 {
-        db.set(b"later", &[2; 9000]).unwrap();
+        db.set(b"later", [2; 9000]).unwrap();
         log.append(&[3; 200], index).unwrap();
         store.set(&index.to_be_bytes(), &[4; 200]).unwrap();
     }
     let path = |name: &str| really.join(name).to_str().unwrap().to_owned();
     db.compact().unwrap();
-    db.checkpoint(&path("copy")).unwrap();
+    db.checkpoint(path("copy")).unwrap();
     db.close().unwrap();
     log.sync().unwrap();
     drop((log, store));
@@ -95,7 +95,7 @@ fn an_old_handle_fails_and_leaves_its_successor_alone() {
     };
     let calls: [fn(&TestDb) -> nokv_db::Result<()>; 5] = [
         |db| db.sync().map(drop),
-        |db| db.set(b"large", &[0; 9000]),
+        |db| db.set(b"large", [0; 9000]),
         TestDb::flush,
         TestDb::close,
         |db| {

@@ -30,7 +30,7 @@ fn value(number: u32, text: &[u8]) -> Vec<u8> {
 /// Syncs often, so that the log recycles its segments.
 fn write_all(db: &TestDb, text: &[u8]) {
     for number in 0..KEYS {
-        db.set(&number.to_be_bytes(), &value(number, text)).unwrap();
+        db.set(number.to_be_bytes(), value(number, text)).unwrap();
         db.sync().unwrap();
     }
     db.run_background_work().unwrap();
@@ -40,10 +40,10 @@ fn write_and_delete_secrets(db: &TestDb) {
     write_all(db, SECRET);
     write_all(db, SECRET);
     // The highest key of a table is in the manifest too.
-    db.set(&[b"\xff", SECRET].concat(), b"").unwrap();
+    db.set([b"\xff", SECRET].concat(), b"").unwrap();
     db.set(b"range", SECRET).unwrap();
     db.flush().unwrap();
-    db.del(&[b"\xff", SECRET].concat()).unwrap();
+    db.del([b"\xff", SECRET].concat()).unwrap();
     db.delete_range(CfId::DEFAULT, b"r", b"s").unwrap();
     write_all(db, b"kept");
     db.set(b"recent", SECRET).unwrap();
@@ -67,7 +67,7 @@ fn files_with_secrets(fs: &MemFs, dir: &str) -> Vec<String> {
 fn erase(db: &TestDb, erasure: &mut Erasure) -> ErasureStep {
     let mut step = ErasureStep::Again;
     for _ in 0..100 {
-        db.set(b"busy", &[1; 5000]).unwrap();
+        db.set(b"busy", [1; 5000]).unwrap();
         step = db.erase_step(erasure, &|| false).unwrap();
         match step {
             ErasureStep::Done => break,
@@ -80,7 +80,7 @@ fn erase(db: &TestDb, erasure: &mut Erasure) -> ErasureStep {
 
 fn assert_kept(db: &TestDb) {
     for number in 0..KEYS {
-        assert_eq!(db.get(&number.to_be_bytes()).unwrap().as_deref(), Some(&value(number, b"kept")[..]));
+        assert_eq!(db.get(number.to_be_bytes()).unwrap().as_deref(), Some(&value(number, b"kept")[..]));
     }
     assert!(db.get(b"recent").unwrap().is_none() && db.get(b"range").unwrap().is_none());
 }
@@ -135,11 +135,11 @@ fn an_erasure_removes_deleted_values_that_a_collection_has_moved_since_it_began(
     let fs = MemFs::new();
     let db = open(fs.clone());
     write_all(&db, SECRET);
-    (0..KEYS / 2).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
+    (0..KEYS / 2).for_each(|number| db.del(number.to_be_bytes()).unwrap());
     db.flush().unwrap();
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     // The collector does not know of these deletes yet.
-    (KEYS / 2..KEYS).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
+    (KEYS / 2..KEYS).for_each(|number| db.del(number.to_be_bytes()).unwrap());
     let mut erasure = db.engine().begin_erasure().unwrap();
     let before = files_with_secrets(&fs, "db/vlog");
     db.run_value_log_gc(0.1).unwrap();
@@ -160,7 +160,7 @@ fn erasure_removes_the_old_value_of_a_key_that_is_rewritten_at_every_step() {
         let db =
             open_db(fs.clone(), Options { background_threads: false, compression, ..Options::new("db") })
                 .unwrap();
-        (0..10_000u32).for_each(|n| db.set(&n.to_be_bytes(), &[7; 100]).unwrap());
+        (0..10_000u32).for_each(|n| db.set(n.to_be_bytes(), [7; 100]).unwrap());
         db.set(b"session", old).and_then(|()| db.compact()).unwrap();
         let rewrite = || if deletes { db.del(b"session") } else { db.set(b"session", b"new") }.unwrap();
         rewrite();

@@ -20,7 +20,7 @@ fn each_invalid_call_has_its_error_kind() -> Result<()> {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options())?;
     assert_eq!(kind(open_db(fs.clone(), options())), ErrorKind::Locked);
-    assert_eq!(kind(db.set(&[0; 1 << 16], b"")), ErrorKind::TooLarge);
+    assert_eq!(kind(db.set([0; 1 << 16], b"")), ErrorKind::TooLarge);
     assert_eq!(kind(db.create_cf("")), ErrorKind::InvalidArgument);
     assert_eq!(kind(db.get_cf(CfId(99), b"a")), ErrorKind::NotFound);
     db.close()?;
@@ -46,7 +46,7 @@ fn full_storage_has_one_kind_in_db_and_store() -> Result<()> {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), Options { mem_table_bytes: 1 << 20, ..options() })?;
     fs.set_capacity(0);
-    let filled = (0..1000u32).try_for_each(|n| db.set(&n.to_be_bytes(), &[1; 100_000]));
+    let filled = (0..1000u32).try_for_each(|n| db.set(n.to_be_bytes(), [1; 100_000]));
     assert_eq!(kind(filled), ErrorKind::NoSpace);
 
     let mut store = Store::open(MemFs::new(), "db", 16 << 10, 128 << 10)?;

@@ -12,12 +12,12 @@ fn stored(own: CfOptions) -> [u64; 2] {
     let rows = || families.into_iter().flat_map(|cf| (0..100_u8).map(move |n| (cf, [n], [n; 1000])));
     let db = open_db(fs.clone(), options()).unwrap();
     db.set_cf_options(CfId::LOCK, own).unwrap();
-    rows().for_each(|(cf, key, value)| db.set_cf(cf, &key, &value).unwrap());
+    rows().for_each(|(cf, key, value)| db.set_cf(cf, key, value).unwrap());
     db.compact().unwrap();
     let bytes = [db.engine().view().tables.file_bytes(), db.engine().stats().counters.value_log_bytes];
     db.close().unwrap();
     let db = open_db(fs, options()).unwrap();
-    assert!(rows().all(|(cf, key, value)| *db.get_cf(cf, &key).unwrap().unwrap() == value));
+    assert!(rows().all(|(cf, key, value)| *db.get_cf(cf, key).unwrap().unwrap() == value));
     bytes
 }
 

@@ -67,7 +67,7 @@ fn a_batch_to_a_family_that_was_never_made_is_refused_and_the_database_opens_aga
     let made = engine.create_family("made").expect("a new name").0;
     let batch = |families: &[u32]| {
         let mut batch = WriteBatch::new();
-        families.iter().for_each(|cf| batch.put(CfId(*cf), b"key", &cf.to_le_bytes()).expect("short"));
+        families.iter().for_each(|cf| batch.put(CfId(*cf), b"key", cf.to_le_bytes()).expect("short"));
         batch
     };
     for unlogged in [false, true] {

@@ -26,21 +26,21 @@ fn value(key: u8) -> Vec<u8> {
 fn filled(fs: &FaultFs<MemFs>) -> TestDb {
     let db = open_db(fs.clone(), options()).unwrap();
     db.engine().separate_at_flush(CfId::DEFAULT, 512);
-    (0..KEYS).for_each(|key| db.set(&[key], &value(key + 1)).unwrap());
-    (0..KEYS).for_each(|key| db.set(&[key], &value(key)).unwrap());
+    (0..KEYS).for_each(|key| db.set([key], value(key + 1)).unwrap());
+    (0..KEYS).for_each(|key| db.set([key], value(key)).unwrap());
     db.sync().unwrap();
     db
 }
 
 fn assert_whole(db: &TestDb) {
-    assert!((0..KEYS).all(|key| db.get(&[key]).unwrap().unwrap() == value(key)));
+    assert!((0..KEYS).all(|key| db.get([key]).unwrap().unwrap() == value(key)));
 }
 
 #[test]
 fn a_flush_separates_only_the_live_large_values_of_the_chosen_family() {
     let db = filled(&FaultFs::new(MemFs::new()));
-    db.set(b"small", &[1; 511]).unwrap();
-    db.set_cf(CfId::LOCK, b"other", &value(0)).unwrap();
+    db.set(b"small", [1; 511]).unwrap();
+    db.set_cf(CfId::LOCK, b"other", value(0)).unwrap();
     assert_eq!(db.engine().stats().counters.value_log_bytes, 0);
     db.flush().unwrap();
     let pointers: u64 = db.engine().view().tables.tables().map(|table| table.meta().props.pointers).sum();

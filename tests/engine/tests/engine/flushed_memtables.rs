@@ -13,7 +13,7 @@ fn flushes_in_a_row_keep_at_most_one_flushed_memtable() {
         .expect("a database");
     let (engine, mut memtables) = (db.engine(), Vec::new());
     for n in 0..4 {
-        db.set(&[n], b"value").expect("a write");
+        db.set([n], b"value").expect("a write");
         memtables.push(Arc::downgrade(&engine.view().active));
         engine.rotate_memtable().expect("a new memtable");
         let flush = engine.next_work(true).filter(|work| matches!(work, Work::Flush(_))).expect("a flush");

@@ -14,7 +14,7 @@ fn open(fs: &MemFs) -> TestDb {
 fn fill(db: &TestDb, key: fn(u64) -> [u8; 8], first: u64, value_bytes: usize) -> u64 {
     let mut rng = Rng::new(first);
     let refused = (first..).find(|n| {
-        db.set(&key(*n), &rng.bytes(value_bytes)).inspect_err(|error| assert!(error.is_no_space())).is_err()
+        db.set(key(*n), rng.bytes(value_bytes)).inspect_err(|error| assert!(error.is_no_space())).is_err()
     });
     refused.unwrap() - first
 }
@@ -34,7 +34,7 @@ fn assert_deletes_make_room(key: fn(u64) -> [u8; 8], value_bytes: usize) {
     let count = fill(&open(&fs), key, 0, value_bytes);
     assert!(count * value_bytes as u64 > VOLUME_BYTES / 3 * 2, "{count}");
     let db = open(&fs);
-    (0..count).filter(|n| n % 3 != 0).for_each(|n| db.del(&key(n)).unwrap());
+    (0..count).filter(|n| n % 3 != 0).for_each(|n| db.del(key(n)).unwrap());
     pause(&db);
     let added = fill(&db, key, count, value_bytes);
     assert!(added > count / 3, "{added} after {count}");
@@ -50,7 +50,7 @@ fn range_delete_makes_room_after_another_file_took_the_reserve() {
     let db = open(&fs);
     let mut rng = Rng::new(1);
     for n in 0..24_000 {
-        db.set(&scattered(n), &rng.bytes(1000)).unwrap();
+        db.set(scattered(n), rng.bytes(1000)).unwrap();
         if n % 6000 == 5999 {
             db.flush().unwrap();
         }

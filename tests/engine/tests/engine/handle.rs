@@ -137,8 +137,8 @@ fn changes_since_returns_batches_in_order_until_the_wal_is_released() {
     let mut seqs = Vec::new();
     for k in 0..10u8 {
         let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, &[k], &[k]).unwrap();
-        batch.delete(CfId::LOCK, &[k]).unwrap();
+        batch.put(CfId::DEFAULT, [k], [k]).unwrap();
+        batch.delete(CfId::LOCK, [k]).unwrap();
         seqs.push(db.write(batch, &WriteOptions::default()).unwrap());
     }
     let changes = db.changes_since(seqs[6]).unwrap();
@@ -148,7 +148,7 @@ fn changes_since_returns_batches_in_order_until_the_wal_is_released() {
     assert_eq!(db.changes_since(db.published_seq()).unwrap(), []);
     db.flush().unwrap();
     for k in 0..3000u32 {
-        db.set(&k.to_be_bytes(), &[1; 300]).unwrap();
+        db.set(k.to_be_bytes(), [1; 300]).unwrap();
     }
     db.flush().unwrap();
     assert!(matches!(db.changes_since(Seq(1)), Err(Error::InvalidArgument(_))), "the log was released");
@@ -179,14 +179,14 @@ fn families_are_created_and_dropped_without_reusing_ids() {
 #[test]
 fn limits_are_typed_errors_and_write_nothing() {
     let db = open_db(MemFs::new(), small("db")).unwrap();
-    assert_eq!(db.set(&[1; 65_536], b"v").unwrap_err(), Error::KeyTooLarge(65_536));
-    db.set(&[1; 65_535], b"v").unwrap();
+    assert_eq!(db.set([1; 65_536], b"v").unwrap_err(), Error::KeyTooLarge(65_536));
+    db.set([1; 65_535], b"v").unwrap();
     let mut batch = WriteBatch::new();
     for k in 0..400u32 {
-        batch.put(CfId::DEFAULT, &k.to_be_bytes(), &[0; 1000]).unwrap();
+        batch.put(CfId::DEFAULT, k.to_be_bytes(), [0; 1000]).unwrap();
     }
     assert!(matches!(db.write(batch, &WriteOptions::default()), Err(Error::BatchTooLarge { .. })));
-    assert!(db.get(&0u32.to_be_bytes()).unwrap().is_none());
+    assert!(db.get(0u32.to_be_bytes()).unwrap().is_none());
     assert!(db.set_versioned_entry(CfId::DEFAULT, b"k", Version::MAX, b"v", 0).is_err());
     db.set(b"", b"").unwrap();
     assert_eq!(db.get(b"").unwrap().unwrap(), b"");
@@ -211,7 +211,7 @@ fn transactions_that_race_lose_nothing() {
                             let n = tx.get(CfId::DEFAULT, b"n")?.map_or(0, |v| {
                                 u64::from_le_bytes(v.as_ref().try_into().expect("eight bytes"))
                             });
-                            tx.set(CfId::DEFAULT, b"n", &(n + 1).to_le_bytes())
+                            tx.set(CfId::DEFAULT, b"n", (n + 1).to_le_bytes())
                         });
                         match added {
                             Ok(()) => break,
@@ -236,10 +236,10 @@ fn many_writers_with_and_without_sync_lose_nothing() {
                 for k in 0..500u32 {
                     let key = (t * 1000 + k).to_be_bytes();
                     let mut batch = WriteBatch::new();
-                    batch.put(CfId::DEFAULT, &key, &[7; 200]).unwrap();
+                    batch.put(CfId::DEFAULT, key, [7; 200]).unwrap();
                     let sync = Some(k % 50 == 0);
                     db.write(batch, &WriteOptions { sync, ..Default::default() }).unwrap();
-                    assert!(db.get(&key).unwrap().is_some(), "a write that returned is read");
+                    assert!(db.get(key).unwrap().is_some(), "a write that returned is read");
                 }
             });
         }

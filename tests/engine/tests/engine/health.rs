@@ -13,7 +13,7 @@ const KEYS: u32 = 30;
 /// The length of a value, and the kind of file that holds it.
 const PLACES: [(usize, &str); 2] = [(100, ".sst"), (1000, ".vlog")];
 const READS: [fn(&TestDb) -> Result<()>; 3] = [
-    |db| (0..KEYS).try_for_each(|n| db.get(&n.to_be_bytes()).map(drop)),
+    |db| (0..KEYS).try_for_each(|n| db.get(n.to_be_bytes()).map(drop)),
     |db| db.iter(IterOptions::default())?.try_for_each(|item| item.map(drop)),
     |db| db.engine().check(&mut |_| {})?.problems.pop().map_or(Ok(()), Err),
 ];
@@ -36,7 +36,7 @@ fn stored(len: usize) -> Result<Fixture> {
         ..small_db::options("db")
     };
     let db = open_db(fs.clone(), options())?;
-    (0..KEYS).try_for_each(|n| db.set(&n.to_be_bytes(), &vec![1; len]))?;
+    (0..KEYS).try_for_each(|n| db.set(n.to_be_bytes(), vec![1; len]))?;
     db.flush()?;
     db.close()?;
     Ok(Fixture { db: open_db(fs.clone(), options())?, disk, fs, clock })
@@ -98,7 +98,7 @@ fn a_full_disk_is_unwritable_until_space_returns_without_a_write() -> Result<()>
         let Fixture { disk, clock, db, .. } = stored(len)?;
         disk.set_capacity(disk.used() + (2 << 20));
         assert!(matches!(db.engine().problems()[..], [Problem::LowSpace(_)]) && db.health().writable);
-        let filled = (0..100_000u32).try_for_each(|n| db.set(&n.to_be_bytes(), &vec![2; len]));
+        let filled = (0..100_000u32).try_for_each(|n| db.set(n.to_be_bytes(), vec![2; len]));
         assert!(filled.unwrap_err().is_no_space());
         db.del(b"absent")?;
         clock.advance_ms(3_600_000);
@@ -117,11 +117,11 @@ fn a_refusal_despite_free_space_ends_with_a_write_or_after_a_while() -> Result<(
     for writes in [false, true] {
         let Fixture { fs, clock, db, .. } = stored(100)?;
         fs.add_rule(Rule::new(Op::Write, IoErrorKind::NoSpace).path(".vlog"));
-        let error = db.set(b"key", &[1; 1000]).unwrap_err();
+        let error = db.set(b"key", [1; 1000]).unwrap_err();
         assert_eq!(db.engine().problems(), [Problem::WritesRefused(error)]);
         assert!(!db.health().writable);
         if writes {
-            db.set(b"key", &[1; 1000])?
+            db.set(b"key", [1; 1000])?
         } else {
             clock.advance_ms(30_000)
         }
@@ -134,7 +134,7 @@ fn a_refusal_despite_free_space_ends_with_a_write_or_after_a_while() -> Result<(
 fn a_stall_is_reported_once_it_is_long_and_ends_with_the_flush() -> Result<()> {
     let Fixture { clock, db, .. } = stored(100)?;
     let (engine, mut batch) = (db.engine(), WriteBatch::new());
-    batch.put(CfId::DEFAULT, b"key", &[1; 200])?;
+    batch.put(CfId::DEFAULT, b"key", [1; 200])?;
     let stall = || {
         let stopped = (0..100_000).try_for_each(|_| {
             let mut group = [Member { batch: &batch, disable_wal: true, outcome: None }];

@@ -47,7 +47,7 @@ fn writes_beyond_the_hot_key_limit_are_rejected_until_the_window_moves_on() {
     let clock = clock();
     let db = limited(&clock, 3);
     for n in 0..3u8 {
-        db.set(b"a", &[n]).unwrap();
+        db.set(b"a", [n]).unwrap();
     }
     assert_eq!(db.set(b"a", b"x"), Err(Error::HotKeyWriteThrottle));
     assert_eq!(db.del(b"a"), Err(Error::HotKeyWriteThrottle));
@@ -201,14 +201,14 @@ fn values_of_hot_keys_go_to_the_hot_buckets() {
     let db = open_db(fs.clone(), o).unwrap();
     let in_hot_bucket = || fs.list("db/vlog/bucket-000").map_or(0, |names| names.len());
     for n in 0..2u8 {
-        db.set(b"hot", &[n; 100]).unwrap();
+        db.set(b"hot", [n; 100]).unwrap();
     }
     for n in 0..100u8 {
-        db.set(&[n], &[n; 100]).unwrap();
+        db.set([n], [n; 100]).unwrap();
         db.set(b"small", b"is not asked").unwrap();
     }
     assert_eq!(in_hot_bucket(), 0);
-    db.set(b"hot", &[2; 100]).unwrap();
+    db.set(b"hot", [2; 100]).unwrap();
     assert!(in_hot_bucket() > 0);
     assert_eq!(db.get(b"hot").unwrap().unwrap(), [2; 100]);
     let ring = db.hot_report().value_log.unwrap();
@@ -225,7 +225,7 @@ fn misses_after_compaction(hot_rings: bool) -> u64 {
     let key = |k: u32| format!("key{k:06}").into_bytes();
     let fill = |tag: u8| {
         for k in 0..3000 {
-            db.set(&key(k), &[tag; 100]).unwrap();
+            db.set(key(k), [tag; 100]).unwrap();
         }
     };
     // The keys are read before they exist, so no cached block shows that they are hot.
@@ -259,8 +259,8 @@ fn a_level_that_holds_what_is_read_most_has_a_higher_compaction_score() {
     let clock = clock();
     let db = open(Options { level0_compaction_tables: 8, level_base_bytes: 64 << 20, ..options(&clock) });
     for round in 0..4u8 {
-        db.set(b"a", &[round]).unwrap();
-        db.set(b"k", &[round]).unwrap();
+        db.set(b"a", [round]).unwrap();
+        db.set(b"k", [round]).unwrap();
         db.flush().unwrap();
     }
     let raw = db.engine().scores().level[0];

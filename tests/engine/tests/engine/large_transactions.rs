@@ -130,7 +130,7 @@ fn a_large_commit_fails_on_a_full_disk_and_succeeds_with_space() {
 #[test]
 fn a_large_commit_suffers_and_causes_conflicts() {
     let db = open_with_old_key(MemFs::new());
-    let (mut by_key, by_range, mut small) = (load(&db), load(&db), db.begin().unwrap());
+    let (by_key, by_range, mut small) = (load(&db), load(&db), db.begin().unwrap());
     by_key.get(CfId::LOCK, b"read").unwrap();
     assert_eq!(by_range.iter(IterOptions { cf: CfId::LOCK, ..IterOptions::default() }).unwrap().count(), 0);
     db.set_cf(CfId::LOCK, b"read", b"").unwrap();
@@ -164,8 +164,8 @@ fn a_set_after_a_delete_still_removes_the_versions_of_its_key() {
 fn a_limit_counts_each_key_once_and_refuses_the_write_that_exceeds_it() {
     let db = open_db(MemFs::new(), Options { max_batch_bytes: 3000, ..options() }).unwrap();
     let mut tx = db.begin().unwrap();
-    (0..=255).for_each(|n| tx.set(CF, b"a", &[n; 2000]).unwrap());
-    assert!(matches!(tx.set(CF, b"b", &[0; 2000]), Err(Error::BatchTooLarge { limit: 3000, .. })));
+    (0..=255).for_each(|n| tx.set(CF, b"a", [n; 2000]).unwrap());
+    assert!(matches!(tx.set(CF, b"b", [0; 2000]), Err(Error::BatchTooLarge { limit: 3000, .. })));
     assert_eq!(commit(tx), Ok(Seq(1)));
     assert_eq!((db.get(b"a").unwrap().unwrap()[0], db.get(b"b").unwrap()), (255, None));
 }
@@ -181,7 +181,7 @@ fn iterators_over_many_own_deletes_match_a_model() {
             let key = vec![rng.below(80) as u8];
             match rng.below(12) {
                 0 => {
-                    tx.set(CF, &key, &step.to_be_bytes()).unwrap();
+                    tx.set(CF, &key, step.to_be_bytes()).unwrap();
                     model.insert(key, step.to_be_bytes().to_vec());
                 }
                 1..6 => {
@@ -222,8 +222,8 @@ fn a_commit_of_large_values_above_a_memtable_is_one_logged_batch_that_can_confli
     let (fs, value) = (MemFs::new(), |n: u8| Rng::new(n.into()).bytes(8000));
     let db = open_with_old_key(fs.clone());
     let results = [db.begin().unwrap(), db.begin().unwrap()].map(|mut tx| {
-        tx.get(CF, &[0]).unwrap();
-        (0..40).for_each(|n| tx.set(CF, &[n], &value(n)).unwrap());
+        tx.get(CF, [0]).unwrap();
+        (0..40).for_each(|n| tx.set(CF, [n], value(n)).unwrap());
         tx.commit(&WriteOptions { sync: Some(true), ..WriteOptions::default() })
     });
     assert_eq!(results, [Ok(Seq(41)), Err(Error::Conflict)]);

@@ -38,7 +38,7 @@ fn with_linked_trees(test: impl Fn(&Path)) {
     let top = tempfile::tempdir().unwrap();
     let source = top.path().join("source");
     let db = open(&source, false).unwrap();
-    db.set(b"flushed", &vec![1; 200_000]).unwrap();
+    db.set(b"flushed", vec![1; 200_000]).unwrap();
     db.flush().unwrap();
     db.set(b"logged", b"value").unwrap();
     for state in ["open", "closed"] {

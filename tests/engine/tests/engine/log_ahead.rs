@@ -22,7 +22,7 @@ impl Signals for Told {
 
 fn put(engine: &TestEngine, key: u32) {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 100]).unwrap();
+    batch.put(CfId::DEFAULT, key.to_be_bytes(), [7; 100]).unwrap();
     let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
     engine.log(core::slice::from_mut(&mut member));
     engine.apply(&batch, &member.outcome.unwrap().unwrap());
@@ -115,7 +115,7 @@ fn marked_batches_leave_half_of_the_reserve_to_deletes() {
         }
     };
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, b"key", &[7; 100]).unwrap();
+    batch.put(CfId::DEFAULT, b"key", [7; 100]).unwrap();
     for uses_reserve in [false, true] {
         batch.use_reserve(uses_reserve);
         let accepted = (0..10_000).take_while(|_| is_accepted(&batch)).count();
@@ -159,7 +159,7 @@ fn segments_are_made_ahead_while_flushes_and_compactions_take_their_threads() {
     let held = busy.hold.write().unwrap();
     // A hundred segments, and too little to fill a memtable.
     let is_made_ahead = (0..25_000u32).any(|key| {
-        db.set(&key.to_be_bytes(), &[7; 1000]).unwrap();
+        db.set(key.to_be_bytes(), [7; 1000]).unwrap();
         std::thread::yield_now();
         busy.made.load(Ordering::Relaxed) >= 3
     });

@@ -26,7 +26,7 @@ fn overwrite(db: &TestDb, keys: u64, value_bytes: u64, total_bytes: u64) {
     let noise = rng.bytes(value_bytes as usize + 100_000);
     for n in 0..total_bytes / value_bytes {
         let value = &noise[rng.below(100_000) as usize..][..value_bytes as usize];
-        let written = db.set(&(n * 7919 % keys).to_be_bytes(), value);
+        let written = db.set((n * 7919 % keys).to_be_bytes(), value);
         written.unwrap_or_else(|error| panic!("write {n} of {total_bytes} bytes in {keys} keys: {error}"));
     }
 }

@@ -32,6 +32,7 @@ mod hostile_regressions;
 mod hot_keys;
 mod large_transactions;
 #[cfg(unix)]
+mod library;
 mod linked_tree;
 mod log_ahead;
 mod log_footprint;

@@ -38,11 +38,11 @@ fn shared_cache_bounds_all_databases_and_keeps_their_blocks_apart() {
     let open = || cache.open_on(AnyFs::new(MemFs::new()), options.clone()).unwrap();
     let (observer, tenants) = (open(), [1u8, 2, 3, 4].map(|n| ([n; 1000], open())));
     for (value, db) in &tenants {
-        (0..600u32).for_each(|key| db.set(&key.to_be_bytes(), value).unwrap());
+        (0..600u32).for_each(|key| db.set(key.to_be_bytes(), value).unwrap());
         db.flush().unwrap();
     }
     for (value, db) in tenants.iter().chain(&tenants) {
-        assert!((0..600u32).all(|key| db.get(&key.to_be_bytes()).unwrap().as_deref() == Some(value)));
+        assert!((0..600u32).all(|key| db.get(key.to_be_bytes()).unwrap().as_deref() == Some(value)));
     }
     let cached = || observer.engine().stats().cache.bytes;
     assert!((700 << 10..=1 << 20).contains(&cached()), "{}", cached());
@@ -60,7 +60,7 @@ fn shared_cache_serves_each_database_its_own_large_value_without_reading_it_agai
     let tenants = [1u8, 2].map(|byte| {
         let fs = MemFs::new();
         let db = open(&fs);
-        db.set(b"key", &vec![byte; LEN]).and_then(|()| db.flush()).unwrap();
+        db.set(b"key", vec![byte; LEN]).and_then(|()| db.flush()).unwrap();
         (byte, fs, db)
     });
 

@@ -17,7 +17,7 @@ fn value(key: u32, round: u8) -> Vec<u8> {
 }
 
 fn write(db: &TestDb, round: u8) {
-    (0..KEYS).for_each(|key| db.set(&key.to_be_bytes(), &value(key, round)).unwrap());
+    (0..KEYS).for_each(|key| db.set(key.to_be_bytes(), value(key, round)).unwrap());
     db.compact().unwrap();
 }
 
@@ -27,7 +27,7 @@ fn filled(fs: impl Vfs, dir: &str) -> TestDb {
     let db = open_db(fs, options).unwrap();
     write(&db, 0);
     assert_eq!(db.iter(IterOptions::default()).unwrap().count(), KEYS as usize);
-    assert!(db.get(&0_u32.to_be_bytes()).unwrap().is_some());
+    assert!(db.get(0_u32.to_be_bytes()).unwrap().is_some());
     db
 }
 
@@ -48,10 +48,10 @@ fn gets_and_short_scans_make_no_read_call() {
     let (db, reads) = counted();
     for key in (100..KEYS - 100).step_by(97) {
         let bytes = key.to_be_bytes();
-        assert_eq!(db.get(&bytes).unwrap().unwrap(), value(key, 0));
+        assert_eq!(db.get(bytes).unwrap().unwrap(), value(key, 0));
         for reverse in [false, true] {
             let mut rows = db.iter(IterOptions { reverse, ..IterOptions::default() }).unwrap();
-            rows.seek(&bytes, CfId::DEFAULT).unwrap();
+            rows.seek(bytes, CfId::DEFAULT).unwrap();
             let last = if reverse { key - 49 } else { key + 49 };
             assert_eq!(rows.nth(49).unwrap().unwrap().1, value(last, 0));
         }
@@ -104,7 +104,7 @@ fn a_replaced_table_stays_mapped_and_charged_until_its_iterator_ends() {
     write(&db, 1);
     db.run_background_work().unwrap();
     for key in (0..KEYS).step_by(501) {
-        rows.seek(&key.to_be_bytes(), CfId::DEFAULT).unwrap();
+        rows.seek(key.to_be_bytes(), CfId::DEFAULT).unwrap();
         assert_eq!(rows.value().unwrap().unwrap(), value(key, 0));
     }
     assert!(is_mapped());

@@ -67,7 +67,7 @@ fn compaction_terminates_and_drops_a_tombstone_at_the_end_key_of_a_range_delete(
     db.delete_range(CF, b"a3", b"b").unwrap();
     for key in ["a1", "a2", "a3", "a4", "a5"] {
         // Two fill a table, and stay out of the value log.
-        db.set(key.as_bytes(), &[key.as_bytes()[1]; 1_000]).unwrap();
+        db.set(key.as_bytes(), [key.as_bytes()[1]; 1_000]).unwrap();
     }
     db.del(b"b").unwrap();
     db.set(b"c", b"new").unwrap();

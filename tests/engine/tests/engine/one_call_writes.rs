@@ -12,7 +12,7 @@ fn open(fs: &MemFs) -> std::sync::Arc<TestEngine> {
 
 fn put(key: u32, value: &[u8]) -> WriteBatch {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key.to_be_bytes(), value).unwrap();
+    batch.put(CfId::DEFAULT, key.to_be_bytes(), value).unwrap();
     batch
 }
 

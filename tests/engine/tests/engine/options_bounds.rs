@@ -280,7 +280,7 @@ fn defaults_and_zeros_that_mean_off_or_default_open() {
     };
     for options in [Options::new("db"), zeros] {
         let db = open_db(MemFs::new(), options).unwrap();
-        db.set(b"k", &[1; 10_000]).unwrap();
+        db.set(b"k", [1; 10_000]).unwrap();
         db.flush().unwrap();
         assert_eq!(db.get(b"k").unwrap().unwrap().len(), 10_000);
         db.close().unwrap();

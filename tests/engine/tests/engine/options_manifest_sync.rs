@@ -50,7 +50,7 @@ fn a_power_cut_at_any_deletion_keeps_what_was_synced() {
         }
     }));
     for k in 0..1500u32 {
-        db.set(&k.to_be_bytes(), &value(k)).unwrap();
+        db.set(k.to_be_bytes(), value(k)).unwrap();
         if k % 25 == 24 {
             db.sync().unwrap();
             synced.store(k + 1, Ordering::SeqCst);
@@ -66,7 +66,7 @@ fn a_power_cut_at_any_deletion_keeps_what_was_synced() {
     for (n, (floor, image)) in images.iter().enumerate().step_by(sampled(11, 1)) {
         let db = open_db(image.clone(), options()).unwrap_or_else(|e| panic!("image {n}: {e}"));
         for k in 0..*floor {
-            let found = db.get(&k.to_be_bytes()).unwrap();
+            let found = db.get(k.to_be_bytes()).unwrap();
             assert!(found.is_some_and(|found| found == value(k)), "image {n}: key {k} of {floor}");
         }
     }

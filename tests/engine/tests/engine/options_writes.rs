@@ -16,9 +16,9 @@ fn a_batch_above_the_memtable_appends_nothing_to_the_value_log() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), small()).unwrap();
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, b"large", &[1; 10_000]).unwrap();
+    batch.put(CfId::DEFAULT, b"large", [1; 10_000]).unwrap();
     for k in 0..80u32 {
-        batch.put(CfId::DEFAULT, &k.to_be_bytes(), &[2; 1000]).unwrap();
+        batch.put(CfId::DEFAULT, k.to_be_bytes(), [2; 1000]).unwrap();
     }
     let refused = db.write(batch, &WriteOptions::default());
     assert!(matches!(refused, Err(Error::BatchTooLarge { count: 81, limit: 65_536, .. })), "{refused:?}");
@@ -32,10 +32,10 @@ fn a_batch_of_large_values_counts_as_its_pointers() {
     let db = open_db(MemFs::new(), small()).unwrap();
     let mut batch = WriteBatch::new();
     for k in 0..30u32 {
-        batch.put(CfId::DEFAULT, &k.to_be_bytes(), &[3; 10_000]).unwrap();
+        batch.put(CfId::DEFAULT, k.to_be_bytes(), [3; 10_000]).unwrap();
     }
     db.write(batch, &WriteOptions::default()).unwrap();
-    assert_eq!(db.get(&29u32.to_be_bytes()).unwrap().unwrap(), [3; 10_000]);
+    assert_eq!(db.get(29u32.to_be_bytes()).unwrap().unwrap(), [3; 10_000]);
 }
 
 #[test]
@@ -72,13 +72,13 @@ fn a_deadline_is_not_spent_on_waiting_for_others() {
 fn time_in_the_value_log_and_in_insertions_is_counted() {
     let db = open_db(MemFs::new(), small()).unwrap();
     for k in 0..1000u32 {
-        db.set(&k.to_be_bytes(), &[1; 10]).unwrap();
+        db.set(k.to_be_bytes(), [1; 10]).unwrap();
     }
     let before = db.write_snapshot();
     assert_eq!((before.records, before.batches, before.entries, before.separated), (1000, 1000, 1000, 0));
     assert!((5..50).contains(&before.applies_sampled) && before.apply_ns > 0, "{before:?}");
     assert_eq!((before.record_entries_mean(), before.wait_ms_mean()), (1.0, 0.0));
-    db.set(b"large", &[1; 10_000]).unwrap();
+    db.set(b"large", [1; 10_000]).unwrap();
     let after = db.write_snapshot();
     assert!(after.separated == 1 && after.value_log_ns > 0 && after.value_log_ms_mean() > 0.0, "{after:?}");
     assert!(after.bytes - before.bytes < 100, "a large value counts as its pointer");

@@ -54,7 +54,7 @@ fn value(key: [u8; 2]) -> Vec<u8> {
 fn workload<I: MemIndex>(db: &Db<AnyFs, I>) -> Vec<[u8; 2]> {
     let write = |writer| {
         let is_acknowledged = |key: &[u8; 2]| {
-            let result = survive(|| db.set(key, &value(*key)));
+            let result = survive(|| db.set(key, value(*key)));
             assert!(result == Some(Ok(())) || db.engine().failure().is_some(), "{result:?}");
             result == Some(Ok(()))
         };

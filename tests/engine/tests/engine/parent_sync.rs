@@ -55,7 +55,7 @@ fn create_succeeds_below_a_real_directory_without_read_permission() {
         }
         let db = open_db(StdFs::new(), options(&path("db"))).unwrap();
         db.set(b"key", b"value").unwrap();
-        db.checkpoint(&path("copy")).unwrap();
+        db.checkpoint(path("copy")).unwrap();
         db.close().unwrap();
         Log::open(AnyFs::new(StdFs::new()), &path("log"), LogOptions::default()).unwrap();
         fs::set_permissions(&top, Permissions::from_mode(0o700)).unwrap();

@@ -29,7 +29,7 @@ fn every_increment_of_a_contended_counter_commits() {
         db.transaction(|tx| {
             let count = tx.get(CF, b"k")?.map_or(0, |value| value.len());
             thread::yield_now();
-            tx.set(CF, b"k", &vec![0; count + 1])
+            tx.set(CF, b"k", vec![0; count + 1])
         })
     };
     thread::scope(|scope| {

@@ -19,7 +19,7 @@ fn open(fs: &MemFs) -> TestDb {
 
 /// Writes about `bytes` under new, scattered keys.
 fn write(db: &TestDb, rng: &mut Rng, bytes: usize) {
-    (0..bytes / ROW_BYTES).for_each(|_| db.set(&rng.bytes(8), &rng.bytes(ROW_BYTES - 8)).unwrap());
+    (0..bytes / ROW_BYTES).for_each(|_| db.set(rng.bytes(8), rng.bytes(ROW_BYTES - 8)).unwrap());
     db.run_background_work().unwrap();
 }
 

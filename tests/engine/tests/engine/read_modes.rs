@@ -39,7 +39,7 @@ fn uncached() -> Options {
 /// A database whose keys are all in one table.
 fn flushed<V: Vfs>(fs: V, options: Options) -> TestDb {
     let db = open_db(fs, options).unwrap();
-    (0..KEYS).for_each(|n| db.set(&key(n), &key(n)).unwrap());
+    (0..KEYS).for_each(|n| db.set(key(n), key(n)).unwrap());
     db.flush().unwrap();
     db
 }
@@ -87,7 +87,7 @@ fn a_miss_never_reaches_the_file_system_and_a_blocking_read_cures_it() {
         // No table is open.
         assert_all_reads_would_block(&db, &fs);
         // The index and the first block are in memory, the other blocks are not.
-        db.get(&key(0)).unwrap();
+        db.get(key(0)).unwrap();
         assert_eq!(get(&db, &unlimited(), &key(0)), Ok(Some(key(0))));
         assert_all_reads_would_block(&db, &fs);
 
@@ -104,7 +104,7 @@ fn a_miss_never_reaches_the_file_system_and_a_blocking_read_cures_it() {
 fn the_value_log_is_not_read_but_its_values_are_measured() {
     let fs = FaultFs::new(MemFs::new());
     let db = open_db(fs.clone(), options()).unwrap();
-    db.set(b"large", &LARGE).unwrap();
+    db.set(b"large", LARGE).unwrap();
     let check = |db: &TestDb| {
         let (budget, calls) = (unlimited(), fs.calls());
         assert_eq!(get(db, &budget, b"large"), Err(Error::WouldBlock));
@@ -123,8 +123,8 @@ fn the_value_log_is_not_read_but_its_values_are_measured() {
 #[test]
 fn a_miss_is_served_by_an_open_file_that_has_the_bytes_in_memory() {
     let db = flushed(MemFs::new(), uncached());
-    db.set(b"large", &LARGE).unwrap();
-    db.get(&key(0)).unwrap();
+    db.set(b"large", LARGE).unwrap();
+    db.get(key(0)).unwrap();
     let budget = unlimited();
     (0..KEYS).for_each(|n| assert_eq!(get(&db, &budget, &key(n)), Ok(Some(key(n)))));
     assert_eq!(get(&db, &budget, b"large"), Ok(Some(LARGE.to_vec())));
@@ -136,10 +136,10 @@ fn a_closed_table_file_is_not_reopened() {
     let db = flushed(MemFs::new(), Options { open_files_max: 1, ..uncached() });
     db.set(b"other", b"table").unwrap();
     db.flush().unwrap();
-    db.get(&key(0)).unwrap();
+    db.get(key(0)).unwrap();
     db.get(b"other").unwrap();
     assert_eq!(get(&db, &unlimited(), &key(0)), Err(Error::WouldBlock));
-    db.get(&key(0)).unwrap();
+    db.get(key(0)).unwrap();
     assert_eq!(get(&db, &unlimited(), &key(0)), Ok(Some(key(0))));
 }
 
@@ -148,23 +148,23 @@ fn a_nonblocking_read_returns_would_block_for_an_evicted_filter() {
     let fs = FaultFs::new(MemFs::new());
     // Only one of the two filters fits.
     let db = flushed(fs.clone(), Options { bloom_cache_bytes: 2000, ..options() });
-    (KEYS..2 * KEYS).for_each(|n| db.set(&key(n), b"").unwrap());
+    (KEYS..2 * KEYS).for_each(|n| db.set(key(n), b"").unwrap());
     db.flush().unwrap();
     // A search in vain makes the next one read the filter.
     for n in [0, KEYS, KEYS, 0] {
-        db.get(&[&key(n)[..], b"x"].concat()).unwrap();
+        db.get([&key(n)[..], b"x"].concat()).unwrap();
     }
     let calls = fs.calls();
     assert_eq!(get(&db, &unlimited(), &key(0)), Err(Error::WouldBlock));
     assert_eq!(fs.calls(), calls);
-    db.get(&key(0)).unwrap();
+    db.get(key(0)).unwrap();
     assert_eq!(get(&db, &unlimited(), &key(0)), Ok(Some(key(0))));
 }
 
 #[test]
 fn the_budget_counts_reads_steps_and_tombstones() {
     let db = flushed(MemFs::new(), options());
-    db.get(&key(0)).unwrap();
+    db.get(key(0)).unwrap();
     let budget = Arc::new(ReadBudget::new(100, u64::MAX));
     assert_eq!((0..KEYS).take_while(|n| get(&db, &budget, &key(*n)).is_ok()).count(), 100);
     budget.refill();
@@ -174,8 +174,8 @@ fn the_budget_counts_reads_steps_and_tombstones() {
 
     for reverse in [false, true] {
         let db = flushed(MemFs::new(), options());
-        db.get(&key(0)).unwrap();
-        (0..KEYS).for_each(|n| db.del(&key(n)).unwrap());
+        db.get(key(0)).unwrap();
+        (0..KEYS).for_each(|n| db.del(key(n)).unwrap());
         budget.refill();
         assert_eq!(count(&db, &budget, reverse), Err(Error::WouldBlock));
         assert_eq!(count(&db, &unlimited(), reverse), Ok(0));
@@ -186,10 +186,10 @@ fn the_budget_counts_reads_steps_and_tombstones() {
 fn the_budget_counts_values_wherever_they_are() {
     for (len, is_flushed) in [(2000, false), (2000, true), (5000, false), (5000, true)] {
         let db = open_db(MemFs::new(), options()).unwrap();
-        (0..3).for_each(|n| db.set(&key(n), &LARGE[..len]).unwrap());
+        (0..3).for_each(|n| db.set(key(n), &LARGE[..len]).unwrap());
         if is_flushed {
             db.flush().unwrap();
-            (0..3).for_each(|n| drop(db.get(&key(n)).unwrap()));
+            (0..3).for_each(|n| drop(db.get(key(n)).unwrap()));
         }
         let budget = Arc::new(ReadBudget::new(u64::MAX, 5 * len as u64 / 2));
         assert_eq!(
@@ -250,8 +250,8 @@ fn cold_reads_of_one_table_and_one_segment_overlap() {
     for part in ["tables", "vlog"] {
         let fs = FaultFs::new(MemFs::new());
         let db = flushed(fs.clone(), Options { block_cache_bytes: 1024, ..options() });
-        db.get(&key(0)).unwrap();
-        db.set(b"large", &LARGE).unwrap();
+        db.get(key(0)).unwrap();
+        db.set(b"large", LARGE).unwrap();
         let gate = Gate::before(&fs, Op::Read, part);
         let (db, snapshot) = (&db, &db.snapshot().unwrap());
         std::thread::scope(|scope| {
@@ -275,7 +275,7 @@ fn a_non_blocking_read_does_not_wait_for_the_load_of_an_index() {
     let db = open_db(fs.clone(), options()).unwrap();
     let gate = Gate::before(&fs, Op::Read, "tables");
     std::thread::scope(|scope| {
-        scope.spawn(|| db.get(&key(0)).unwrap());
+        scope.spawn(|| db.get(key(0)).unwrap());
         gate.wait_for(|(entered, _)| entered == 1);
         assert_all_reads_would_block(&db, &fs);
         gate.open();
@@ -288,10 +288,10 @@ fn reads_do_not_wait_while_a_value_log_segment_is_created_or_settled() {
         let fs = FaultFs::new(MemFs::new());
         let one_bucket = Options { value_log_bucket_count: 1, value_log_hot_bucket_count: 0, ..options() };
         let db = open_db(fs.clone(), Options { value_log_max_entries: 1, ..one_bucket }).unwrap();
-        db.set(b"first", &LARGE).unwrap();
+        db.set(b"first", LARGE).unwrap();
         let gate = Gate::before(&fs, op, "vlog");
         std::thread::scope(|scope| {
-            scope.spawn(|| db.set(b"second", &LARGE).and_then(|()| db.sync()).unwrap());
+            scope.spawn(|| db.set(b"second", LARGE).and_then(|()| db.sync()).unwrap());
             gate.wait_for(|(entered, _)| entered == 1);
             assert_eq!(get(&db, &unlimited(), b"first"), Err(Error::WouldBlock));
             assert_eq!(db.get(b"first").unwrap().unwrap(), LARGE);
@@ -303,11 +303,11 @@ fn reads_do_not_wait_while_a_value_log_segment_is_created_or_settled() {
 #[test]
 fn changes_since_an_open_snapshot_are_known_exactly() {
     let db = flushed(MemFs::new(), options());
-    db.del(&key(0)).unwrap();
+    db.del(key(0)).unwrap();
     db.delete_range(CF, &key(20), &key(30)).unwrap();
     let snapshot = db.snapshot().unwrap();
-    db.set(&key(1), b"new").unwrap();
-    db.del(&key(2)).unwrap();
+    db.set(key(1), b"new").unwrap();
+    db.del(key(2)).unwrap();
     db.delete_range(CF, &key(10), &key(12)).unwrap();
     db.set(b"brief", b"").unwrap();
     db.del(b"brief").unwrap();

@@ -27,7 +27,7 @@ fn values_that_are_appended_during_a_read_only_open_can_be_read() {
     let writer = open_db(disk.clone(), options.clone()).unwrap();
 
     let append = move |number: u32| {
-        writer.set(&number.to_be_bytes(), &value(number)).unwrap();
+        writer.set(number.to_be_bytes(), value(number)).unwrap();
         writer.sync().unwrap();
     };
     // The reader opens the value log for the first WAL segment, and finds later pointers in the second.

@@ -195,7 +195,7 @@ fn run_value_log_gc_frees_dead_values_only() {
     let db = open();
     for round in 0..4u8 {
         for i in 0..100u32 {
-            db.set(&small_db::key(i), &[round; 2000]).expect("set");
+            db.set(small_db::key(i), [round; 2000]).expect("set");
         }
     }
     db.flush().expect("flush");

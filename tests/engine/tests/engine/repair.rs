@@ -350,7 +350,7 @@ fn a_manifest_without_its_end_loses_no_write_that_the_log_has() {
     let fs = MemFs::new();
     let db = open(&fs, options(DIR)).unwrap();
     for i in 0..20u8 {
-        db.set(&[b'k', i], &[i; 20]).unwrap();
+        db.set([b'k', i], [i; 20]).unwrap();
     }
     let late = db.create_cf("late").unwrap();
     db.set_cf(late, b"in the late family", b"x").unwrap();
@@ -372,7 +372,7 @@ fn a_manifest_without_its_end_loses_no_write_that_the_log_has() {
         }
         let db = open(&image, options(DIR)).unwrap_or_else(|e| panic!("cut to {len}, repaired: {e}"));
         for i in 0..20u8 {
-            assert_eq!(db.get(&[b'k', i]).unwrap().as_deref(), Some(&[i; 20][..]), "cut to {len}, key {i}");
+            assert_eq!(db.get([b'k', i]).unwrap().as_deref(), Some(&[i; 20][..]), "cut to {len}, key {i}");
         }
         let late = db.cf("late").or_else(|| db.cf("recovered-3")).expect("the late family");
         assert!(db.get_cf(late, b"in the late family").unwrap().is_some(), "cut to {len}");
@@ -402,8 +402,8 @@ fn repair_partial_flush(is_interleaved: bool, lost: usize) {
     let families = [nokv_db::CfId::DEFAULT, nokv_db::CfId::LOCK, nokv_db::CfId::WRITE];
     for row in 0..150_u8 {
         let (family, n) = if is_interleaved { (row % 3, row / 3) } else { (row / 50, row % 50) };
-        db.set(b"progress", &[row])
-            .and_then(|()| db.set_cf(families[usize::from(family)], &[n], &[n; 1000]))
+        db.set(b"progress", [row])
+            .and_then(|()| db.set_cf(families[usize::from(family)], [n], [n; 1000]))
             .unwrap();
     }
     db.flush().unwrap();
@@ -416,5 +416,5 @@ fn repair_partial_flush(is_interleaved: bool, lost: usize) {
     nokv_core::engine::apply_repair(&fs, DIR, &nokv_core::engine::plan_repair(&fs, DIR).unwrap()).unwrap();
     let db = open(&fs, options()).unwrap();
     assert_eq!(db.get(b"progress").unwrap().unwrap(), [149]);
-    assert!((0..50).all(|n| families.iter().all(|cf| db.get_cf(*cf, &[n]).unwrap().is_some())));
+    assert!((0..50).all(|n| families.iter().all(|cf| db.get_cf(*cf, [n]).unwrap().is_some())));
 }

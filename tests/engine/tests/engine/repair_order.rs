@@ -16,7 +16,7 @@ fn open(fs: &MemFs) -> TestDb {
 }
 
 fn write(db: &TestDb, value: &[u8]) {
-    (0..100).for_each(|n| db.set(&[n], value).unwrap());
+    (0..100).for_each(|n| db.set([n], value).unwrap());
     db.flush().unwrap();
 }
 
@@ -39,7 +39,7 @@ fn assert_repairs_to(fs: &MemFs, value: Option<&[u8]>) {
     assert_eq!(repair::plan(fs, "db").unwrap().steps, []);
     let db = open(fs);
     for _ in 0..2 {
-        (0..100).for_each(|n| assert_eq!(db.get(&[n]).unwrap().as_deref(), value));
+        (0..100).for_each(|n| assert_eq!(db.get([n]).unwrap().as_deref(), value));
         assert_eq!(db.check_all().unwrap().problems, []);
         db.compact().unwrap();
     }
@@ -118,7 +118,7 @@ fn repair_keeps_an_ingest_and_warns_if_its_table_has_no_seq() {
     for (replace, has_seq) in [(None, true), (Some(&range), true), (None, false), (Some(&range), false)] {
         let fs = MemFs::new();
         let (db, mut table) = (open(&fs), TableWriter::create_on(&fs, "load", Compression::None).unwrap());
-        (0..100).for_each(|n| table.put(CfId::DEFAULT, &[n], b"new").unwrap());
+        (0..100).for_each(|n| table.put(CfId::DEFAULT, [n], b"new").unwrap());
         table.finish().unwrap();
         write(&db, b"old");
         db.ingest(&["load"], replace).unwrap();
@@ -145,11 +145,11 @@ fn repair_leaves_out_an_ingest_whose_seqs_went_to_logged_writes() {
     let (other, range) =
         (fs.kill_clone(), ReplacedRange { cf: CfId::DEFAULT, start: vec![0], end: vec![200] });
     let mut table = TableWriter::create_on(&other, "load", Compression::None).unwrap();
-    (0..100).for_each(|n| table.put(CfId::DEFAULT, &[n], b"never committed").unwrap());
+    (0..100).for_each(|n| table.put(CfId::DEFAULT, [n], b"never committed").unwrap());
     table.finish().unwrap();
     let (db, ingesting) = (open(&fs), open(&other));
     ingesting.ingest(&["load"], Some(&range)).unwrap();
-    (0..2).for_each(|n| db.set(&[n], b"old").unwrap());
+    (0..2).for_each(|n| db.set([n], b"old").unwrap());
     let fs = killed_without_manifest(&fs);
     let orphans =
         Vec::from_iter(files(&other, "db/tables").into_iter().filter(|path| fs.size(path).is_err()));
@@ -164,7 +164,7 @@ fn repair_leaves_out_an_ingest_whose_seqs_went_to_logged_writes() {
 fn repair_ignores_an_interrupted_flush_whose_writes_the_next_open_has_undone() {
     let (fs, images) = (MemFs::new(), Arc::new(Mutex::new(Vec::new())));
     let (db, disk, taken) = (open(&fs), fs.clone(), images.clone());
-    (0..200).for_each(|n| db.set(&[n % 100], &[1; 50]).unwrap());
+    (0..200).for_each(|n| db.set([n % 100], [1; 50]).unwrap());
     fs.set_call_hook(Box::new(move |_, _, _| {
         taken
             .lock()
@@ -192,7 +192,7 @@ fn repair_keeps_the_log_if_a_torn_edit_had_released_its_first_segment() {
     )
     .unwrap();
     write(&db, &[1; 3000]);
-    (0..100).for_each(|n| db.set(&[n], b"new").unwrap());
+    (0..100).for_each(|n| db.set([n], b"new").unwrap());
     let fs = fs.kill_clone();
     assert!(fs.size("db/wal/000000001.wal").is_err());
     for path in files(&fs, "db").iter().filter(|path| path.contains("MANIFEST")) {

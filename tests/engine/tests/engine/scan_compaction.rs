@@ -16,7 +16,7 @@ fn open() -> TestDb {
 
 /// Writes every third key from `first` on.
 fn write(db: &TestDb, first: usize) {
-    (first..KEYS).step_by(3).for_each(|n| db.set(&key(n), &key(n)).unwrap());
+    (first..KEYS).step_by(3).for_each(|n| db.set(key(n), key(n)).unwrap());
 }
 
 fn scan(db: &TestDb, times: usize) {
@@ -118,7 +118,7 @@ fn scans_that_miss_the_cache_merge_runs_sooner() {
 #[test]
 fn kept_rows_pin_one_block_and_dropped_rows_share_theirs() {
     let db = open();
-    (0..KEYS).for_each(|n| db.set(&key(n), &[n as u8; 100]).unwrap());
+    (0..KEYS).for_each(|n| db.set(key(n), [n as u8; 100]).unwrap());
     db.flush().unwrap();
     let values = || db.iter(IterOptions::default()).unwrap().map(|row| row.unwrap().1);
     assert!(values().filter(|value| value.is_pinned()).count() > KEYS * 3 / 4);
@@ -135,7 +135,7 @@ fn kept_rows_pin_one_block_and_dropped_rows_share_theirs() {
 fn compact_gives_back_the_segments_of_the_log() {
     let db = open();
     let log_bytes = || db.stats().engine.space.wal_bytes;
-    (0..40_000).for_each(|n| db.set(&key(n % 10), &[0; 200]).unwrap());
+    (0..40_000).for_each(|n| db.set(key(n % 10), [0; 200]).unwrap());
     assert!(log_bytes() > 8_000_000);
     db.compact().unwrap();
     assert!(log_bytes() <= 2 << 20, "{}", log_bytes());

@@ -49,40 +49,40 @@ impl Tree {
         match rng.below(40) {
             0 | 1 => {
                 let expires_at = rng.choose(&[LATER_MS, 2 * LATER_MS]);
-                db.set_with_ttl(&key(n), &value, Expiry::At(expires_at)).unwrap();
+                db.set_with_ttl(key(n), &value, Expiry::At(expires_at)).unwrap();
                 put(Version::MAX, 0, expires_at, &value);
             }
             2 => {
                 let value = rng.bytes(POINTER_BYTES);
-                db.set(&key(n), &value).unwrap();
+                db.set(key(n), &value).unwrap();
                 put(Version::MAX, 0, 0, &value);
             }
             3..7 => {
                 let meta = rng.choose(&[0, 1]);
-                db.set_versioned_entry(CF, &key(n), version, &value, meta).unwrap();
+                db.set_versioned_entry(CF, key(n), version, &value, meta).unwrap();
                 put(version, meta, 0, &value);
             }
             7 | 8 => {
-                db.del(&key(n)).unwrap();
+                db.del(key(n)).unwrap();
                 model.delete(CF, &key(n), Version::MAX);
             }
             9 => {
-                db.delete_versioned_entry(CF, &key(n), version).unwrap();
+                db.delete_versioned_entry(CF, key(n), version).unwrap();
                 model.delete(CF, &key(n), version);
             }
             10 => {
-                db.purge(CF, &key(n), version).unwrap();
+                db.purge(CF, key(n), version).unwrap();
                 model.purge(CF, &key(n), version);
             }
             11 if self.has_range_deletes => {
                 let end = key((n + 1 + rng.index(4)).min(KEYS - 1));
                 let mut batch = WriteBatch::new();
-                batch.delete_range(CF, &key(n), &end).unwrap();
+                batch.delete_range(CF, key(n), &end).unwrap();
                 db.apply(batch).unwrap();
                 model.delete_range(CF, &key(n), &end);
             }
             _ => {
-                db.set(&key(n), &value).unwrap();
+                db.set(key(n), &value).unwrap();
                 put(Version::MAX, 0, 0, &value);
             }
         }
@@ -121,7 +121,7 @@ fn assert_scans(
         }
 
         let mut cursor = open(IterOptions::default());
-        cursor.seek(&key(n), CF).unwrap();
+        cursor.seek(key(n), CF).unwrap();
         let mut at = rows.partition_point(|(found, _)| *found < key(n));
         for _ in 0..8 {
             assert_eq!(current(&cursor).as_ref(), rows.get(at), "around key {n}");

@@ -23,9 +23,9 @@ fn scans_apply_range_deletes_expiry_and_snapshots_inside_a_run() {
     for n in 0..KEYS {
         let value = key(n).repeat(8);
         if n % 53 == 7 {
-            db.set_with_ttl(&key(n), &value, Expiry::At(2_000)).unwrap();
+            db.set_with_ttl(key(n), &value, Expiry::At(2_000)).unwrap();
         } else {
-            db.set(&key(n), &value).unwrap();
+            db.set(key(n), &value).unwrap();
             model.insert(key(n), value);
         }
     }
@@ -39,9 +39,9 @@ fn scans_apply_range_deletes_expiry_and_snapshots_inside_a_run() {
         let deleted = key(at)..key(at + 1 + step % 9);
         db.delete_range(CfId::DEFAULT, &deleted.start, &deleted.end).unwrap();
         model.retain(|key, _| !deleted.contains(key));
-        db.set(&key(at + 3), &key(step)).unwrap();
+        db.set(key(at + 3), key(step)).unwrap();
         model.insert(key(at + 3), key(step));
-        db.del(&key(at + 20)).unwrap();
+        db.del(key(at + 20)).unwrap();
         model.remove(&key(at + 20));
         snapshots.push((db.snapshot().unwrap(), model.clone()));
         match step % 4 {

@@ -50,9 +50,9 @@ impl World {
     fn set(&mut self, db: &TestDb, key: u64, len: usize, ttl_ms: Option<u64>) {
         let byte = self.rng.next() as u8;
         match ttl_ms {
-            None => db.set(&key.to_be_bytes(), &vec![byte; len]),
+            None => db.set(key.to_be_bytes(), vec![byte; len]),
             Some(ms) => {
-                db.set_with_ttl(&key.to_be_bytes(), &vec![byte; len], Expiry::In(Duration::from_millis(ms)))
+                db.set_with_ttl(key.to_be_bytes(), vec![byte; len], Expiry::In(Duration::from_millis(ms)))
             }
         }
         .unwrap();
@@ -60,7 +60,7 @@ impl World {
     }
 
     fn del(&mut self, db: &TestDb, key: u64) {
-        db.del(&key.to_be_bytes()).unwrap();
+        db.del(key.to_be_bytes()).unwrap();
         self.model.remove(&key);
     }
 
@@ -260,7 +260,7 @@ fn short_runs_reclaim_the_space_of_dropped_column_families() {
         if run > 0 {
             db.drop_cf("cache").unwrap();
         }
-        db.set_cf(db.create_cf("cache").unwrap(), b"k", &vec![0; 1 << 20]).unwrap();
+        db.set_cf(db.create_cf("cache").unwrap(), b"k", vec![0; 1 << 20]).unwrap();
         world.set(db, run, 20, None);
     });
 }
@@ -306,7 +306,7 @@ fn compact_frees_all_dead_space_and_can_be_cancelled_at_any_point() {
     let mut world = World::new(3);
     let db = world.open();
     let dropped = db.create_cf("dropped").unwrap();
-    db.set_cf(dropped, b"k", &[0; 300_000]).unwrap();
+    db.set_cf(dropped, b"k", [0; 300_000]).unwrap();
     (0..20).for_each(|_| world.random_writes(&db));
     let snapshot = db.snapshot().unwrap();
     (0..20).for_each(|_| world.random_writes(&db));

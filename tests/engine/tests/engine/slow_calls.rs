@@ -21,7 +21,7 @@ const KEYS: u32 = 50;
 /// Writes one key, unless the flushes are behind.
 fn put(engine: &TestEngine, key: u32, bytes: usize, disable_wal: bool) {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key.to_be_bytes(), &vec![7; bytes]).unwrap();
+    batch.put(CfId::DEFAULT, key.to_be_bytes(), vec![7; bytes]).unwrap();
     let (batch, _guard) = engine.prepare(&batch).unwrap();
     let mut member = Member { batch: &batch, disable_wal, outcome: None };
     engine.log(core::slice::from_mut(&mut member));

@@ -83,20 +83,20 @@ fn work(db: &TestDb) -> Done {
     done.flushes = 2;
     let mut batch = WriteBatch::new();
     for n in 0..10 {
-        batch.put(CfId::LOCK, &key(n), b"lock").unwrap();
+        batch.put(CfId::LOCK, key(n), b"lock").unwrap();
     }
-    batch.delete(CfId::DEFAULT, &key(199)).unwrap();
+    batch.delete(CfId::DEFAULT, key(199)).unwrap();
     db.write(batch, &WriteOptions::default()).unwrap();
     done.lock_writes += 10;
     done.default_writes += 1;
     done.batches += 1;
     for n in 0..5 {
         for _ in 0..40 - 7 * n {
-            assert!(db.get(&key(n)).unwrap().is_some());
+            assert!(db.get(key(n)).unwrap().is_some());
             done.default_reads += 1;
         }
     }
-    assert!(db.get(&key(199)).unwrap().is_none());
+    assert!(db.get(key(199)).unwrap().is_none());
     done.default_reads += 1;
     for _ in 0..2 {
         assert_eq!(db.iter(IterOptions::default()).unwrap().count(), 199 + 40);

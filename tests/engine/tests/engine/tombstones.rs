@@ -66,7 +66,7 @@ fn a_pop_visits_few_rows_however_many_came_before() {
     const KEYS: u64 = 1500;
     for reverse in [false, true] {
         let db = open(None);
-        (0..KEYS).for_each(|n| db.set(&key(n), b"").unwrap());
+        (0..KEYS).for_each(|n| db.set(key(n), b"").unwrap());
         let options = || IterOptions { reverse, ..IterOptions::default() };
         for n in 0..KEYS {
             if n % 500 == 0 {
@@ -112,11 +112,11 @@ fn scans_agree_with_a_model_at_every_snapshot() {
             match choice {
                 0..3 => (start..end).for_each(|n| {
                     let expiry = if choice == 0 { now + 5 } else { u64::MAX >> 20 };
-                    db.set_with_ttl(&key(n), b"", Expiry::At(expiry)).unwrap();
+                    db.set_with_ttl(key(n), b"", Expiry::At(expiry)).unwrap();
                     model.insert(key(n), expiry);
                 }),
                 3..8 => (start..end).for_each(|n| {
-                    db.del(&key(n)).unwrap();
+                    db.del(key(n)).unwrap();
                     model.remove(&key(n));
                 }),
                 8..10 => {
@@ -124,7 +124,7 @@ fn scans_agree_with_a_model_at_every_snapshot() {
                     model.retain(|name, _| !(key(start)..key(end)).contains(name));
                 }
                 10..16 => {
-                    db.set(&key(start), b"").unwrap();
+                    db.set(key(start), b"").unwrap();
                     model.insert(key(start), u64::MAX);
                 }
                 16 => db.flush().unwrap(),

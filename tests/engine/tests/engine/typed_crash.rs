@@ -98,7 +98,7 @@ impl Drive {
     fn write(&mut self) {
         let i = self.begin(1);
         let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, &key(i), &payload(1, i)).unwrap();
+        batch.put(CfId::DEFAULT, key(i), payload(1, i)).unwrap();
         self.update(|books| books.batches = i + 1);
         let bytes = payload(1, i);
         let section = TypedSection { kind: RecordKind::RaftEntries, group: 1, bytes: &bytes };

@@ -76,7 +76,7 @@ fn segment_numbers(db: &TestDb) -> Vec<u32> {
 fn fill_to(db: &TestDb, segment: u32) {
     let mut i = 0u32;
     while db.wal().active_segment() < segment {
-        db.set(format!("fill {i}").as_bytes(), &[7; 2000]).unwrap();
+        db.set(format!("fill {i}").as_bytes(), [7; 2000]).unwrap();
         i += 1;
     }
 }
@@ -90,7 +90,7 @@ fn records_of_groups_are_replayed_in_order_over_rotation_flush_and_reopen() {
         if i % 2 == 0 {
             append(&db, 1 << 50, i / 2);
         }
-        db.set(format!("key {i}").as_bytes(), &payload(9, i)).unwrap();
+        db.set(format!("key {i}").as_bytes(), payload(9, i)).unwrap();
         if i % 20 == 10 {
             db.flush().unwrap();
         }
@@ -195,7 +195,7 @@ fn a_batch_and_records_are_one_log_record() {
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, b"key", b"value").unwrap();
     // Large enough for the value log.
-    batch.put(CfId::DEFAULT, b"large", &[8; 100_000]).unwrap();
+    batch.put(CfId::DEFAULT, b"large", [8; 100_000]).unwrap();
     let sections = [
         TypedSection { kind: ENTRIES, group: 1, bytes: &payload(1, 0) },
         TypedSection { kind: STATE, group: 2, bytes: b"state" },
@@ -588,7 +588,7 @@ fn a_removal_of_a_group_that_failed_keeps_its_records() {
     let db = open_db(fs.clone(), options("db")).unwrap();
     for i in 0..40u32 {
         db.wal().append_typed(RecordKind::RaftEntries, 7, &[i as u8; 60_000], false).unwrap();
-        db.set(&i.to_be_bytes(), &[7; 3000]).unwrap();
+        db.set(i.to_be_bytes(), [7; 3000]).unwrap();
     }
     db.wal().sync().unwrap();
     db.wait_idle().unwrap();
@@ -618,7 +618,7 @@ fn changes_whose_values_were_collected_are_too_old_and_not_corrupt() {
     let large = [7; 20_000];
     for _ in 0..3 {
         for k in 0..20u32 {
-            db.set(&k.to_be_bytes(), &large).unwrap();
+            db.set(k.to_be_bytes(), large).unwrap();
         }
     }
     db.flush().unwrap();
@@ -626,7 +626,7 @@ fn changes_whose_values_were_collected_are_too_old_and_not_corrupt() {
     let before = db.published_seq();
     assert!(db.run_value_log_gc(0.5).unwrap().segments > 0);
     db.wait_idle().unwrap();
-    db.set(b"new", &large).unwrap();
+    db.set(b"new", large).unwrap();
     let text = db.changes_since(nokv_db::Seq(0)).unwrap_err().to_string();
     assert!(text.contains("the log no longer contains seq 0"), "{text}");
     assert_eq!(db.changes_since(before).unwrap().len(), 1);

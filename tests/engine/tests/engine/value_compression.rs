@@ -22,11 +22,11 @@ fn document(n: u8) -> Vec<u8> {
 }
 
 fn fill(db: &TestDb, keys: std::ops::Range<u8>) {
-    keys.for_each(|n| db.set(&[n], &document(n)).unwrap());
+    keys.for_each(|n| db.set([n], document(n)).unwrap());
 }
 
 fn assert_holds(db: &TestDb, keys: std::ops::Range<u8>) {
-    keys.for_each(|n| assert!(db.get(&[n]).unwrap().as_deref() == Some(&document(n)[..]), "{n}"));
+    keys.for_each(|n| assert!(db.get([n]).unwrap().as_deref() == Some(&document(n)[..]), "{n}"));
     assert!(db.check_all().unwrap().is_clean());
 }
 
@@ -60,7 +60,7 @@ fn the_format_number_rises_just_before_the_first_compressed_value_is_written() {
     let (mem, formats) = (MemFs::new(), Arc::new(Mutex::new(Vec::new())));
     let fs = FaultFs::new(mem.clone());
     let db = open_db(fs.clone(), options("db")).unwrap();
-    db.set(&[1], &Rng::new(1).bytes(9000)).unwrap();
+    db.set([1], Rng::new(1).bytes(9000)).unwrap();
     db.engine().allow_value_compression(false);
     fill(&db, 1..2);
     assert_eq!(format_of(&mem, "db"), 1);
@@ -102,7 +102,7 @@ fn reading_a_compressed_record_with_any_damaged_byte_reports_corruption() {
     let file = fs.open(&path, OpenMode::ReadWrite).unwrap();
     for (at, byte) in (0..).zip(fs.contents(&path).unwrap()).skip(32) {
         file.write_at(&[!byte], at).unwrap();
-        assert!(db.get(&[1]).is_err_and(|error| error.is_corrupt()), "{at}");
+        assert!(db.get([1]).is_err_and(|error| error.is_corrupt()), "{at}");
         file.write_at(&[byte], at).unwrap();
     }
     assert_holds(&db, 1..2);

@@ -47,7 +47,7 @@ fn mostly_dead(fs: &MemFs, options: Options) -> TestDb {
     for round in 0..3 {
         for k in 0..KEYS {
             if round == 0 || k % 4 != 0 {
-                db.set(&k.to_be_bytes(), &value(k, round)).unwrap();
+                db.set(k.to_be_bytes(), value(k, round)).unwrap();
             }
         }
     }
@@ -69,7 +69,7 @@ fn log_bytes(db: &TestDb) -> u64 {
 fn verify(db: &TestDb) {
     for k in 0..KEYS {
         let round = if k % 4 == 0 { 0 } else { 2 };
-        assert!(db.get(&k.to_be_bytes()).unwrap().as_deref() == Some(&value(k, round)[..]), "{k}");
+        assert!(db.get(k.to_be_bytes()).unwrap().as_deref() == Some(&value(k, round)[..]), "{k}");
     }
 }
 
@@ -166,7 +166,7 @@ fn with_an_account(account: fn(usize, u32) -> u64, environment: Environment) -> 
         for k in 0..40u32 {
             let (k, len) = if round == 0 { (k, 2001) } else { (1000 + k, 2000) };
             let mut batch = WriteBatch::new();
-            batch.put(nokv_db::CfId::DEFAULT, &k.to_be_bytes(), &vec![round; len]).unwrap();
+            batch.put(nokv_db::CfId::DEFAULT, k.to_be_bytes(), vec![round; len]).unwrap();
             write(&engine, &batch);
         }
     }
@@ -290,7 +290,7 @@ fn a_value_that_cannot_be_read_leaves_its_segment_alone_and_health_names_it() {
     let named = format!("segment 1 of bucket {bucket} is not collected");
     assert!(health.writable && health.value_log_refusals[0].contains(&named), "{health:?}");
     assert!(fs.contents(&path).is_ok());
-    let unreadable = (0..KEYS).filter(|k| db.get(&k.to_be_bytes()).is_err()).count();
+    let unreadable = (0..KEYS).filter(|k| db.get(k.to_be_bytes()).is_err()).count();
     assert_eq!(unreadable, 1, "nothing but that value is lost");
 }
 
@@ -304,7 +304,7 @@ fn load_makes_automatic_collection_wait() {
         ..options()
     };
     let db = mostly_dead(&MemFs::new(), busy);
-    db.set(b"one more", &value(0, 9)).unwrap();
+    db.set(b"one more", value(0, 9)).unwrap();
     db.flush().unwrap();
     db.wait_idle().unwrap();
     assert!(db.engine().gc_load().score > 0);
@@ -341,7 +341,7 @@ fn a_damaged_value_ends_the_collection_of_its_segment_and_no_other() {
     assert!(engine.gc_stats().segments_removed > 4);
     for k in 0..KEYS {
         let round = if k % 4 == 0 { 0 } else { 2 };
-        match db.get(&k.to_be_bytes()) {
+        match db.get(k.to_be_bytes()) {
             Ok(read) => assert!(read.as_deref() == Some(&value(k, round)[..]), "{k}"),
             Err(error) => assert!(matches!(error, Error::Corrupt { .. }), "{error}"),
         }
@@ -362,8 +362,8 @@ fn after_a_full_disk_at_any_call_of_a_collection_health_says_whether_large_value
             ..Options::new("db")
         };
         let db = nokv_testkit::open_db(fs.clone(), options).unwrap();
-        (0..60).for_each(|n| db.set(&[n], &value(n)).unwrap());
-        (0..60).step_by(3).for_each(|n| db.del(&[n]).unwrap());
+        (0..60).for_each(|n| db.set([n], value(n)).unwrap());
+        (0..60).step_by(3).for_each(|n| db.del([n]).unwrap());
         db.flush().unwrap();
         fs.fail_call(fs.calls() + 1 + call, false, nokv_core::vfs::IoErrorKind::NoSpace);
         let result = db.compact();
@@ -371,7 +371,7 @@ fn after_a_full_disk_at_any_call_of_a_collection_health_says_whether_large_value
             assert!(call > 25, "{call}");
             break;
         }
-        assert_eq!(db.health().writable, db.set(b"later", &value(0)).is_ok(), "call {call}: {result:?}");
+        assert_eq!(db.health().writable, db.set(b"later", value(0)).is_ok(), "call {call}: {result:?}");
     }
 }
 

@@ -76,7 +76,7 @@ fn live_bytes(model: &Model) -> u64 {
 
 fn verify(db: &Db, model: &Model, keys: u64) {
     for n in 0..keys {
-        let found = db.get(&key(n)).unwrap();
+        let found = db.get(key(n)).unwrap();
         match model.get(&key(n)) {
             Some(write) => {
                 assert!(found.as_deref() == Some(&value(*write)[..]), "key {n} is not write {write}")
@@ -102,7 +102,7 @@ fn shrink(setup: &Setup, dir: &Path) -> f64 {
     let put = |n: u64, sync: bool| {
         let number = next.fetch_add(1, Ordering::Relaxed);
         let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, &key(n), &value(number)).unwrap();
+        batch.put(CfId::DEFAULT, key(n), value(number)).unwrap();
         db.write(batch, &WriteOptions { sync: Some(sync), ..WriteOptions::default() }).unwrap();
         models[(n % WRITERS) as usize].lock().unwrap().insert(key(n), number);
     };
@@ -127,7 +127,7 @@ fn shrink(setup: &Setup, dir: &Path) -> f64 {
             let (db, models, stop, put, ratio) = (&db, &models, &stop, &put, &ratio);
             scope.spawn(move || {
                 for n in (writer..keys).step_by(WRITERS as usize).filter(|n| !stays(*n)) {
-                    db.del(&key(n)).unwrap();
+                    db.del(key(n)).unwrap();
                     models[writer as usize].lock().unwrap().remove(&key(n));
                 }
                 let (mut turn, mut shown) = (writer, Instant::now());

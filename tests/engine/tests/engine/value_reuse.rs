@@ -32,14 +32,14 @@ fn set_expiry(db: &TestDb, key: u8, at: u64, meanwhile: impl FnOnce()) {
 fn changes_of_expiry_touch_no_value_and_recovery_reads_it_once() {
     let fs = FaultFs::new(MemFs::new());
     let db = open_db(fs.clone(), options()).unwrap();
-    db.set(&[0], &vec![7; 1 << 20]).unwrap();
+    db.set([0], vec![7; 1 << 20]).unwrap();
     let before = (fs.bytes_read(), fs.bytes_written());
     (0..1000).for_each(|n| set_expiry(&db, 0, FUTURE_MS + n, || {}));
     assert_eq!((fs.bytes_read(), fs.bytes_written()), before, "the WAL is mapped");
     let fs = FaultFs::new(fs.inner().kill_clone());
     let db = open_db(fs.clone(), options()).unwrap();
     assert!(fs.bytes_read() < 4 << 20, "{}", fs.bytes_read());
-    assert_eq!(db.get_entry(CfId::DEFAULT, &[0]).unwrap().unwrap().expires_at, Some(FUTURE_MS + 999));
+    assert_eq!(db.get_entry(CfId::DEFAULT, [0]).unwrap().unwrap().expires_at, Some(FUTURE_MS + 999));
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
         let (mut rng, fs) = (Rng::new(seed), MemFs::new());
         let db = open_db(fs.clone(), options()).unwrap();
         let (mut model, mut job, mut _snapshot) = ([(0, None); 8], None, None);
-        (0..8).for_each(|key| db.set(&[key], &[0; 5000]).unwrap());
+        (0..8).for_each(|key| db.set([key], [0; 5000]).unwrap());
         let mut collect = |steps| {
             for _ in 0..steps {
                 job = match job.take() {
@@ -69,13 +69,13 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
                 1 => _snapshot = Some(db.snapshot().unwrap()),
                 2 => collect(rng.below(4)),
                 3 | 4 => {
-                    model[usize::from(key)] = db.set(&[key], &[round; 5000]).map(|()| (round, None)).unwrap()
+                    model[usize::from(key)] = db.set([key], [round; 5000]).map(|()| (round, None)).unwrap()
                 }
                 _ => {
                     let at = FUTURE_MS + u64::from(round);
                     set_expiry(&db, key, at, || collect(rng.below(3) * 5));
                     model[usize::from(key)].1 = Some(at);
-                    assert!(db.get(&[key]).unwrap().is_some());
+                    assert!(db.get([key]).unwrap().is_some());
                 }
             }
         }
@@ -84,7 +84,7 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
         let db = open_db(fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random), options()).unwrap();
         db.compact().unwrap();
         for (key, (byte, expiry)) in (0..).zip(model) {
-            let entry = db.get_entry(CfId::DEFAULT, &[key]).unwrap().unwrap();
+            let entry = db.get_entry(CfId::DEFAULT, [key]).unwrap().unwrap();
             assert!(*entry.value == [byte; 5000] && entry.expires_at == expiry, "seed {seed}, key {key}");
         }
         assert!(db.stats().engine.space.value_log_bytes < 9 * 5000, "seed {seed}");
@@ -95,11 +95,11 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
 fn recovery_keeps_the_writes_after_a_reused_value_that_is_damaged() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options()).unwrap();
-    db.set(&[0], &nokv_testkit::Rng::new(1).bytes(5000)).and_then(|()| db.flush()).unwrap();
+    db.set([0], nokv_testkit::Rng::new(1).bytes(5000)).and_then(|()| db.flush()).unwrap();
     let first_in = |dir: &str| format!("{dir}/{}", fs.list(dir).unwrap()[0].name);
     fs.open(&first_in(&first_in("db/vlog")), OpenMode::ReadWrite).unwrap().write_at(&[8], 2500).unwrap();
     set_expiry(&db, 0, FUTURE_MS, || {});
     db.set(b"later", b"write").unwrap();
     let db = open_db(fs.kill_clone(), options()).unwrap();
-    assert!(db.get(b"later").unwrap().is_some() && db.get(&[0]).unwrap_err().is_corrupt());
+    assert!(db.get(b"later").unwrap().is_some() && db.get([0]).unwrap_err().is_corrupt());
 }

@@ -45,7 +45,7 @@ fn fill_to(db: &TestDb, segment: u32) {
     let mut i = 0u32;
     let mut active = db.wal().active_segment();
     while active < segment {
-        db.set(format!("fill {i}").as_bytes(), &[7; 3000]).unwrap();
+        db.set(format!("fill {i}").as_bytes(), [7; 3000]).unwrap();
         i += 1;
         if db.wal().active_segment() > active {
             active = db.wal().active_segment();
@@ -71,7 +71,7 @@ fn first(db: &TestDb) -> u32 {
 fn without_groups_a_flush_releases_the_log_and_the_watchdog_finds_nothing() {
     let db = open_with(&MemFs::new(), options());
     for i in 0..400u32 {
-        db.set(format!("key {i}").as_bytes(), &[7; 3000]).unwrap();
+        db.set(format!("key {i}").as_bytes(), [7; 3000]).unwrap();
     }
     db.flush().unwrap();
     assert_eq!(first(&db), db.wal().active_segment());

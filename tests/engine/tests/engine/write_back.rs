@@ -34,14 +34,14 @@ const WRITERS: [BulkWriter; 5] = [
     BulkWriter {
         path: "db/vlog",
         value_bytes: 8000,
-        run: |db| db.set(&0usize.to_be_bytes(), &[7; 8000]).and_then(|()| db.compact()),
+        run: |db| db.set(0usize.to_be_bytes(), [7; 8000]).and_then(|()| db.compact()),
     },
     BulkWriter { path: "copy/vlog", value_bytes: 8000, run: |db| db.checkpoint("copy").map(drop) },
 ];
 
 fn fill(db: &TestDb, value_bytes: usize) -> Result<()> {
     for n in 0..DATA_BYTES / value_bytes {
-        db.set(&n.to_be_bytes(), &vec![7; value_bytes])?;
+        db.set(n.to_be_bytes(), vec![7; value_bytes])?;
         // As the background job does.
         db.engine().write_back_values()?;
     }
@@ -85,7 +85,7 @@ fn failed_write_back_is_reported_and_loses_no_synced_write() {
             let db =
                 open_db(fs.inner().crash_clone(1, CrashMode::Posix, CrashImage::None), options()).unwrap();
             for key in 0..DATA_BYTES / writer.value_bytes {
-                assert_eq!(db.get(&key.to_be_bytes()).unwrap().unwrap(), vec![7; writer.value_bytes]);
+                assert_eq!(db.get(key.to_be_bytes()).unwrap().unwrap(), vec![7; writer.value_bytes]);
             }
         }
     }

@@ -41,13 +41,13 @@ fn open(host: Host, fs: AnyFs, dir: &str) -> Handle {
 
 fn put(handle: &Handle, n: u64) -> Result<()> {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key(n), &Rng::new(n).bytes(PAGE_BYTES as usize))?;
+    batch.put(CfId::DEFAULT, key(n), Rng::new(n).bytes(PAGE_BYTES as usize))?;
     handle.write(batch)
 }
 
 fn delete(handle: &Handle, n: u64) -> Result<()> {
     let mut batch = WriteBatch::new();
-    batch.delete(CfId::DEFAULT, &key(n))?;
+    batch.delete(CfId::DEFAULT, key(n))?;
     handle.write(batch)
 }
 
@@ -91,7 +91,7 @@ fn values_that_are_written_beside_a_probe_count_against_the_free_space() {
     fs.observe(move |_, path| {
         let Some(engine) = engine.upgrade().filter(|_| path == RESERVE) else { return };
         let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, b"beside", &[7; PAGE_BYTES as usize]).unwrap();
+        batch.put(CfId::DEFAULT, b"beside", [7; PAGE_BYTES as usize]).unwrap();
         let spare_bytes = engine.spare_bytes();
         drop(engine.prepare(&batch).unwrap());
         noted.lock().unwrap().push(spare_bytes - engine.spare_bytes());
@@ -167,7 +167,7 @@ fn default_sizes_adapt_to_a_small_quota_before_a_flush_or_merge_no_longer_fits()
             let value = vec![7; value_bytes as usize];
             for n in 0..4 * keys {
                 assert_eq!(
-                    db.set(&key(n * 7919 % keys), &value),
+                    db.set(key(n * 7919 % keys), &value),
                     Ok(()),
                     "{name}, {value_bytes} bytes, write {n}"
                 );
@@ -280,7 +280,7 @@ fn open_with_defaults(fs: AnyFs) -> Handle {
 
 fn put_bytes(handle: &Handle, n: u64, len: u64) -> Result<()> {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key(n), &vec![7; len as usize])?;
+    batch.put(CfId::DEFAULT, key(n), vec![7; len as usize])?;
     handle.write(batch)
 }
 
@@ -363,7 +363,7 @@ fn a_power_failure_in_a_probe_of_a_full_quota_loses_nothing() {
     assert!(images.len() >= 40);
     for image in images {
         let handle = open(Host::Inline, AnyFs::new(Misreporting(image, Report::TooLarge)), "db");
-        assert!((0..10).all(|n| handle.db().get(&key(n)).unwrap().is_some()));
+        assert!((0..10).all(|n| handle.db().get(key(n)).unwrap().is_some()));
         delete(&handle, 0).unwrap();
         handle.close().unwrap();
     }
@@ -373,7 +373,7 @@ fn a_power_failure_in_a_probe_of_a_full_quota_loses_nothing() {
 fn a_checkpoint_has_no_reserve_file_and_a_closed_database_of_100_rows_takes_128_kib() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), Options::new("db")).unwrap();
-    (0..100).for_each(|n| db.set(&key(n), &Rng::new(n).bytes(280)).unwrap());
+    (0..100).for_each(|n| db.set(key(n), Rng::new(n).bytes(280)).unwrap());
     db.close().unwrap();
     assert!(fs.used() <= 100 << 10, "{} bytes, without directories", fs.used());
 
@@ -392,7 +392,7 @@ fn the_released_loops_reclaim_values_with_and_without_gc_tick() {
         let engine = open_engine(fs.clone(), "db", options, environment).unwrap();
         for n in 0..4000 {
             let mut batch = WriteBatch::new();
-            batch.put(CfId::DEFAULT, &key(n % 16), &[7; PAGE_BYTES as usize]).unwrap();
+            batch.put(CfId::DEFAULT, key(n % 16), [7; PAGE_BYTES as usize]).unwrap();
             let (batch, in_flight) = engine.prepare(&batch).unwrap();
             let mut group = [Member { batch: &batch, disable_wal: false, outcome: None }];
             engine.log(&mut group);

@@ -103,7 +103,7 @@ impl Trial {
     fn put(&mut self) -> Result<()> {
         let n = self.written * 7919 % 1_000_003;
         let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, &key(n), &self.value(n))?;
+        batch.put(CfId::DEFAULT, key(n), self.value(n))?;
         self.handle().write(batch)?;
         self.live.insert(n);
         self.written += 1;
@@ -113,9 +113,9 @@ impl Trial {
     fn delete(&mut self, keys: &[u64], as_range: bool) -> Result<()> {
         let mut batch = WriteBatch::new();
         if as_range {
-            batch.delete_range(CfId::DEFAULT, &key(keys[0]), &key(keys[keys.len() - 1] + 1))?;
+            batch.delete_range(CfId::DEFAULT, key(keys[0]), key(keys[keys.len() - 1] + 1))?;
         } else {
-            keys.iter().try_for_each(|n| batch.delete(CfId::DEFAULT, &key(*n)))?;
+            keys.iter().try_for_each(|n| batch.delete(CfId::DEFAULT, key(*n)))?;
         }
         self.handle().write(batch)?;
         keys.iter().for_each(|n| assert!(self.live.remove(n)));
@@ -284,7 +284,15 @@ fn deletes_free_any_full_disk_of_a_db_without_threads() {
     assert_deletes_free_the_disk(Host::Inline);
 }
 
-/// The schedule of the threads differs between runs, so any seed can meet the limit that decision 50 names.
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn a_failing_merge_or_a_refused_reserve_does_not_leave_the_disk_stuck() {
+    for (host, seed) in [(Host::Bare, 76), (Host::Bare, 290), (Host::Inline, 65), (Host::Inline, 195)] {
+        run(host, seed);
+    }
+}
+
+/// It is slow because threads pause in real time after a step has failed.
 #[test]
 #[ignore = "slow: .ci/full slow"]
 fn deletes_free_any_full_disk_of_a_db_with_threads() {
@@ -382,7 +390,7 @@ fn deletes_free_tables_although_no_flush_fits() {
         for image in images.iter().skip(1).step_by(sampled(16, 2)) {
             image.set_foreign_bytes(0);
             let handle = trial.setup.open(image, &trial.clock);
-            let is_there = |n: &u64| handle.db().get(&key(*n)).unwrap().is_some();
+            let is_there = |n: &u64| handle.db().get(key(*n)).unwrap().is_some();
             assert!(all.iter().map(is_there).is_sorted());
         }
     }
@@ -403,6 +411,15 @@ fn a_reserve_that_a_copy_has_made_a_hole_is_allocated_again() {
         let (len, held) = (reserve(&trial).size().unwrap(), reserve(&trial).allocated_bytes().unwrap());
         assert!(len >= MIB / 2 && held >= len, "{held} of {len}");
     }
+}
+
+#[test]
+fn a_full_compaction_returns_the_reserve_of_a_burst() {
+    let mut trial = Trial::new(Setup { disk_bytes: 1 << 40, ..Setup::plain(Host::Inline) });
+    trial.fill(8 * MIB);
+    assert!(trial.fs.size("db/RESERVE").unwrap() > 8 * MIB);
+    trial.handle().db().compact().unwrap();
+    assert!(trial.fs.size("db/RESERVE").unwrap() <= 2 * MIB);
 }
 
 #[test]

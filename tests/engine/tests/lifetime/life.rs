@@ -193,7 +193,7 @@ impl Life {
         };
         let (start, mut batch) =
             (self.rng.below((self.noise.len() - bytes) as u64) as usize, WriteBatch::new());
-        batch.put_expiring(CfId::DEFAULT, &key(n), &self.noise[start..start + bytes], expires_at)?;
+        batch.put_expiring(CfId::DEFAULT, key(n), &self.noise[start..start + bytes], expires_at)?;
         self.handle.write(batch)?;
         self.model[n as usize] = (start..start + bytes, expires_at);
         self.writes += 1;

@@ -44,7 +44,7 @@ impl Overwrites {
         for _ in 0..count {
             let mut batch = WriteBatch::new();
             let key = (self.writes * 7919 % KEYS).to_be_bytes();
-            batch.put(CfId::DEFAULT, &key, &Rng::new(self.writes).bytes(VALUE_BYTES))?;
+            batch.put(CfId::DEFAULT, key, Rng::new(self.writes).bytes(VALUE_BYTES))?;
             self.db.engine().write_unsynced(&batch)?;
             self.writes += 1;
         }
@@ -126,8 +126,8 @@ fn deletes_of_newer_data_make_room_while_an_iterator_keeps_the_older_tables() {
     db.compact().unwrap();
 
     let newer_key = |n: u64| (KEYS + n).to_be_bytes();
-    let set_newer = |n: u64| db.set(&newer_key(n), &Rng::new(n).bytes(VALUE_BYTES));
+    let set_newer = |n: u64| db.set(newer_key(n), Rng::new(n).bytes(VALUE_BYTES));
     let stored = (0..WRITES_MAX).find(|n| set_newer(*n).is_err()).unwrap();
-    (0..stored).for_each(|n| db.del(&newer_key(n)).unwrap());
+    (0..stored).for_each(|n| db.del(newer_key(n)).unwrap());
     (0..stored / 2).for_each(|n| set_newer(n).unwrap());
 }

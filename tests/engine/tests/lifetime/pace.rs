@@ -70,7 +70,7 @@ struct Host {
 
 fn put(engine: &TestEngine, n: u64) {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &key(n), &[7; VALUE_BYTES]).unwrap();
+    batch.put(CfId::DEFAULT, key(n), [7; VALUE_BYTES]).unwrap();
     let mut member = Member { batch: &batch, disable_wal: true, outcome: None };
     engine.log(std::slice::from_mut(&mut member));
     engine.apply(&batch, &member.outcome.unwrap().unwrap());

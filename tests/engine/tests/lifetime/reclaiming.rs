@@ -34,15 +34,15 @@ fn value(n: u64) -> Vec<u8> {
 fn mostly_dead() -> (FaultFs<MemFs>, TestDb) {
     let fs = FaultFs::new(MemFs::new());
     let db = open_db(fs.clone(), options()).unwrap();
-    (0..KEYS).map(|n| n * 7919 % KEYS).for_each(|n| db.set(&key(n), &value(n)).unwrap());
+    (0..KEYS).map(|n| n * 7919 % KEYS).for_each(|n| db.set(key(n), value(n)).unwrap());
     db.flush().unwrap();
-    (0..KEYS).filter(|n| n % 3 != 0).for_each(|n| db.del(&key(n)).unwrap());
+    (0..KEYS).filter(|n| n % 3 != 0).for_each(|n| db.del(key(n)).unwrap());
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     (fs, db)
 }
 
 fn assert_whole(db: &TestDb) {
-    assert!((0..KEYS).step_by(3).all(|n| db.get(&key(n)).unwrap().unwrap() == value(n)));
+    assert!((0..KEYS).step_by(3).all(|n| db.get(key(n)).unwrap().unwrap() == value(n)));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_sweep_with_a_crash_after_each_step_moves_each_value_once() {
 fn a_power_failure_at_any_sync_of_a_compaction_that_moves_values_loses_none() {
     let (fs, db) = mostly_dead();
     assert!(matches!(db.engine().gc_tick().unwrap(), GcTick::Started(_)));
-    [0, KEYS - 3].into_iter().for_each(|n| db.set(&key(n), &value(n)).unwrap());
+    [0, KEYS - 3].into_iter().for_each(|n| db.set(key(n), value(n)).unwrap());
     db.flush().unwrap();
     let disk = fs.inner().clone();
     let (stride, images) = (sampled(11, 1), AtomicU64::new(0));
@@ -96,12 +96,12 @@ fn a_write_that_waits_for_space_ends_at_its_deadline_and_stores_nothing() {
     fs.set_capacity(fs.used() + (700 << 10));
     db.engine().gc_tick().unwrap();
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, b"new", &value(1)).unwrap();
+    batch.put(CfId::DEFAULT, b"new", value(1)).unwrap();
     let impatient = WriteOptions { deadline: Some(Instant::now()), ..WriteOptions::default() };
     assert_eq!(db.write(batch, &impatient), Err(Error::DeadlineExceeded));
     assert_eq!((db.get(b"new").unwrap(), db.engine().stats().counters.value_log_bytes), (None, 0));
     drop(blocks_the_sweep);
-    (0..KEYS / 3).for_each(|n| db.set(&key(KEYS + n), &value(n)).unwrap());
+    (0..KEYS / 3).for_each(|n| db.set(key(KEYS + n), value(n)).unwrap());
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_write_does_not_wait_for_ever_for_a_sweep_that_waits_for_it() {
     let _blocks_the_sweep = db.engine().reuse_values();
     assert!(matches!(db.engine().gc_tick().unwrap(), GcTick::Started(_)));
     assert_eq!(db.engine().stall_after_flushes(), Stall::Stop);
-    assert_eq!(db.set(b"new", &value(1)), Ok(()));
+    assert_eq!(db.set(b"new", value(1)), Ok(()));
 }
 
 #[test]
@@ -142,8 +142,8 @@ fn a_database_that_garbage_has_filled_accepts_writes_after_a_restart() {
     let fs = MemFs::new();
     fs.set_capacity(16 << 20);
     let db = open_db(fs.clone(), Options { value_log_gc_interval: Duration::ZERO, ..options() }).unwrap();
-    (0..2400).for_each(|n| db.set(&key(n), &value(n)).unwrap());
-    let overwrite = |db: &TestDb, n: u64| db.set(&key(n * 7919 % 2400), &value(n));
+    (0..2400).for_each(|n| db.set(key(n), value(n)).unwrap());
+    let overwrite = |db: &TestDb, n: u64| db.set(key(n * 7919 % 2400), value(n));
     assert!((0..2400).find_map(|n| overwrite(&db, n).err()).unwrap().is_no_space());
     drop(db);
     let db = open_db(fs.clone(), options()).unwrap();
@@ -163,8 +163,8 @@ fn a_value_larger_than_the_spare_space_waits_for_gc() {
     let (fs, db) = mostly_dead();
     fs.inner().set_capacity(fs.inner().used() + (2 << 20));
     db.engine().look_when_idle();
-    assert!(db.set(b"hopeless", &Rng::new(1).bytes(8 << 20)).unwrap_err().is_no_space());
-    assert_eq!(db.set(b"large", &Rng::new(1).bytes(2 << 20)), Ok(()));
+    assert!(db.set(b"hopeless", Rng::new(1).bytes(8 << 20)).unwrap_err().is_no_space());
+    assert_eq!(db.set(b"large", Rng::new(1).bytes(2 << 20)), Ok(()));
 }
 
 #[test]

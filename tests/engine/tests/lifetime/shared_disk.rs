@@ -120,18 +120,18 @@ fn bad_sectors_on_a_tight_disk_cost_only_their_keys() {
     );
     overwrite(&mut life, 2 * PAGES);
     assert!(life.db().health().writable && !life.engine().gc_refusals().is_empty());
-    assert!((0..PAGES).filter(|n| life.db().get(&key(*n)).is_err()).count() <= 33);
+    assert!((0..PAGES).filter(|n| life.db().get(key(*n)).is_err()).count() <= 33);
 }
 
 #[test]
 fn garbage_yields_to_an_ingest() {
     let life = aged(40);
     let mut table = TableWriter::create_on(&life.fs, "new.sst", nokv_db::Compression::None).unwrap();
-    (PAGES..PAGES + 300).for_each(|n| table.put(CfId::DEFAULT, &key(n), &page(n)).unwrap());
+    (PAGES..PAGES + 300).for_each(|n| table.put(CfId::DEFAULT, key(n), page(n)).unwrap());
     table.finish().unwrap();
     life.fs.inner().set_capacity(life.fs.inner().used() + 2 * MIB);
     life.db().ingest(&["new.sst"], None).unwrap();
-    assert_eq!(life.db().get(&key(PAGES)).unwrap().unwrap(), page(PAGES));
+    assert_eq!(life.db().get(key(PAGES)).unwrap().unwrap(), page(PAGES));
 }
 
 #[test]
@@ -193,9 +193,9 @@ fn with_one_segment(has_garbage: bool, free_bytes: u64) -> (MemFs, TestDb) {
     };
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options.clone()).unwrap();
-    (0..SEGMENT_PAGES).for_each(|n| db.set(&key(n), &page(n)).unwrap());
+    (0..SEGMENT_PAGES).for_each(|n| db.set(key(n), page(n)).unwrap());
     if has_garbage {
-        (0..SEGMENT_PAGES).step_by(3).for_each(|n| db.del(&key(n)).unwrap());
+        (0..SEGMENT_PAGES).step_by(3).for_each(|n| db.del(key(n)).unwrap());
     }
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     let fs = fs.kill_clone();
@@ -222,7 +222,7 @@ fn a_large_segment_is_split_while_it_still_fits() {
 #[test]
 fn a_refusal_for_a_segment_that_does_not_fit_says_how_many_bytes_to_free() {
     let (fs, db) = with_one_segment(true, 3 * MIB);
-    let set = |n| db.set(&key(SEGMENT_PAGES + n), &page(n));
+    let set = |n| db.set(key(SEGMENT_PAGES + n), page(n));
     let refusal = (0..SEGMENT_PAGES).find_map(|n| set(n).err()).unwrap().to_string();
     let missing: u64 = refusal.split(' ').find_map(|word| word.parse().ok()).expect(&refusal);
     assert!(missing < 6 * MIB, "{refusal}");

@@ -14,7 +14,7 @@ fn assert_sizes_are_true(value_bytes: fn(u64) -> u64) -> f64 {
     let (fs, mut rng) = (FaultFs::new(MemFs::new()), Rng::new(1));
     let open = || open_db(fs.clone(), Options { background_threads: false, ..Options::new("db") }).unwrap();
     let db = open();
-    (0..KEYS).for_each(|n| db.set(&key(n), &rng.bytes(value_bytes(n) as usize)).unwrap());
+    (0..KEYS).for_each(|n| db.set(key(n), rng.bytes(value_bytes(n) as usize)).unwrap());
     db.compact().and_then(|_| db.close()).unwrap();
     let (db, read) = (open(), fs.bytes_read());
     let truth = |from: &[u8], to: &[u8]| -> u64 {
@@ -53,7 +53,7 @@ fn middle_key_survives_a_damaged_block_and_health_reports_it() {
     let (fs, mut rng) = (MemFs::new(), Rng::new(1));
     let open = || open_db(fs.clone(), Options { background_threads: false, ..Options::new("db") }).unwrap();
     let db = open();
-    (0..1000).for_each(|n| db.set(&key(n), &rng.bytes(5000)).unwrap());
+    (0..1000).for_each(|n| db.set(key(n), rng.bytes(5000)).unwrap());
     db.compact().and_then(|_| db.close()).unwrap();
     let path = format!("db/tables/{}", fs.list("db/tables").unwrap()[0].name);
     fs.open(&path, OpenMode::ReadWrite).unwrap().write_at(b"damage", 100).unwrap();

@@ -62,8 +62,8 @@ fn invalid_names_foreign_families_and_newer_formats_are_rejected() -> Result<()>
     let foreign = db.create_cf("table.foreign")?;
     db.set_cf(foreign, b"key", b"value")?;
     assert_eq!(kind(db.open_table::<u8, ()>("foreign")), ErrorKind::WrongType);
-    assert!(db.get_cf(foreign, &[0])?.is_none());
-    db.set_cf(db.create_cf("table.newer")?, &[0], b"\x02u8")?;
+    assert!(db.get_cf(foreign, [0])?.is_none());
+    db.set_cf(db.create_cf("table.newer")?, [0], b"\x02u8")?;
     assert_eq!(kind(db.open_table::<u8, ()>("newer")), ErrorKind::Unsupported);
     Ok(())
 }
@@ -92,7 +92,7 @@ fn a_power_failure_never_leaves_rows_without_their_key_type() -> Result<()> {
     let (mut unfinished, mut with_rows) = (0, 0);
     for seed in 0..40 {
         let db = open_db(fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random), options())?;
-        let has_descriptor = db.get_cf(db.cf("table.t").expect("a durable family"), &[0])?.is_some();
+        let has_descriptor = db.get_cf(db.cf("table.t").expect("a durable family"), [0])?.is_some();
         let keys = keys_of(db.open_table::<u8, String>("t")?.iter()?);
         assert!([0, 1, 2, 3].starts_with(&keys) && (has_descriptor || keys.is_empty()), "seed {seed}");
         assert_eq!(kind(db.open_table::<i8, String>("t")), ErrorKind::WrongType);

@@ -35,7 +35,7 @@ fn stored<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) -> Vec<
     let table = db.open_table::<u8, T>("t").unwrap();
     table.insert(1, &value).unwrap();
     assert_eq!(table.get(1).unwrap(), Some(value));
-    db.get_cf(db.cf("table.t").unwrap(), &[1, 1]).unwrap().unwrap().to_vec()
+    db.get_cf(db.cf("table.t").unwrap(), [1, 1]).unwrap().unwrap().to_vec()
 }
 
 #[track_caller]

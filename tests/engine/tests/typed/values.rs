@@ -86,7 +86,7 @@ fn an_iterator_reports_each_wrong_row_and_continues() -> Result<()> {
     let table = db.open_table::<u8, u8>("t")?;
     table.insert(1, &1)?;
     db.open_table::<u8, String>("t")?.insert(2, "two")?;
-    db.set_cf(db.cf("table.t").unwrap(), &[1, 3, 3], &[3])?;
+    db.set_cf(db.cf("table.t").unwrap(), [1, 3, 3], [3])?;
     table.insert(4, &4)?;
     let rows: Vec<_> = table.iter()?.map(|row| row.map_err(|error| error.kind())).collect();
     assert_eq!(rows, [Ok((1, 1)), Err(ErrorKind::WrongType), Err(ErrorKind::WrongType), Ok((4, 4))]);
@@ -142,7 +142,7 @@ fn huge_lengths_and_deep_nesting_are_errors() -> Result<()> {
     // A list of one user, with an unknown field that is nested deeply.
     let deep = [&b"\x81\xa1\x61x"[..], &[0x81; 100_000], &[0]].concat();
     for bytes in [vec![], huge(0x5b), huge(0x7b), huge(0x9b), huge(0xbb), deep] {
-        db.set_cf(db.cf("table.t").unwrap(), &[1, 1], &bytes)?;
+        db.set_cf(db.cf("table.t").unwrap(), [1, 1], &bytes)?;
         assert_eq!([kind(strings.get(1)), kind(lists.get(1))], [ErrorKind::WrongType; 2]);
     }
     Ok(())
@@ -154,12 +154,12 @@ fn a_changed_byte_gives_a_value_or_wrong_type() -> Result<()> {
     let table = db.open_table::<u8, User>("t")?;
     table.insert(1, &ada())?;
     let cf = db.cf("table.t").unwrap();
-    let valid = db.get_cf(cf, &[1, 1])?.unwrap().to_vec();
+    let valid = db.get_cf(cf, [1, 1])?.unwrap().to_vec();
     proptest!(|(at in 0..valid.len(), byte: u8, is_cut: bool)| {
         let mut bytes = valid.clone();
         bytes[at] = byte;
         bytes.truncate(if is_cut { at + 1 } else { valid.len() });
-        db.set_cf(cf, &[1, 1], &bytes)?;
+        db.set_cf(cf, [1, 1], &bytes)?;
         if let Err(error) = table.get(1) {
             prop_assert_eq!(error.kind(), ErrorKind::WrongType);
         }

@@ -19,7 +19,6 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("vfs-std", "nokv-vfs-std", 4),
     ("core/flash", "nokv-flash", 5),
     ("host/db", "nokv-db", 5),
-    ("host/db/lite", "nokv-lite", 5),
     ("host/redis/lua", "nokv-lua", 5),
     ("host/net", "nokv-net", 6),
     ("host/cluster/proto", "nokv-proto", 5),
@@ -82,12 +81,11 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("crc", "formats", "CRC-32C where no hardware does it, and the oracle of its tests"),
     ("crc", "host/redis", "the slots of Redis Cluster"),
     ("crc", "host/redis/data", "the checksum of RDB files and DUMP payloads"),
-    ("bytemuck", "formats", "words of a filter's lines"),
     ("zerocopy", "formats", "views of fixed records"),
     ("memmap2", "vfs-std", "writable maps of log segments (feature mmap)"),
     ("spin", "core", "locks without std"),
-    ("heapless", "formats", "file names"),
-    ("heapless", "core", "spare buffers of the value log"),
+    ("arrayvec", "formats", "file names"),
+    ("arrayvec", "core", "spare buffers of the value log"),
     ("proptest", "formats", "round trips of every format"),
     ("proptest", "core", "readers against models"),
     ("proptest", "host/cli", "round trips of the text formats"),
@@ -430,8 +428,7 @@ fn every_declared_dependency_is_used() {
     let mut unused = Vec::new();
     // `tests/support/features` has no code: it declares dependencies to enable their features.
     for (folder, _, _) in PACKAGES.iter().filter(|(folder, _, _)| *folder != "tests/support/features") {
-        // `nokv-lite` has the sources of `nokv-db`.
-        let base = root().join(folder.trim_end_matches("/lite"));
+        let base = root().join(folder);
         let code_below = |parts: &[&str]| -> Vec<String> {
             parts.iter().flat_map(|part| rust_files(&base.join(part))).map(|f| code_of(&read(&f))).collect()
         };
@@ -618,8 +615,9 @@ fn neither_the_default_build_nor_the_cluster_needs_a_c_compiler() {
 }
 
 #[test]
-fn the_lite_library_stays_small() {
-    let crates = tree(&["-p", "nokv-lite", "-e", "normal,build", "--target", "x86_64-unknown-linux-gnu"]);
+fn the_library_as_the_manual_adds_it_has_at_most_40_crates() {
+    let flags = ["--no-default-features", "--features", "art,mmap,lz4", "-e", "normal,build"];
+    let crates = tree(&[&["-p", "nokv", "--target", "x86_64-unknown-linux-gnu"], &flags[..]].concat());
     assert!(crates.len() <= 40, "{crates:#?}");
 }
 

@@ -92,7 +92,7 @@ impl Image {
         db.sync().expect("sync");
         let mut contents = vec![content.clone()];
         for i in 0..6u8 {
-            db.set(&[b't', i], &[i; 30]).expect("set");
+            db.set([b't', i], [i; 30]).expect("set");
             content.plain.insert((0, vec![b't', i]), vec![i; 30]);
             contents.push(content.clone());
         }

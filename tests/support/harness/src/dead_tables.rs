@@ -13,14 +13,14 @@ pub fn run() -> u64 {
     const KEYS: u8 = 100;
     let options = Options { background_threads: false, ..Options::new("db") };
     let db = open_db(MemFs::new(), options).expect("open");
-    (0..KEYS).for_each(|key| db.set(&[key], b"value").expect("set"));
+    (0..KEYS).for_each(|key| db.set([key], b"value").expect("set"));
     db.flush().expect("flush");
     let snapshot = db.snapshot().expect("snapshot");
     db.delete_range(CfId::DEFAULT, &[0], &[KEYS]).expect("delete_range");
     db.flush().expect("flush");
     db.run_background_work().expect("background work");
     for key in 0..KEYS {
-        let found = db.get_at(&snapshot, CfId::DEFAULT, &[key], Version::MAX).expect("get_at");
+        let found = db.get_at(&snapshot, CfId::DEFAULT, [key], Version::MAX).expect("get_at");
         assert!(found.is_some(), "the snapshot misses key {key}");
     }
     KEYS.into()

@@ -124,7 +124,7 @@ pub fn fill_sized(db: &TestDb, log_too: bool, size: Size) -> Result<Content> {
     for i in 0..size.versioned {
         for version in VERSIONS {
             let value = format!("version {version} of {i}").into_bytes();
-            db.set_versioned_entry(CfId::LOCK, &key(i), Version(version), &value, i as u8)?;
+            db.set_versioned_entry(CfId::LOCK, key(i), Version(version), &value, i as u8)?;
             content.versioned.insert((key(i), version), value);
         }
     }
@@ -137,7 +137,7 @@ pub fn fill_sized(db: &TestDb, log_too: bool, size: Size) -> Result<Content> {
         put(&mut content, cf, key(200 + i), large(i, 2))?;
     }
     let deleted = size.plain / 6 * 5;
-    db.del(&key(deleted))?;
+    db.del(key(deleted))?;
     content.plain.remove(&(cf.0, key(deleted)));
     let (start, end) = (size.plain / 12 * 5, size.plain / 2);
     db.delete_range(cf, &key(start), &key(end))?;
@@ -148,7 +148,7 @@ pub fn fill_sized(db: &TestDb, log_too: bool, size: Size) -> Result<Content> {
     let mut batch = WriteBatch::new();
     for i in 300..300 + size.last {
         let value = format!("third {i}").into_bytes();
-        batch.put(cf, &key(i), &value)?;
+        batch.put(cf, key(i), &value)?;
         content.plain.insert((cf.0, key(i)), value);
     }
     db.write(batch, &Default::default())?;
@@ -204,7 +204,7 @@ pub fn read_sized(db: &TestDb, size: Size) -> Result<Content> {
     }
     for i in 0..size.versioned {
         for version in VERSIONS {
-            if let Some(entry) = db.get_versioned_entry(CfId::LOCK, &key(i), Version(version))?
+            if let Some(entry) = db.get_versioned_entry(CfId::LOCK, key(i), Version(version))?
                 && entry.version == Version(version)
             {
                 content.versioned.insert((key(i), version), entry.value.to_vec());

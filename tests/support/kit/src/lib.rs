@@ -22,30 +22,23 @@ mod rng;
 mod sample;
 pub mod serializable;
 
-#[doc(hidden)]
 pub use any_fs::{AnyFile, AnyFs};
 pub use cold_fs::{ColdFile, ColdFs};
-#[doc(hidden)]
 pub use mapped_fs::{MappedFile, MappedFs};
-#[doc(hidden)]
 pub use ports::{close_and_reserve, reserve_address, reserve_addresses};
 pub use rng::Rng;
-#[doc(hidden)]
 pub use sample::sampled;
 
 /// A database on any file system.
-#[doc(hidden)]
 pub type TestDb = Db<AnyFs>;
 
 /// The engine of a [`TestDb`].
-#[doc(hidden)]
 pub type TestEngine = Engine<AnyFs, BuiltinIndex>;
 
 /// Opens a database on `fs`.
 ///
 /// # Errors
 /// As [`Db::open_on`].
-#[doc(hidden)]
 pub fn open_db(fs: impl Vfs, options: Options) -> Result<TestDb> {
     // Not generic, so that the engine is compiled in this package and its users link to that copy.
     #[inline(never)]
@@ -59,7 +52,6 @@ pub fn open_db(fs: impl Vfs, options: Options) -> Result<TestDb> {
 ///
 /// # Errors
 /// As [`Engine::open`].
-#[doc(hidden)]
 pub fn open_engine(
     fs: impl Vfs,
     dir: &str,

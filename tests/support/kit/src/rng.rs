@@ -31,25 +31,21 @@ impl Rng {
     }
 
     /// Returns a random index in `0..len`, or 0 if `len` is 0.
-    #[doc(hidden)]
     pub const fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
 
     /// Returns true with probability 1 / `n`.
-    #[doc(hidden)]
     pub const fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
     /// Returns a copy of a random element of `all`, which must not be empty.
-    #[doc(hidden)]
     pub fn choose<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.index(all.len())].clone()
     }
 
     /// Returns `len` incompressible bytes.
-    #[doc(hidden)]
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(len + 8);
         while bytes.len() < len {

@@ -26,9 +26,9 @@ pub struct Pairs<'a> {
     tombstones: Tombstones<'a>,
 }
 
+#[doc(hidden)]
 impl Survivors {
     /// Reads the keys in `range` of which there is a copy.
-    #[doc(hidden)]
     pub fn pairs(&self, range: &KeyRange, reverse: bool) -> Pairs<'_> {
         let parts = self.parts.iter();
         let mut rest: Vec<_> =
@@ -40,7 +40,6 @@ impl Survivors {
     }
 
     /// Returns the newest value of `key`, even if it has expired.
-    #[doc(hidden)]
     pub fn get(&self, key: &[u8]) -> Result<Option<Value>> {
         let range = KeyRange { start: Bytes::copy_from_slice(key), end: [key, &[0]].concat().into() };
         Ok(self.pairs(&range, false).next()?.map(|(_, value)| value))

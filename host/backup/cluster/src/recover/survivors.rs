@@ -231,8 +231,16 @@ impl Survivors {
         missing
     }
 
+    /// The replica that has the best copy of `key`.
+    pub(super) fn replica_of(&self, key: &[u8]) -> Option<&Replica> {
+        let after = self.parts.partition_point(|part| *part.range.start <= *key);
+        self.parts.get(after.checked_sub(1)?)?.replica.as_ref()
+    }
+}
+
+#[doc(hidden)]
+impl Survivors {
     /// Whether keys of `range` are known to be missing, outdated or from a repaired directory.
-    #[doc(hidden)]
     pub fn lacks_data_in(&self, range: &KeyRange) -> bool {
         self.missing()
             .iter()
@@ -242,15 +250,8 @@ impl Survivors {
     }
 
     /// Wall time minus cluster time.
-    #[doc(hidden)]
     pub const fn clock_offset(&self) -> ClockOffset {
         ClockOffset(self.window.clock_offset_ms)
-    }
-
-    /// The replica that has the best copy of `key`.
-    pub(super) fn replica_of(&self, key: &[u8]) -> Option<&Replica> {
-        let after = self.parts.partition_point(|part| *part.range.start <= *key);
-        self.parts.get(after.checked_sub(1)?)?.replica.as_ref()
     }
 }
 

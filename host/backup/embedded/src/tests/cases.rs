@@ -15,7 +15,7 @@ pub(super) const HOURLY: Policy = Policy { base_interval_ms: HOUR_MS, retention_
 /// Overwrites 10 small and 10 large values, 50 KB in all.
 pub(super) fn write(server: &Server) {
     let mut rng = Rng::new(server.db.published_seq().0);
-    (0..20).for_each(|key| server.db.set(&[key], &rng.bytes(if key < 10 { 1000 } else { 4000 })).unwrap());
+    (0..20).for_each(|key| server.db.set([key], rng.bytes(if key < 10 { 1000 } else { 4000 })).unwrap());
 }
 
 /// It has a base and later changes.
@@ -210,7 +210,7 @@ fn a_failed_upload_loses_no_moment_before_a_large_transaction() {
     let (at, before) = (server.now(), content(&server.db));
     server
         .db
-        .transaction(|tx| (0..99).try_for_each(|key| tx.set(nokv_db::CfId::DEFAULT, &[key], &[key; 1000])))
+        .transaction(|tx| (0..99).try_for_each(|key| tx.set(nokv_db::CfId::DEFAULT, [key], [key; 1000])))
         .unwrap();
     server.clock.advance_ms(1000);
     server.store.add_rule(Rule::new(nokv_vfs_mem::Op::Write, IoErrorKind::Other));
@@ -242,7 +242,7 @@ fn a_clock_that_is_a_year_off_for_five_seconds_removes_no_moment_and_adds_none()
 fn a_restore_after_two_hours_of_writes_reads_about_a_thousand_files_at_most() {
     let mut server = server(Policy { base_interval_ms: DAY_MS, ..HOURLY });
     for second in 0..7200_u32 {
-        server.db.set(b"key", &second.to_le_bytes()).unwrap();
+        server.db.set(b"key", second.to_le_bytes()).unwrap();
         server.run_after(1000);
     }
     let plan = server.archive().catalog().unwrap().plan;

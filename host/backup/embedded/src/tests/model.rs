@@ -82,12 +82,12 @@ impl Model {
             0 | 1 | 22 if self.logs_all => Ok(()),
             0 => {
                 add(&self.costs.written, 70_000);
-                db.transaction(|tx| (0..70).try_for_each(|key| tx.set(cf, &[key], &rng.bytes(1000))))
+                db.transaction(|tx| (0..70).try_for_each(|key| tx.set(cf, [key], rng.bytes(1000))))
             }
             1 => {
                 let path = format!("load{}", rng.below(u64::MAX));
                 let mut table = TableWriter::create_seeded(disk, &path, Compression::None, Some(random()))?;
-                (0..9).try_for_each(|key| table.put(cf, &[key], &rng.bytes(9)))?;
+                (0..9).try_for_each(|key| table.put(cf, [key], rng.bytes(9)))?;
                 table.finish().and_then(|_| db.ingest(&[&path], None)).map(drop)
             }
             2..6 if db.cf(&name).is_some() => db.drop_cf(&name),
@@ -101,7 +101,7 @@ impl Model {
             14..18 => {
                 let expiry = Expiry::At(db.engine().now_ms() + rng.choose(&[2000, HOUR_MS, 3 * DAY_MS]));
                 add(&self.costs.written, 3000);
-                db.transaction(|tx| tx.set_with_ttl(cf, &[rng.below(30) as u8], &rng.bytes(3000), expiry))
+                db.transaction(|tx| tx.set_with_ttl(cf, [rng.below(30) as u8], rng.bytes(3000), expiry))
             }
             18..22 => Ok(()),
             23..30 => (0..20)
@@ -111,7 +111,7 @@ impl Model {
                 let mut batch = WriteBatch::new();
                 for _ in 0..=rng.below(8) {
                     let (key, len) = ([rng.below(20) as u8], rng.choose(&[0, 9, 500, 9000]));
-                    if len == 0 { batch.delete(cf, &key)? } else { batch.put(cf, &key, &rng.bytes(len))? }
+                    if len == 0 { batch.delete(cf, key)? } else { batch.put(cf, key, rng.bytes(len))? }
                 }
                 add(&self.costs.written, batch.bytes() as u64);
                 db.write(batch, &WriteOptions { disable_wal: roll == 22, ..WriteOptions::default() })

@@ -122,7 +122,7 @@ impl World {
         for n in 0..count {
             let process = &mut self.processes[(first + n) % count];
             if writes {
-                process.db.set(&[self.rng.below(20) as u8], &self.rng.bytes(3000)).unwrap();
+                process.db.set([self.rng.below(20) as u8], self.rng.bytes(3000)).unwrap();
             }
             process.run(steps);
         }
@@ -230,7 +230,7 @@ impl World {
             5 => {
                 let disk = self.processes.remove(0).stop();
                 let db = self.open(&disk);
-                db.set(b"offline", &self.rng.bytes(9))
+                db.set(b"offline", self.rng.bytes(9))
                     .and_then(|()| db.compact())
                     .and_then(|()| db.close())
                     .unwrap();

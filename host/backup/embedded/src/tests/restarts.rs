@@ -45,7 +45,7 @@ fn a_restart_after_an_outage_uploads_each_renewed_value_once() {
         (10..20).for_each(|key| renew(&server.db, &[key], server.now() + HOUR_MS).unwrap());
         // A new value of a renewed key must still be uploaded.
         if turn % 10 == 5 {
-            server.db.set(&[10], &[turn; 3000]).unwrap();
+            server.db.set([10], [turn; 3000]).unwrap();
         }
         assert!(server.writer.step().is_err());
         states.push((server.now(), content(&server.db)));
@@ -78,7 +78,7 @@ fn two_copies_that_take_turns_never_share_a_history() {
     let mut server = server(HOURLY);
     let mut other = server.disk.kill_clone();
     for turn in 2..6 {
-        server.db.set(b"turn", &[turn as u8]).unwrap();
+        server.db.set(b"turn", [turn as u8]).unwrap();
         server.run_after(1000);
         std::mem::swap(&mut server.disk, &mut other);
         let (disk, store) = (server.disk.kill_clone(), server.store.inner().kill_clone());
@@ -139,7 +139,7 @@ fn an_offline_compaction_ends_the_history_only_if_a_redis_key_had_expired() {
     for (life_ms, expected) in [(HOUR_MS, 1), (2000, 2)] {
         let mut server = server(HOURLY);
         let cf = server.db.create_cf(FAMILY_EXPIRIES).unwrap();
-        server.db.set_cf(cf, &expiry_key(3, server.now() + life_ms, b"cart"), b"").unwrap();
+        server.db.set_cf(cf, expiry_key(3, server.now() + life_ms, b"cart"), b"").unwrap();
         server.run_after(1000);
         server.clock.advance_ms(5000);
         server.disk = server.disk.kill_clone();
@@ -157,7 +157,7 @@ fn a_writer_reverted_to_a_vm_snapshot_stops_and_keeps_the_later_backup() {
         let mut reverted = server(HOURLY);
         let mut undone = restarted(&reverted);
         for n in 0..45 {
-            undone.db.set(b"order", &[n]).unwrap();
+            undone.db.set(b"order", [n]).unwrap();
             undone.run_after(1000);
         }
         for path in paths(&undone, ".log") {
@@ -167,7 +167,7 @@ fn a_writer_reverted_to_a_vm_snapshot_stops_and_keeps_the_later_backup() {
         }
         reverted.clock.advance_ms(pause_ms);
         let error = (0..if pause_ms > 0 { 1 } else { 31 }).find_map(|n| {
-            reverted.db.set(b"other", &[n]).unwrap();
+            reverted.db.set(b"other", [n]).unwrap();
             reverted.clock.advance_ms(1007);
             reverted.writer.step().err()
         });

@@ -40,6 +40,11 @@ impl ClusterSnapshot {
         Self { client: client.clone(), at, _pin: client.cluster.pin_snapshot(at) }
     }
 
+    /// Another handle to the same timestamp.
+    pub(super) fn again(&self) -> Self {
+        Self::at(&self.client, self.at)
+    }
+
     pub(super) fn rows(self, span: Span) -> Rows {
         Rows { snapshot: self, rest: Some(span), page: Vec::new().into_iter() }
     }
@@ -57,7 +62,7 @@ impl CoreSnapshot for ClusterSnapshot {
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        Ok(Self::at(&self.client, self.at).pairs(span_of(&options)?))
+        Ok(self.again().pairs(span_of(&options)?))
     }
 
     fn seq(&self) -> Seq {

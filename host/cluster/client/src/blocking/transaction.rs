@@ -24,7 +24,10 @@ pub(super) struct ClusterTransaction<'c> {
 impl<'c> ClusterTransaction<'c> {
     pub(super) fn begin(client: &'c Client) -> Result<Self> {
         let txn = client.wait(client.cluster.begin_serializable())?;
-        Ok(Self { client, txn, state: TransactionState::default() })
+        let snapshot = ClusterSnapshot::at(client, txn.start());
+        let state =
+            TransactionState::new(move |options| Ok(Box::new(snapshot.again().rows(span_of(options)?))));
+        Ok(Self { client, txn, state })
     }
 
     /// Runs and commits `body` until it does not conflict.
@@ -61,8 +64,9 @@ impl CoreTransaction for ClusterTransaction<'_> {
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        let rows = ClusterSnapshot::at(self.client, self.txn.start()).rows(span_of(&options)?);
-        Ok(Box::new(self.state.iter(options, Box::new(rows))))
+        // Refuse invalid options now, and not at the first row.
+        span_of(&options)?;
+        Ok(Box::new(self.state.iter(options)))
     }
 
     fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {

@@ -115,42 +115,6 @@ impl<N: Net> Cluster<N> {
         self.operate(Command::Configure(Configure { name: name.to_owned(), value })).await.map(drop)
     }
 
-    /// Sends one request of an erasure to the store at `address`.
-    #[doc(hidden)]
-    pub async fn erase(&self, address: &str, erase: Erase) -> Result<EraseProgress> {
-        let request =
-            Request { cluster: self.id(), command: Some(Command::Erase(erase)), ..Request::default() };
-        match self.call(address, request, &self.backoff()).await.map_err(|(error, _)| error)? {
-            Answer::EraseProgress(progress) => Ok(progress),
-            Answer::Refusal(refusal) if matches!(refusal.why, Some(Why::Busy(_))) => {
-                Err(ClusterError::Busy(address.to_owned()))
-            }
-            _ => Err(ClusterError::Invalid(format!("the node at {address} cannot erase data"))),
-        }
-    }
-
-    /// Allocates a store id that the cluster has never used.
-    #[doc(hidden)]
-    pub async fn new_store_id(&self) -> Result<u64> {
-        match self.operate(Command::NewStoreId(NewStoreId::default())).await? {
-            Answer::IdRange(ids) if ids.first != 0 => Ok(ids.first),
-            _ => Err(protocol("the control region", "expected a node id")),
-        }
-    }
-
-    /// Offers the id `id` (0 = none) to the store at `address`, and has it announce itself to `peers`.
-    /// Returns the id that the store has now, which differs if it had one before.
-    #[doc(hidden)]
-    pub async fn enlist(&self, address: &str, id: u64, peers: Vec<StoreInfo>) -> Result<u64> {
-        self.send_enlist(address, Enlist { id, peers, duplicate_id: 0 }).await
-    }
-
-    /// Has the store at `address` give up the assigned id `id`, unless it belongs to a cluster.
-    #[doc(hidden)]
-    pub async fn withdraw_store_id(&self, address: &str, id: u64) -> Result<()> {
-        self.send_enlist(address, Enlist { duplicate_id: id, ..Enlist::default() }).await.map(drop)
-    }
-
     async fn send_enlist(&self, address: &str, enlist: Enlist) -> Result<u64> {
         match self.ask(address, Command::Enlist(enlist), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status.store.map_or(0, |store| store.id)),
@@ -178,5 +142,40 @@ impl<N: Net> Cluster<N> {
             }),
             answer => Ok(answer),
         }
+    }
+}
+
+#[doc(hidden)]
+impl<N: Net> Cluster<N> {
+    /// Sends one request of an erasure to the store at `address`.
+    pub async fn erase(&self, address: &str, erase: Erase) -> Result<EraseProgress> {
+        let request =
+            Request { cluster: self.id(), command: Some(Command::Erase(erase)), ..Request::default() };
+        match self.call(address, request, &self.backoff()).await.map_err(|(error, _)| error)? {
+            Answer::EraseProgress(progress) => Ok(progress),
+            Answer::Refusal(refusal) if matches!(refusal.why, Some(Why::Busy(_))) => {
+                Err(ClusterError::Busy(address.to_owned()))
+            }
+            _ => Err(ClusterError::Invalid(format!("the node at {address} cannot erase data"))),
+        }
+    }
+
+    /// Allocates a store id that the cluster has never used.
+    pub async fn new_store_id(&self) -> Result<u64> {
+        match self.operate(Command::NewStoreId(NewStoreId::default())).await? {
+            Answer::IdRange(ids) if ids.first != 0 => Ok(ids.first),
+            _ => Err(protocol("the control region", "expected a node id")),
+        }
+    }
+
+    /// Offers the id `id` (0 = none) to the store at `address`, and has it announce itself to `peers`.
+    /// Returns the id that the store has now, which differs if it had one before.
+    pub async fn enlist(&self, address: &str, id: u64, peers: Vec<StoreInfo>) -> Result<u64> {
+        self.send_enlist(address, Enlist { id, peers, duplicate_id: 0 }).await
+    }
+
+    /// Has the store at `address` give up the assigned id `id`, unless it belongs to a cluster.
+    pub async fn withdraw_store_id(&self, address: &str, id: u64) -> Result<()> {
+        self.send_enlist(address, Enlist { duplicate_id: id, ..Enlist::default() }).await.map(drop)
     }
 }

@@ -137,28 +137,6 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is
-    /// before their usual deadline. Background work, such as committing secondary keys, keeps the usual one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn until(&self, deadline_ms: u64) -> Self {
-        Self { until_ms: self.until_ms.min(deadline_ms), ..self.clone() }
-    }
-
-    /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add
-    /// no lasting data. On exhausted disks, they must also delete something and have small values.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn on_reserve(&self, uses_reserve: bool) -> Self {
-        Self { uses_reserve, ..self.clone() }
-    }
-
-    /// Returns the usual deadline of an operation: [`ClusterOptions::deadline_ms`].
-    #[doc(hidden)]
-    pub fn deadline_ms(&self) -> u64 {
-        self.inner.options.deadline_ms
-    }
-
     /// Returns a clone without the limits of [`Cluster::until`] and [`Cluster::under`], for background work.
     fn detached(&self) -> Self {
         Self {
@@ -192,5 +170,27 @@ impl<N: Net> Cluster<N> {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(&self.inner.net, self.inner.options.deadline_ms).until(self.until_ms)
+    }
+}
+
+#[doc(hidden)]
+impl<N: Net> Cluster<N> {
+    /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is
+    /// before their usual deadline. Background work, such as committing secondary keys, keeps the usual one.
+    #[must_use]
+    pub fn until(&self, deadline_ms: u64) -> Self {
+        Self { until_ms: self.until_ms.min(deadline_ms), ..self.clone() }
+    }
+
+    /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add
+    /// no lasting data. On exhausted disks, they must also delete something and have small values.
+    #[must_use]
+    pub fn on_reserve(&self, uses_reserve: bool) -> Self {
+        Self { uses_reserve, ..self.clone() }
+    }
+
+    /// Returns the usual deadline of an operation: [`ClusterOptions::deadline_ms`].
+    pub fn deadline_ms(&self) -> u64 {
+        self.inner.options.deadline_ms
     }
 }

@@ -125,31 +125,6 @@ impl<N: Net> Txn<N> {
         self.check_range_at(span, self.start());
     }
 
-    /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have
-    /// been issued before the commit begins, and must not be below the start timestamp.
-    #[doc(hidden)]
-    pub fn check_range_at(&mut self, span: Span, read_at: u64) {
-        let check = RangeCheck { span, read_at };
-        if !check.span.is_empty() && !self.ranges.contains(&check) {
-            self.ranges.push(check);
-        }
-    }
-
-    /// Makes this transaction the owner of the lease `id`, which then does not delay its writes. See
-    /// [`Cluster::lease_ranges`].
-    #[doc(hidden)]
-    pub const fn use_lease(&mut self, id: u64) {
-        self.lease = id;
-    }
-
-    /// Makes the commit delete all rows of the Redis `spaces`, which has a bit for each. The transaction's
-    /// other writes apply on top of that. Below cluster version 8 the commit fails with
-    /// [`ClusterError::Invalid`].
-    #[doc(hidden)]
-    pub const fn flush_spaces(&mut self, spaces: u32) {
-        self.flushed |= spaces;
-    }
-
     /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the
     /// expiry of a value that was read outside the transaction.
     pub fn commit_before(&mut self, deadline_ms: u64) {
@@ -343,6 +318,31 @@ impl<N: Net> Txn<N> {
         } else {
             Box::pin(cluster.commit_flush(start, begun_ms, flushed, mutations, conditions)).await
         }
+    }
+}
+
+#[doc(hidden)]
+impl<N: Net> Txn<N> {
+    /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have
+    /// been issued before the commit begins, and must not be below the start timestamp.
+    pub fn check_range_at(&mut self, span: Span, read_at: u64) {
+        let check = RangeCheck { span, read_at };
+        if !check.span.is_empty() && !self.ranges.contains(&check) {
+            self.ranges.push(check);
+        }
+    }
+
+    /// Makes this transaction the owner of the lease `id`, which then does not delay its writes. See
+    /// [`Cluster::lease_ranges`].
+    pub const fn use_lease(&mut self, id: u64) {
+        self.lease = id;
+    }
+
+    /// Makes the commit delete all rows of the Redis `spaces`, which has a bit for each. The transaction's
+    /// other writes apply on top of that. Below cluster version 8 the commit fails with
+    /// [`ClusterError::Invalid`].
+    pub const fn flush_spaces(&mut self, spaces: u32) {
+        self.flushed |= spaces;
     }
 }
 

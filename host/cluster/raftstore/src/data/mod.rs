@@ -23,7 +23,6 @@ pub(crate) use self::head::value_head;
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
     /// The store's hot-key tracker.
-    #[doc(hidden)]
     fn hot_keys(&self) -> Option<nokv_db::internal::ClientKeys> {
         None
     }
@@ -80,7 +79,6 @@ pub trait Data {
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>>;
 
     /// Returns the encoded `RegionCounters` of a region.
-    #[doc(hidden)]
     fn counters(&self, _region: u64) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }

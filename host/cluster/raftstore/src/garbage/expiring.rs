@@ -1,7 +1,7 @@
 //! The part of a region that holds values with an expiry time. A pass for expired values rereads only that
 //! part.
 
-use nokv_db::core::engine::prefix_end;
+use nokv_db::core::keys::prefix_end;
 
 /// Bounds the keys at which GC has seen a value that will expire.
 #[derive(Debug, Default, Clone)]

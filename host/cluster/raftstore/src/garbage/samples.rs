@@ -3,7 +3,7 @@
 //! The leader samples one key for every [`SAMPLE_BYTES`] that it deletes, and reports the keys through the
 //! Raft log. They are hints: without them, a store waits until the whole region is worth a compaction.
 
-use nokv_db::core::engine::prefix_end;
+use nokv_db::core::keys::prefix_end;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Region;
 

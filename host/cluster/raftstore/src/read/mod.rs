@@ -106,7 +106,6 @@ struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
 ///
 /// # Errors
 /// [`Error::Corrupt`] if the row is not a version.
-#[doc(hidden)]
 pub fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
     decode_value(stored, version, meta, Bytes::copy_from_slice)
 }

@@ -37,7 +37,6 @@ pub(crate) type Lookup<'a> = &'a dyn Fn(CfId, &[u8], Version) -> Result<Option<E
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
-#[doc(hidden)]
 pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Option<Answer>> {
     let Read::Get(get) = &permit.read else { return Ok(None) };
     if get.keys.len() > QUICK_KEYS_MAX {

@@ -20,7 +20,6 @@ pub(super) fn malformed() -> Status {
 }
 
 /// Returns the status that gRPC prescribes when a method that takes one request gets none, or several.
-#[doc(hidden)]
 pub fn not_unary() -> Status {
     Status::unimplemented("this method takes exactly one request message")
 }

@@ -307,7 +307,6 @@ impl Server {
     }
 
     /// Returns the entry point for clients in this process.
-    #[doc(hidden)]
     pub const fn local(&self) -> &LocalCalls {
         &self.local
     }
@@ -324,7 +323,6 @@ impl Server {
 
     /// Tells other stores, status requests and health checks that [`Server::stop`] will follow. The store
     /// keeps serving.
-    #[doc(hidden)]
     pub fn announce_stop(&self) {
         self.inputs.health.advance(health::Phase::Stopping);
         // Sending fails only if the store has already stopped.
@@ -337,7 +335,6 @@ impl Server {
     }
 
     /// Returns the latency histograms and event counters.
-    #[doc(hidden)]
     pub fn diagnostics(&self) -> Diagnostics {
         self.inputs.diagnostics.clone()
     }

@@ -138,7 +138,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Sets the limits of the leader caches and the message bus. Call it before the first request.
-    #[doc(hidden)]
     pub fn limit_memory(&mut self, memory: RaftMemory) {
         self.resources.limit_memory(memory);
     }

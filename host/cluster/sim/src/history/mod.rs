@@ -7,7 +7,6 @@
 pub(crate) mod leases;
 pub mod lists;
 mod register;
-#[doc(hidden)]
 pub use nokv_testkit::serializable;
 
 pub use register::{Op, OpKind, is_linearizable};

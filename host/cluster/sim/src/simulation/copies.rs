@@ -19,7 +19,6 @@ impl Plan {
     ///
     /// # Errors
     /// Returns the first violation found.
-    #[doc(hidden)]
     pub fn run_with_copies(&self) -> Result<Report, Failure> {
         let mut plan = self.clone();
         plan.parts.retain(|part| *part != Part::OlderDisk);

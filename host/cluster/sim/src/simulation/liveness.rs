@@ -31,7 +31,6 @@ impl Plan {
     ///
     /// # Errors
     /// Returns the first violation found.
-    #[doc(hidden)]
     pub fn run_with_lasting_faults(&self) -> Result<Report, Failure> {
         let mut plan = self.clone();
         // A drained store takes no leaders.

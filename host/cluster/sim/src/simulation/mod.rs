@@ -89,7 +89,6 @@ impl Plan {
     ///
     /// # Errors
     /// Returns the first violation found.
-    #[doc(hidden)]
     pub fn run_with_write_limit(&self) -> Result<Report, Failure> {
         self.execute_with(None, Extra::WriteLimit)
     }

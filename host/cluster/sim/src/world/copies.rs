@@ -51,7 +51,6 @@ impl World {
     ///
     /// # Errors
     /// Returns the error with which the copy fails to open.
-    #[doc(hidden)]
     pub fn start_copy(&mut self, id: u64, disk: Option<MemFs>, mut hints: Vec<StoreInfo>) -> Result<()> {
         self.log(format!("a copy of store {id} starts"));
         let seed = |id: &u64| StoreInfo { address: copy_of(*id).address(), ..StoreInfo::default() };
@@ -71,13 +70,11 @@ impl World {
     }
 
     /// The world of the copies, once one has been started.
-    #[doc(hidden)]
     pub fn copies(&mut self) -> Option<&mut Self> {
         self.bridge.copies.as_deref_mut()
     }
 
     /// Cuts or restores the network between the copies and the real stores.
-    #[doc(hidden)]
     pub const fn isolate_copies(&mut self, is_cut: bool) {
         self.bridge.is_cut = is_cut;
     }

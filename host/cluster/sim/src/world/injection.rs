@@ -11,14 +11,12 @@ use crate::node::Node;
 impl World {
     /// Adds `ms` milliseconds to the transit time of each later Raft batch and request. Without this, a batch
     /// takes 1 ms and a request 1 or 2 ms. Responses arrive at once in either case.
-    #[doc(hidden)]
     pub const fn delay_messages(&mut self, ms: u64) {
         self.message_delay_ms = ms;
     }
 
     /// Makes followers catch up from the log on disk, as on real nodes, with a log cache of `cache_bytes`.
     /// Without this, a short outage leads to a snapshot.
-    #[doc(hidden)]
     pub fn retain_logs(&mut self, cache_bytes: usize) {
         for node in self.nodes.values_mut() {
             node.log_cache_bytes = Some(cache_bytes);
@@ -27,7 +25,6 @@ impl World {
     }
 
     /// Sets `write_hot_key_limit` for the next start of each store.
-    #[doc(hidden)]
     pub fn limit_hot_writes(&mut self, limit: u32) {
         for node in self.nodes.values_mut() {
             node.write_hot_key_limit = limit;
@@ -194,7 +191,6 @@ impl World {
     }
 
     /// Makes the reads of a store's read pool hang, or lets them continue.
-    #[doc(hidden)]
     pub fn hang_reads(&mut self, id: u64, do_hang: bool) {
         self.log(format!("the reads of store {id} {}", if do_hang { "hang" } else { "work" }));
         self.nodes.entry(id).and_modify(|node| node.reads_hang = do_hang);

@@ -7,7 +7,6 @@ use super::World;
 impl World {
     /// Makes all stores treat the split thresholds of the world's options as defaults, not as explicit
     /// settings.
-    #[doc(hidden)]
     pub fn use_automatic_splits(&mut self) {
         for node in self.nodes.values_mut() {
             node.automatic_splits = AutomaticSplits { size: true, load: true };
@@ -16,7 +15,6 @@ impl World {
     }
 
     /// Sets the utilization of a store's event loop. Until then, the store counts as saturated.
-    #[doc(hidden)]
     pub fn set_utilization(&mut self, id: u64, percent: u32) {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.utilization = Some(percent);

@@ -128,7 +128,6 @@ impl World {
 
     /// Limits the rate at which each connection between stores carries Raft entries. Later batches queue
     /// behind them.
-    #[doc(hidden)]
     pub fn limit_bandwidth(&mut self, bytes_per_ms: Option<u64>) {
         self.log(format!("the links carry {bytes_per_ms:?} bytes per ms"));
         self.traffic.bytes_per_ms = bytes_per_ms;
@@ -152,19 +151,16 @@ impl World {
     }
 
     /// All requests of clients, Raft batches, and messages of data regions so far.
-    #[doc(hidden)]
     pub const fn all_messages(&self) -> u64 {
         self.calls + self.traffic.batches + self.counts.messages
     }
 
     /// The bytes of Raft entries and snapshots sent to a store while it was reachable.
-    #[doc(hidden)]
     pub fn data_bytes_to(&self, store: u64) -> usize {
         self.traffic.data_bytes.get(&store).copied().unwrap_or(0)
     }
 
     /// Adds `ms` milliseconds to each later snapshot transfer.
-    #[doc(hidden)]
     pub const fn delay_snapshots(&mut self, ms: u64) {
         self.traffic.snapshot_delay_ms = ms;
     }

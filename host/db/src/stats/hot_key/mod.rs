@@ -1,6 +1,6 @@
 //! A hot key in the statistics.
 
-#[cfg(not(nokv_lite))]
+#[cfg(feature = "serde")]
 mod json;
 
 /// A frequently accessed key and its count.

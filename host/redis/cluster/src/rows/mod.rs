@@ -17,7 +17,6 @@ pub use nokv_redis::store::field_expiry;
 
 mod check;
 
-#[doc(hidden)]
 pub use check::{check, faults};
 
 /// The bit in a collection's number that marks its rows as co-located. The numbers are timestamps, which
@@ -25,7 +24,6 @@ pub use check::{check, faults};
 pub const COLOCATED: u64 = 1 << 62;
 
 /// Returns whether a row of a cluster holds a packed collection or the head of a chunked string.
-#[doc(hidden)]
 pub fn is_optimized(key: &[u8], meta: u32, value: &[u8]) -> bool {
     matches!(
         collection_of(key, meta as u8, value),
@@ -34,7 +32,6 @@ pub fn is_optimized(key: &[u8], meta: u32, value: &[u8]) -> bool {
 }
 
 /// Decodes a row of a cluster if it is the head of a Redis key.
-#[doc(hidden)]
 pub fn collection_of<'v>(key: &[u8], meta: u8, value: &'v [u8]) -> Option<StoredValue<'v>> {
     attached::without_home(key, meta, value).and_then(|(kind, head)| StoredValue::collection(kind, head))
 }

@@ -26,7 +26,6 @@ mod hash_expiry;
 mod session;
 
 // The paths under which these modules were released.
-#[doc(hidden)]
 pub use self::{
     catalog::reads,
     geo::search as geo_search,

@@ -147,13 +147,11 @@ pub trait Backend: Send + Sync {
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
 
     /// Returns whether the store's options ask for a sync of each write. Commits leave that to the server.
-    #[doc(hidden)]
     fn wants_synced_writes(&self) -> bool {
         false
     }
 
     /// Compresses a value ahead of its write, if the backend would compress it then.
-    #[doc(hidden)]
     fn compress_ahead(&self, _table: Table, _value: &[u8]) -> Option<nokv_core::engine::CompressedValue> {
         None
     }
@@ -183,13 +181,11 @@ pub trait Backend: Send + Sync {
 
     /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor.
     /// All servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
-    #[doc(hidden)]
     fn store_note(&self, _name: &[u8], _note: &[u8], _expires_at: u64) -> Result<()> {
         Ok(())
     }
 
     /// Reads a record that [`Backend::store_note`] has stored.
-    #[doc(hidden)]
     fn read_note(&self, _name: &[u8]) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
@@ -204,13 +200,11 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// The store's error.
-    #[doc(hidden)]
     fn unused_numbers(&self) -> Result<Option<std::ops::Range<u64>>> {
         Ok(None)
     }
 
     /// Returns the backend's own rank index, if it has one.
-    #[doc(hidden)]
     fn rank_index(&self) -> Option<&dyn RankIndex> {
         None
     }
@@ -245,7 +239,6 @@ pub trait Backend: Send + Sync {
 
     /// Reads an entry like [`Backend::get`], for a caller that needs only a part of the value. A value that
     /// is cached does not count toward the limit of a non-blocking backend.
-    #[doc(hidden)]
     fn get_for_part(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         self.get(table, key)
     }
@@ -269,7 +262,6 @@ pub trait Backend: Send + Sync {
 
     /// Returns a number that changes when a flush or compaction may have moved rows out of the blocks that
     /// were read ahead.
-    #[doc(hidden)]
     fn files_version(&self) -> u64 {
         0
     }
@@ -277,7 +269,6 @@ pub trait Backend: Send + Sync {
     /// Hints that the reads of `read` will be made for each of `0..count`, so that the backend can overlap
     /// their waits. `read` must have no effect: it may run several times or not at all, and may see rows that
     /// are outdated or missing.
-    #[doc(hidden)]
     fn read_ahead(&self, _count: usize, _read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
         Ok(())
     }
@@ -297,7 +288,6 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         Ok(self.get(table, key)?.map(Stored::with_len))
     }
@@ -327,14 +317,12 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
         self.scan(table, &[], None, true)
     }
 
     /// Returns whether a scan of a collection caches the rows that follow, so that successive pops share a
     /// round trip.
-    #[doc(hidden)]
     fn reads_ahead(&self) -> bool {
         false
     }
@@ -344,13 +332,11 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<(u64, u64)>> {
         Ok(None)
     }
 
     /// Returns the backend's stored counters, if it commits them with the data.
-    #[doc(hidden)]
     fn counter_store(&self) -> Option<&dyn CounterStore> {
         None
     }
@@ -360,7 +346,6 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     fn sample_key(&self, _table: Table, _seed: u64) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
@@ -432,13 +417,11 @@ pub trait Backend: Send + Sync {
     }
 
     /// Whether commits should wait for the store's background work.
-    #[doc(hidden)]
     fn write_pace(&self) -> WritePace {
         WritePace::Free
     }
 
     /// Blocks until [`Backend::write_pace`] may have changed.
-    #[doc(hidden)]
     fn wait_for_write_pace(&self) {}
 
     /// Waits until garbage collection has freed space for `bytes` of a file in `dir`, or until `is_cancelled`
@@ -446,7 +429,6 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// The file would take the store's reserve.
-    #[doc(hidden)]
     fn admit_copy(
         &self,
         _dir: &std::path::Path,
@@ -457,25 +439,21 @@ pub trait Backend: Send + Sync {
     }
 
     /// The bytes of the store's disk that other files can take before its writers must wait.
-    #[doc(hidden)]
     fn spare_bytes(&self) -> u64 {
         u64::MAX
     }
 
     /// The time up to which expired keys may have left the store without a write.
-    #[doc(hidden)]
     fn expiry_cut_ms(&self) -> u64 {
         0
     }
 
     /// The approximate size of a dump, if enough space for one could be freed on the store's own disk.
-    #[doc(hidden)]
     fn copy_bytes_in_reach(&self) -> Option<u64> {
         None
     }
 
     /// The memory of each of the store's components in this process.
-    #[doc(hidden)]
     fn memory(&self) -> Option<MemorySnapshot> {
         None
     }
@@ -508,7 +486,6 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// A storage error.
-    #[doc(hidden)]
     fn erase(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<Vec<String>> {
         Err(Error::InvalidArgument("this backend cannot erase deleted data".to_owned()))
     }
@@ -548,7 +525,6 @@ pub struct Space {
 /// A point-in-time view of all tables.
 pub trait View: Send {
     /// Fails if the view holds only a part of the data, as during a full sync.
-    #[doc(hidden)]
     fn check_complete(&self) -> crate::fail::Answer<()> {
         Ok(())
     }

@@ -142,7 +142,6 @@ pub struct Stream {
     /// Number of key writes made by commands so far.
     pub writes: u64,
     /// The transaction's changes, as Redis counts them for `rdb_changes_since_last_save`.
-    #[doc(hidden)]
     pub changes: u64,
     unit: u64,
     /// Command nesting depth, for example 2 for a command inside `EXEC`.
@@ -150,10 +149,8 @@ pub struct Stream {
     /// Whether the last command is suspended. It resumes in the same unit.
     pub is_paused: bool,
     /// Commands to propagate instead of the current one, if its handler rewrote it.
-    #[doc(hidden)]
     pub replacement: Option<Vec<Vec<Vec<u8>>>>,
     /// The commands took too much memory, and were dropped. Replicas cannot follow this commit.
-    #[doc(hidden)]
     pub is_lost: bool,
 }
 

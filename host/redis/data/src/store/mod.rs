@@ -20,17 +20,14 @@
 pub mod backend;
 pub mod build;
 pub mod changes;
-#[doc(hidden)]
 pub mod check;
 pub mod counts;
 pub mod effects;
 pub mod embedded;
-#[doc(hidden)]
 pub mod field_expiry;
 mod in_place;
 pub mod keyspace;
 mod numbers;
-#[doc(hidden)]
 pub mod position;
 mod prefetch;
 pub mod ranks;

@@ -11,14 +11,12 @@ const PACKED_MEMBERS_MAX: usize = 16;
 
 impl Keyspace {
     /// Hints that commands are about to look up these keys.
-    #[doc(hidden)]
     pub fn prefetch(&self, db: u8, keys: &[&[u8]]) {
         self.txn_ref().backend().prefetch(Table::Keys(self.space(db)), keys);
     }
 
     /// Hints that commands are about to look up these members of the set, hash or sorted set at `key`, if it
     /// exists.
-    #[doc(hidden)]
     pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
         if members.len() <= PACKED_MEMBERS_MAX && !self.is_shared() && self.may_pack(Kind::Hash) {
             return;

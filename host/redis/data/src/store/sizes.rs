@@ -20,7 +20,6 @@ pub const fn of_key(key: &[u8]) -> u64 {
 }
 
 /// The accounted size of a key, including its value or elements.
-#[doc(hidden)]
 pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
     of_key(key) + weight_of(stored.kind, &stored.value)
 }

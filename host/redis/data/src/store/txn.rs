@@ -58,7 +58,6 @@ impl Txn {
     }
 
     /// Continues on the blocking backend of `live`. The preconditions stay.
-    #[doc(hidden)]
     pub fn leave_snapshot(&mut self, live: &Self) {
         let backend = match &live.other {
             Some(other) if !live.is_blocking => other,
@@ -82,7 +81,6 @@ impl Txn {
     }
 
     /// Records that a command runs in the transaction. See [`Changes::uses_reserve`].
-    #[doc(hidden)]
     #[inline]
     pub fn note_command(&mut self, is_denyoom: bool) {
         self.changes.note_command(is_denyoom);
@@ -115,7 +113,6 @@ impl Txn {
     }
 
     /// Approximate memory usage of the writes and preconditions.
-    #[doc(hidden)]
     pub fn memory(&self) -> usize {
         self.changes.memory() + self.read.memory()
     }

@@ -12,7 +12,6 @@ thread_local! {
 }
 
 /// Makes the numbers of this thread repeatable.
-#[doc(hidden)]
 pub fn seed(seed: u64) {
     STATE.set(seed);
 }

@@ -24,7 +24,6 @@ const STEPS: u32 = 20_000;
 const NAME_TAKEN: &str = "already exists";
 
 /// Returns whether [`Libraries::load`] has failed because a name is in use.
-#[doc(hidden)]
 pub fn is_name_taken(fail: &Fail) -> bool {
     fail.line().ends_with(NAME_TAKEN)
 }
@@ -173,7 +172,6 @@ impl Libraries {
 
     /// Refuses a client's library once the memory limit is reached, unless it replaces one that is at least
     /// as long. Libraries are data, so none can be evicted.
-    #[doc(hidden)]
     pub fn admit(&mut self, code: &[u8]) -> Answer<()> {
         let bytes_max = nokv_redis_data::within_budget(super::STORED_BYTES_MAX);
         let old = self.by_name.get(&flags::of_library(code)?.0);

@@ -40,7 +40,6 @@ impl Server {
     }
 
     /// Returns whether expired keys may be deleted now. On a replica, the master decides.
-    #[doc(hidden)]
     pub fn may_expire(&self) -> bool {
         // A gateway that stops leaves the due keys to the others.
         let is_leaving = self.state.shutdown && self.state.is_gateway();
@@ -48,7 +47,6 @@ impl Server {
     }
 
     /// Returns whether keys may be evicted. A replica's master decides that too.
-    #[doc(hidden)]
     pub fn may_evict(&self) -> bool {
         self.may_expire()
     }
@@ -116,7 +114,6 @@ impl Server {
     }
 
     /// Deletes keys that reads found expired. Any that remain stay hidden until active expiry reaches them.
-    #[doc(hidden)]
     pub fn delete_expired(&mut self, met: Vec<SpaceKey>) {
         if !met.is_empty() && self.may_delete_now() {
             let _ = self.delete_or_clean_up(met, |keys, met| {

@@ -237,13 +237,10 @@ pub struct Client {
     /// for the command's timeout reply.
     pub(crate) unblocked: Option<Option<Reply>>,
     /// On a cluster: the retry deadline, and whether units may share a transaction.
-    #[doc(hidden)]
     pub routing: Routing,
     /// On a cluster: the other gateways' answers, by query, for the command in flight (such as
     /// `CLIENT LIST`).
-    #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
-    #[doc(hidden)]
     pub request: RequestState,
     /// The blocks that its next requests have missed.
     pub(in crate::server) fetch: Fetch,
@@ -392,14 +389,12 @@ impl Client {
     }
 
     /// Holds back push messages until the reply is written, or until [`Client::answer_later`].
-    #[doc(hidden)]
     #[inline]
     pub const fn hold_pushes(&mut self) {
         self.is_asking = true;
     }
 
     /// Releases held-back push messages once the command has replied or left the connection thread.
-    #[doc(hidden)]
     pub fn answer_later(&mut self) {
         self.is_asking = false;
         if !self.deferred_pushes.is_empty() {
@@ -493,14 +488,12 @@ impl Client {
     }
 
     /// Returns whether `CLIENT TRACKING` records the keys that the client's current command reads.
-    #[doc(hidden)]
     pub fn tracks_reads(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }
 
     /// Returns whether tracking gives the client's current command any effect that another client's would not
     /// have.
-    #[doc(hidden)]
     pub fn uses_tracking(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| {
             tracks.is_asked || tracks.no_loop || !matches!(tracks.mode, super::tracking::Mode::OptIn)

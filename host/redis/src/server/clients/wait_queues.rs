@@ -184,7 +184,6 @@ impl Waiting {
     }
 
     /// Marks all keys of `db` that have blocked clients as ready.
-    #[doc(hidden)]
     pub fn note_database_ready(&self, db: u8) {
         let mut expected = self.expected.borrow_mut();
         for (_, (_, writes)) in expected.iter_mut().filter(|((of, _), _)| *of == db) {

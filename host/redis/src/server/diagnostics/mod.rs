@@ -6,6 +6,5 @@ pub(super) mod health;
 pub mod latency;
 pub(super) mod metrics;
 pub(super) mod pauses;
-#[doc(hidden)]
 pub mod role_status;
 pub(super) mod saturation;

@@ -70,7 +70,6 @@ impl Server {
     }
 
     /// The earliest expiry time, if keys may be due and active expiry is on.
-    #[doc(hidden)]
     pub fn overdue_since(&self) -> Option<u64> {
         Some(self.keys.next_due())
             .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
@@ -89,7 +88,6 @@ impl Server {
     }
 
     /// Logs a failure to delete expired keys, but not again and again during an outage.
-    #[doc(hidden)]
     pub fn warn_of_cleanup(&mut self, fail: &Fail) {
         if self.state.cleanup_log.admit_warning() {
             tracing::warn!(error = %fail.line(), "cannot delete expired keys; they stay hidden");

@@ -144,7 +144,6 @@ impl Server {
     }
 
     /// Runs a unit, commits it and publishes its effects. `is_retry`: the client is blocked in it.
-    #[doc(hidden)]
     pub fn run_inline(
         &mut self,
         client: &ClientRef,
@@ -343,7 +342,6 @@ impl Server {
 
 impl State {
     /// Tells a new transaction which effects to record.
-    #[doc(hidden)]
     pub fn prepare(&mut self, keys: &mut Keyspace) {
         keys.note_own(self.is_replica());
         keys.txn().leave_traces(self.has_watches);
@@ -357,7 +355,6 @@ impl State {
     }
 
     /// The session and the journal of a new attempt.
-    #[doc(hidden)]
     pub fn execution(&self, keys: &Keyspace, client: &ClientRef, may_stream: bool) -> Execution {
         let client = client.borrow();
         let mut session = Session::new(self.data_settings(), client.protocol);
@@ -371,14 +368,12 @@ impl State {
         Execution { session, journal, is_out_of_steps: false }
     }
 
-    #[doc(hidden)]
     pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
         if is_tentative { tentative(budget, self.reply_room()) } else { budget }
     }
 
     /// Runs `work` with an executor on the connection thread.
-    #[doc(hidden)]
     pub fn execute<T>(
         &mut self,
         keys: &mut Keyspace,

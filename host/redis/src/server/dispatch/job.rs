@@ -53,7 +53,6 @@ pub struct Ran {
 
 impl Server {
     /// Prepares units for a worker. `keys` is their fork.
-    #[doc(hidden)]
     pub fn job(
         &mut self,
         client: &ClientRef,

@@ -481,7 +481,6 @@ impl Server {
     }
 
     /// Answers a unit that has had no effect with an error.
-    #[doc(hidden)]
     pub fn fail(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
         let fail = self.state.retryable(fail);
         let mut execution = self.state.execution(&self.keys, client, false);

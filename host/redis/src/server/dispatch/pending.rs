@@ -148,7 +148,6 @@ pub fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
 
 impl Server {
     /// Copies a unit for later execution, and determines its routing requirements.
-    #[doc(hidden)]
     pub fn defer(
         &mut self,
         client: &ClientRef,
@@ -209,7 +208,6 @@ impl Server {
     }
 
     /// Repeats the checks of admission whose outcome may have changed while a unit waited.
-    #[doc(hidden)]
     pub fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
         if pending.is_retry || pending.is_renewed {
             self.state.check_access(client, pending.entry, &borrowed(&pending.unit.args), false)?;
@@ -224,7 +222,6 @@ impl Server {
     }
 
     /// Collects the client and server state that a worker or region leader needs to run `units`.
-    #[doc(hidden)]
     pub fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
         let state = &self.state;
         let client = client.borrow();

@@ -153,7 +153,6 @@ impl Server {
     }
 
     /// Concludes a unit that was in flight, and writes its reply.
-    #[doc(hidden)]
     pub fn respond(
         &mut self,
         client: &ClientRef,
@@ -171,7 +170,6 @@ impl Server {
     }
 
     /// Writes the reply of a concluded unit, and the replies that were ready behind it.
-    #[doc(hidden)]
     pub fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
         match response {
             Response::Answer(answer) => {
@@ -209,7 +207,6 @@ impl Server {
 
 impl State {
     /// Publishes the effects of a client's transaction, which has committed at `seq`.
-    #[doc(hidden)]
     pub fn committed(&mut self, keys: &mut Keyspace, client: &ClientRef, seq: u64) {
         self.wait_until_durable(client, seq);
         if let Some(scheduler) = &self.scheduler {
@@ -236,7 +233,6 @@ impl State {
 
     /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client
     /// that wrote.
-    #[doc(hidden)]
     pub fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
         if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {
             self.common.committed.set(self.common.committed.get().max(seq));
@@ -285,7 +281,6 @@ impl State {
     }
 
     /// Publishes an event or a message that a leader has reported.
-    #[doc(hidden)]
     pub fn publish_notification(&self, notification: &Notification) {
         match notification {
             Notification::Event(name, db, key) => self.notify(name, *db, key),

@@ -368,7 +368,6 @@ impl State {
     }
 
     /// The keyspace events that any server asks for.
-    #[doc(hidden)]
     pub fn listened(&self) -> Class {
         let status = &self.remote_status;
         Class(
@@ -380,7 +379,6 @@ impl State {
     }
 
     /// Returns whether any server may have a blocked client.
-    #[doc(hidden)]
     pub fn has_blocked(&self) -> bool {
         !self.common.waiting.is_empty() || self.remote_status.peers_block()
     }
@@ -394,7 +392,6 @@ impl State {
     }
 
     /// Wakes the clients blocked on these keys, on all servers.
-    #[doc(hidden)]
     pub fn wake(&mut self, keys: Vec<(u8, Vec<u8>)>) {
         if self.remote_status.peers_block() {
             self.notify_remote(Event::Written(&keys));
@@ -406,7 +403,6 @@ impl State {
 
     /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is
     /// announced.
-    #[doc(hidden)]
     pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
         let announced = &self.config.announced;
         let own = &mut self.remote_status.own;
@@ -437,7 +433,6 @@ impl State {
     }
 
     /// Replaces the list of peers. Returns whether one has left.
-    #[doc(hidden)]
     pub fn set_peers(&mut self, peers: Option<Vec<Peer>>) -> bool {
         if let Some(peers) = &peers {
             let serving: Vec<Peer> = peers.iter().filter(|peer| !peer.is_behind).cloned().collect();

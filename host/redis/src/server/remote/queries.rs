@@ -27,7 +27,6 @@ pub fn peer_query<'a>(entry: &Entry, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u
 
 impl State {
     /// Answers a peer's query, and carries it out if `acts`. An invalid query has an empty answer.
-    #[doc(hidden)]
     pub fn answer_peer(&mut self, query: &[&[u8]], acts: bool) -> String {
         let Some((name, args)) = query.split_first() else { return String::new() };
         let answer = match name.to_ascii_lowercase().as_slice() {

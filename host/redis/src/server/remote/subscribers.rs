@@ -68,7 +68,6 @@ impl Subscribers {
 
 impl State {
     /// The subscribers at this server.
-    #[doc(hidden)]
     pub fn own_subscribers(&self, topic: Topic) -> &BTreeMap<Vec<u8>, BTreeSet<u64>> {
         static NONE: BTreeMap<Vec<u8>, BTreeSet<u64>> = BTreeMap::new();
         match topic {

@@ -45,7 +45,6 @@ fn key_of(name: &[u8]) -> Option<Key> {
 
 impl State {
     /// Starts or stops recording which subscriptions and wait queues change.
-    #[doc(hidden)]
     pub fn record_for_peers(&mut self, is_on: bool) {
         if self.remote_status.unreported.is_some() != is_on {
             self.remote_status.unreported = is_on.then(BTreeSet::new);
@@ -55,7 +54,6 @@ impl State {
 
     /// The wait queues that have changed, or `all`, each with the arrival of its first client; 0 if it is
     /// empty.
-    #[doc(hidden)]
     pub fn take_wait_queues(&self, all: bool) -> Vec<(Subscription, u32)> {
         let waiting = &self.common.waiting;
         let mut queues = waiting.new_heads.borrow_mut().as_mut().map(std::mem::take).unwrap_or_default();
@@ -71,7 +69,6 @@ impl State {
     }
 
     /// Handles a peer's report that its wait queue has a new first client or is empty.
-    #[doc(hidden)]
     pub fn note_peer_queue(&mut self, name: &[u8]) {
         if let Some(key) = key_of(name)
             && self.remote_status.yielded.remove(&key).is_some()

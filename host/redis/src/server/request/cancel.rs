@@ -63,7 +63,6 @@ impl RequestState {
 
 impl Client {
     /// Returns whether the request must start no further attempt.
-    #[doc(hidden)]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
         self.request.cancellation.is_set() || (self.request.wait.is_input_closed() && self.waits_for_others())
@@ -77,7 +76,6 @@ impl Client {
     }
 
     /// Names the command of the oldest unanswered request.
-    #[doc(hidden)]
     #[inline]
     pub fn set_expected_reply(&mut self, entry: Option<&Entry>) {
         self.request.apply(WaitEvent::Expecting(entry.map_or(Expects::Reply, Expects::of)));
@@ -159,7 +157,6 @@ impl Client {
 
 impl State {
     /// Answers a cancelled request, and closes its connection. No attempt of it may be running.
-    #[doc(hidden)]
     pub fn answer_cancelled(&mut self, client: &mut Client) {
         // After `WAIT`, the error would seem to be about the writes before it.
         if client.close.is_none() && client.stop_waiting().is_none_or(|blocked| !blocked.keys.is_empty()) {

@@ -122,7 +122,6 @@ impl State {
     }
 
     /// Sends a message to the subscribers on this server; returns their number.
-    #[doc(hidden)]
     pub fn deliver(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
         self.pubsub.publish_by(&self.clients, to, channel, message, |client, reply| {
             self.push(client, reply, Client::push)

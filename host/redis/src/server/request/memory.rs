@@ -102,20 +102,17 @@ impl Client {
     }
 
     /// Returns whether the pool has refused the current attempt.
-    #[doc(hidden)]
     pub fn lacks_memory(&self) -> bool {
         self.request.memory.attempt.as_ref().is_some_and(|attempt| attempt.is_refused())
     }
 
     /// Makes the next attempt wait until it has `bytes`.
-    #[doc(hidden)]
     pub fn want_memory(&mut self, bytes: usize) {
         self.request.memory.wanted_bytes = self.request.memory.wanted_bytes.max(bytes);
     }
 
     /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one
     /// needs [`Task::until_attempt_reserved`].
-    #[doc(hidden)]
     #[inline]
     pub fn end_attempt(&mut self) -> bool {
         if let Some(attempt) = self.request.memory.attempt.take() {
@@ -164,14 +161,12 @@ impl State {
 
     /// The bytes that a client may hold for requests, and again for replies, without being charged to the
     /// pool.
-    #[doc(hidden)]
     #[inline]
     pub fn allowance(&self) -> usize {
         self.pool.allowance()
     }
 
     /// The size of a reply that the pool could take now.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_room(&self) -> usize {
         self.pool.room().max(self.allowance())
@@ -179,7 +174,6 @@ impl State {
 
     /// The replies that a leader may commit to for this client: its reservation, and its share of the free
     /// memory.
-    #[doc(hidden)]
     pub fn reply_allowance(&self, client: &Client) -> usize {
         let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
         reserved + (self.pool.room() / self.clients.len().max(1)).max(self.allowance())
@@ -228,7 +222,6 @@ impl State {
     }
 
     /// The meter of the client's current attempt.
-    #[doc(hidden)]
     pub fn meter(&self, client: &mut Client) -> Arc<Meter> {
         let MemoryAccount { attempt, wanted_bytes, .. } = &mut client.request.memory;
         let reserve = || Reservation::new(&self.pool, (client.id, Need::Reply), std::mem::take(wanted_bytes));
@@ -242,7 +235,6 @@ impl State {
 
     /// For a client with units in flight: if memory is short, its replies must be sent before the next unit
     /// runs. Returns the signal to wait for.
-    #[doc(hidden)]
     pub fn drain(&self, client: &mut Client) -> Option<Rc<Notify>> {
         let room = if client.request.memory.wanted_bytes > 0 { self.allowance() } else { self.reply_room() };
         if client.reply_bytes() <= room || client.close.is_some() {

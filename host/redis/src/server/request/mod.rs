@@ -136,7 +136,6 @@ impl Client {
     }
 
     /// Returns whether a task has the request.
-    #[doc(hidden)]
     #[inline]
     pub const fn is_in_flight(&self) -> bool {
         !matches!(self.request.phase, Phase::Ready | Phase::Postponed)

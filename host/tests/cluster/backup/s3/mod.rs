@@ -103,7 +103,7 @@ fn an_interrupted_checkpoint_and_its_restore_are_repeated(server: &Server) {
     // One file must have several pieces.
     let db = Db::open(Options { value_log_bucket_count: 1, ..Options::new(&dir) }).unwrap();
     let values: Vec<Vec<u8>> = (0..12).map(|n| Rng::new(n).bytes(1 << 20)).collect();
-    (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set(&[n], value).unwrap());
+    (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set([n], value).unwrap());
     db.close().unwrap();
     let (upload, download) = (["checkpoint", "--workdir", &dir, to], ["restore", to, "--workdir", &copy]);
     fails(server.nokv().env("AWS_SECRET_ACCESS_KEY", "wrong"), &upload, "SignatureDoesNotMatch");
@@ -132,7 +132,7 @@ fn an_interrupted_checkpoint_and_its_restore_are_repeated(server: &Server) {
     fails(&mut server.nokv(), &download, "holds a database");
     let db = Db::open(Options::new(&copy)).unwrap();
     assert!(
-        (0..).zip(&values).all(|(n, value): (u8, _)| db.get(&[n]).unwrap().as_deref() == Some(&value[..]))
+        (0..).zip(&values).all(|(n, value): (u8, _)| db.get([n]).unwrap().as_deref() == Some(&value[..]))
     );
 }
 

@@ -24,11 +24,11 @@ fn append(families: u32, prefixes: u8, markers: &[(u32, &[u8])], memtables: u64)
     for round in 0..rounds {
         let mut batch = WriteBatch::new();
         for (cf, prefix) in appended.iter().flat_map(|cf| (0..prefixes).map(move |prefix| (*cf, prefix))) {
-            batch.put(cf, &[&[b'm', prefix], &round.to_be_bytes()[..]].concat(), &rng.bytes(1000)).unwrap();
+            batch.put(cf, [&[b'm', prefix], &round.to_be_bytes()[..]].concat(), rng.bytes(1000)).unwrap();
         }
         markers
             .iter()
-            .for_each(|(family, key)| batch.put(all[*family as usize], key, &round.to_be_bytes()).unwrap());
+            .for_each(|(family, key)| batch.put(all[*family as usize], key, round.to_be_bytes()).unwrap());
         db.write(batch, &WriteOptions { disable_wal: true, ..WriteOptions::default() }).unwrap();
         db.run_background_work().unwrap();
     }

@@ -72,7 +72,7 @@ impl Fixture {
             let value = self.rng.bytes(bytes as usize / 8 * 8);
             let mut batch = WriteBatch::new();
             let expires_at = if expires(n) { START_MS + TTL_MS } else { 0 };
-            batch.put_expiring(self.data, &key(n), &value, expires_at).unwrap();
+            batch.put_expiring(self.data, key(n), &value, expires_at).unwrap();
             self.db.write(batch, &WriteOptions::default()).unwrap();
             self.keep_up();
         }
@@ -80,7 +80,7 @@ impl Fixture {
 
     pub fn delete(&self, keys: impl Iterator<Item = u64>) {
         for n in keys {
-            self.db.del_cf(self.data, &key(n)).unwrap();
+            self.db.del_cf(self.data, key(n)).unwrap();
             self.keep_up();
         }
     }

@@ -95,7 +95,7 @@ operations! {
     a_load_in_key_order_beside_a_counter_writes_its_tables_once:
         empty, |f| (0..f.keys).for_each(|n| {
             f.put(n..=n, VALUE_BYTES, |_| false);
-            f.db.set_cf(f.other, b"count", &n.to_le_bytes()).unwrap();
+            f.db.set_cf(f.other, b"count", n.to_le_bytes()).unwrap();
         }), [Percent(10), Percent(140), Percent(120)];
     a_load_in_key_order_below_an_old_key_writes_its_tables_once:
         |f| f.put(f.keys..=f.keys, 8, |_| false), |f| f.put(0..f.keys, VALUE_BYTES, |_| false),
@@ -204,7 +204,7 @@ fn reading_ten_times_the_data_takes_about_the_same_heap() {
         loaded(&mut f);
         f.crash();
         let (peak, ()) = peak_of(|| {
-            f.scattered().for_each(|n| assert!(f.db.get_cf(f.data, &key(n)).unwrap().is_some()));
+            f.scattered().for_each(|n| assert!(f.db.get_cf(f.data, key(n)).unwrap().is_some()));
             let rows = f.db.iter(IterOptions { cf: f.data, ..IterOptions::default() }).unwrap();
             assert_eq!(rows.map(Result::unwrap).count() as u64, keys);
         });

@@ -47,13 +47,13 @@ fn write(db: &TestDb, n: u64, add: impl Fn(&mut WriteBatch, u64) -> Result<()>) 
 /// Deletes the row after the first `kept` again and again. With `requeues`, it also adds rows among the
 /// deleted ones.
 fn drain(db: &TestDb, n: u64, reverse: bool, kept: usize, requeues: bool) -> Result<()> {
-    write(db, n + 1, |batch, i| batch.put(CF, &key(i), b"job"))?;
+    write(db, n + 1, |batch, i| batch.put(CF, key(i), b"job"))?;
     db.transaction(|tx| {
         (0..n).try_for_each(|i| {
             let (first, _) =
                 tx.iter(IterOptions { reverse, ..IterOptions::default() })?.nth(kept).unwrap()?;
             tx.del(CF, &first)?;
-            if requeues && i % 2 == 1 { tx.set(CF, &key(mix(i) % i / 2), b"again") } else { Ok(()) }
+            if requeues && i % 2 == 1 { tx.set(CF, key(mix(i) % i / 2), b"again") } else { Ok(()) }
         })
     })
 }
@@ -68,25 +68,25 @@ macro_rules! shapes {
 }
 
 shapes! {
-    a_batch_costs_linearly_in_its_entries: |db, n| write(db, n, |batch, i| batch.put(CF, &key(mix(i)), &[0; 100]));
+    a_batch_costs_linearly_in_its_entries: |db, n| write(db, n, |batch, i| batch.put(CF, key(mix(i)), [0; 100]));
     a_transaction_costs_linearly_in_its_reads_and_writes: |db, n| db.transaction(|tx| {
-        (0..n).try_for_each(|i| tx.get(CF, &key(mix(i))).and_then(|_| tx.set(CF, &key(mix(i)), &[0; 1000])))
+        (0..n).try_for_each(|i| tx.get(CF, key(mix(i))).and_then(|_| tx.set(CF, key(mix(i)), [0; 1000])))
     });
     popping_the_first_key_costs_linearly: |db, n| drain(db, n, false, 0, false);
     popping_the_last_key_costs_linearly: |db, n| drain(db, n, true, 0, false);
     popping_behind_a_kept_key_costs_linearly: |db, n| drain(db, n, false, 1, false);
     popping_from_a_priority_queue_costs_linearly: |db, n| drain(db, n, false, 0, true);
     scattered_range_deletes_cost_linearly:
-        |db, n| write(db, n, |batch, i| batch.delete_range(CF, &key(mix(i) / 2), &key(mix(i) / 2 + 1)));
+        |db, n| write(db, n, |batch, i| batch.delete_range(CF, key(mix(i) / 2), key(mix(i) / 2 + 1)));
     nested_range_deletes_in_a_batch_cost_linearly:
-        |db, n| write(db, n, |batch, i| batch.delete_range(CF, &key(i), &key(2 * n - i)));
+        |db, n| write(db, n, |batch, i| batch.delete_range(CF, key(i), key(2 * n - i)));
     trimming_a_log_by_range_deletes_costs_linearly: |db, n| (1..n).try_for_each(|i| {
         db.delete_range(CF, b"", &key(i)).and_then(|()| db.run_background_work().map(drop))
     });
     the_versions_of_a_key_cost_linearly:
-        |db, n| (0..n).try_for_each(|i| db.set_versioned_entry(CF, b"key", Version(mix(i) / 2), &key(i), 0));
+        |db, n| (0..n).try_for_each(|i| db.set_versioned_entry(CF, b"key", Version(mix(i) / 2), key(i), 0));
     open_snapshots_cost_linearly: |db, n| {
-        let snapshots = (0..n).map(|i| db.set(b"key", &key(i)).and_then(|()| db.snapshot())).collect::<Result<Vec<_>>>()?;
+        let snapshots = (0..n).map(|i| db.set(b"key", key(i)).and_then(|()| db.snapshot())).collect::<Result<Vec<_>>>()?;
         for (i, snapshot) in (0..).zip(&snapshots) {
             assert_eq!(*db.get_at(snapshot, CF, b"key", Version::MAX)?.unwrap().value, *key(i));
             assert_eq!(*db.iter_at(snapshot, IterOptions::default())?.next().unwrap()?.1, *key(i));
@@ -109,6 +109,6 @@ fn a_bulk_load_in_one_transaction_takes_less_than_twice_its_bytes() {
     let (_alone, dir) = (alone(), tempfile::tempdir().unwrap());
     let db = nokv_db::Db::open(Options { work_dir: dir.path().into(), ..options() }).unwrap();
     let (peak, result) =
-        peak_of(|| db.transaction(|tx| (0..100_000).try_for_each(|i| tx.set(CF, &key(i), &[7; 88]))));
+        peak_of(|| db.transaction(|tx| (0..100_000).try_for_each(|i| tx.set(CF, key(i), [7; 88]))));
     assert!(result.is_ok() && peak < 2 * 100_000 * 100, "{result:?}, {peak} bytes");
 }

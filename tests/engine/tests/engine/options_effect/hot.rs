@@ -73,7 +73,7 @@ impl Small {
 
     /// Writes with a value that goes to the value log.
     fn write(&self, key: &[u8], times: usize) {
-        (0..times).for_each(|_| self.db.set(key, &[7; 100]).unwrap());
+        (0..times).for_each(|_| self.db.set(key, [7; 100]).unwrap());
     }
 
     fn pass(&self, time: Duration) {

@@ -49,7 +49,7 @@ fn num_compactors() {
 fn flush(db: &TestDb, count: u8) {
     for round in 0..count {
         for k in 0..20u8 {
-            db.set(&[k], &[round; 50]).unwrap();
+            db.set([k], [round; 50]).unwrap();
         }
         db.flush().unwrap();
     }

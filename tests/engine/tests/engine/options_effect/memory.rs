@@ -72,7 +72,7 @@ fn mem_table_engine() {
     let index = |engine| {
         let (_, db) = open(Options { mem_table_engine: engine, ..small() });
         fill(&db, 100, 50);
-        assert_eq!(db.get(&7u32.to_be_bytes()).unwrap().unwrap(), [7; 50]);
+        assert_eq!(db.get(7u32.to_be_bytes()).unwrap().unwrap(), [7; 50]);
         let view = db.engine().view();
         matches!(view.active.index().as_ref(), BuiltinIndex::Skiplist(_))
     };
@@ -89,7 +89,7 @@ fn sealed_mem_tables_max() {
         let mut refused = 0;
         for k in 0..1_000_000u32 {
             let mut batch = WriteBatch::new();
-            batch.put(CfId::DEFAULT, &k.to_be_bytes(), &[1; 1000]).unwrap();
+            batch.put(CfId::DEFAULT, k.to_be_bytes(), [1; 1000]).unwrap();
             let deadline = Some(Instant::now() + Duration::from_millis(2));
             let written = db.write(batch, &WriteOptions { deadline, ..Default::default() });
             let sealed = db.engine().stats().sealed_memtables as usize;
@@ -152,7 +152,7 @@ fn manifest_sync() {
         noted.forget();
         for range in 0..20u32 {
             for k in 0..10 {
-                db.set(&(range * 100 + k).to_be_bytes(), b"v").unwrap();
+                db.set((range * 100 + k).to_be_bytes(), b"v").unwrap();
             }
             db.flush().unwrap();
             db.wait_idle().unwrap();
@@ -173,7 +173,7 @@ fn manifest_rewrite_threshold_bytes() {
         let db = open_db(noted.fs.clone(), options).unwrap();
         noted.forget();
         for round in 0..60u8 {
-            db.set(b"k", &[round]).unwrap();
+            db.set(b"k", [round]).unwrap();
             db.flush().unwrap();
             db.wait_idle().unwrap();
         }

@@ -15,7 +15,7 @@ fn compaction_value_alert_threshold() {
         let options = Options { compaction_value_alert_threshold: threshold, ..small() };
         let db = open_db(MemFs::new(), options).unwrap();
         for k in 0..10u8 {
-            db.set(&[k], &[1; 8 << 10]).unwrap();
+            db.set([k], [1; 8 << 10]).unwrap();
         }
         db.flush().unwrap();
         let lsm = db.stats().lsm;

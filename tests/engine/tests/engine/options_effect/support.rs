@@ -132,6 +132,6 @@ pub fn open(options: Options) -> (MemFs, TestDb) {
 /// Sets `count` keys, the numbers from 0, to values of `bytes` bytes.
 pub fn fill(db: &TestDb, count: u32, bytes: usize) {
     for k in 0..count {
-        db.set(&k.to_be_bytes(), &vec![k as u8; bytes]).unwrap();
+        db.set(k.to_be_bytes(), vec![k as u8; bytes]).unwrap();
     }
 }

@@ -58,7 +58,7 @@ fn block_bytes() {
     let blocks = |bytes| {
         let db = compacted(Options { block_bytes: bytes, ..small() });
         for k in 0..2000u32 {
-            db.get(&k.to_be_bytes()).unwrap().unwrap();
+            db.get(k.to_be_bytes()).unwrap().unwrap();
         }
         db.engine().stats().cache.blocks
     };
@@ -94,10 +94,10 @@ fn block_cache_bytes() {
         fill(&db, 100, 100);
         db.flush().unwrap();
         db.wait_idle().unwrap();
-        db.get(&7u32.to_be_bytes()).unwrap().unwrap();
+        db.get(7u32.to_be_bytes()).unwrap().unwrap();
         let before = fs.calls();
         for _ in 0..50 {
-            db.get(&7u32.to_be_bytes()).unwrap().unwrap();
+            db.get(7u32.to_be_bytes()).unwrap().unwrap();
         }
         fs.calls() - before
     };
@@ -110,13 +110,13 @@ fn bloom_cache_bytes() {
         let (_, db) = open(Options { bloom_cache_bytes: bound, level0_compaction_tables: 20, ..small() });
         for round in 0..10u32 {
             for k in 0..500u32 {
-                db.set(&(k * 10 + round).to_be_bytes(), b"v").unwrap();
+                db.set((k * 10 + round).to_be_bytes(), b"v").unwrap();
             }
             db.flush().unwrap();
         }
         for round in 0..3 {
             for k in 0..5000u32 {
-                assert!(db.get(&k.to_be_bytes()).unwrap().is_some(), "round {round}");
+                assert!(db.get(k.to_be_bytes()).unwrap().is_some(), "round {round}");
                 let stats = db.engine().filter_stats();
                 assert!(bound == 0 || stats.bytes <= bound, "{stats:?}");
             }
@@ -134,13 +134,13 @@ fn open_files_max() {
             Options { open_files_max: most, level0_compaction_tables: 20, block_cache_bytes: 0, ..small() };
         let (_, db) = open(options);
         for k in 0..10u32 {
-            db.set(&k.to_be_bytes(), b"v").unwrap();
+            db.set(k.to_be_bytes(), b"v").unwrap();
             db.set(b"all", b"v").unwrap();
             db.flush().unwrap();
         }
         db.wait_idle().unwrap();
         for k in 0..10u32 {
-            assert!(db.get(&k.to_be_bytes()).unwrap().is_some());
+            assert!(db.get(k.to_be_bytes()).unwrap().is_some());
         }
         assert_eq!(db.engine().open_table_files(), most);
     }

@@ -22,7 +22,7 @@ pub const CASES: &[Case] = &[
 fn batch(ops: u32, bytes: usize) -> WriteBatch {
     let mut batch = WriteBatch::new();
     for k in 0..ops {
-        batch.put(CfId::DEFAULT, &k.to_be_bytes(), &vec![1; bytes]).unwrap();
+        batch.put(CfId::DEFAULT, k.to_be_bytes(), vec![1; bytes]).unwrap();
     }
     batch
 }
@@ -35,7 +35,7 @@ fn refused(fs: &MemFs, db: &TestDb, batch: WriteBatch, limit: u64) {
         other => panic!("{other:?}"),
     }
     assert_eq!(db.write_snapshot().refused, before + 1);
-    assert_eq!(db.get(&0u32.to_be_bytes()).unwrap(), None);
+    assert_eq!(db.get(0u32.to_be_bytes()).unwrap(), None);
     assert_eq!(db.published_seq(), Seq(0));
     assert!(fs.list("db/vlog").is_err(), "it was appended to the value log");
 }
@@ -66,12 +66,12 @@ fn queued(options: Options) -> WriteSnapshot {
 pub(super) fn queued_behind(options: Options, before: u64, key: fn(u8) -> [u8; 1]) -> WriteSnapshot {
     let gate = Gate::new(&["store", "write_at"], "db/wal/");
     let db = open_db(gate.fs.clone(), options).unwrap();
-    (0..before).for_each(|_| db.set(&key(0), &[0; 1000]).unwrap());
+    (0..before).for_each(|_| db.set(key(0), [0; 1000]).unwrap());
     gate.shut();
     std::thread::scope(|scope| {
         let set = |k: u8| {
             let db = &db;
-            scope.spawn(move || db.set(&key(k), &[key(k)[0]; 1000]).unwrap());
+            scope.spawn(move || db.set(key(k), [key(k)[0]; 1000]).unwrap());
         };
         set(0);
         gate.wait_for_one();
@@ -82,7 +82,7 @@ pub(super) fn queued_behind(options: Options, before: u64, key: fn(u8) -> [u8; 1
         gate.open();
     });
     for k in 0..=6 {
-        let value = db.get(&key(k)).unwrap().unwrap();
+        let value = db.get(key(k)).unwrap().unwrap();
         assert_eq!(value, [key(k)[0]; 1000], "large ones are never refused");
     }
     let snapshot = db.write_snapshot();
@@ -144,7 +144,7 @@ fn detect_conflicts() {
 fn value_threshold_bytes() {
     let separate = |threshold| {
         let (_, db) = open(Options { value_threshold_bytes: threshold, ..small() });
-        db.set(b"k", &[1; 500]).unwrap();
+        db.set(b"k", [1; 500]).unwrap();
         assert_eq!(db.get(b"k").unwrap().unwrap(), [1; 500]);
         db.write_snapshot().separated
     };

@@ -43,7 +43,7 @@ fn deletes_are_the_dead_bytes_of_a_level() {
 fn expired_bytes_are_reported_for_levels_and_segments() {
     let db = Slow::open(quiet());
     for k in [b"a", b"b"] {
-        db.db.set_with_ttl(k, &[1; 8 << 10], Expiry::At(NOW_MS + 1000)).unwrap();
+        db.db.set_with_ttl(k, [1; 8 << 10], Expiry::At(NOW_MS + 1000)).unwrap();
     }
     db.db.close().unwrap();
     // Read-only, so that nothing is merged for its sake.

@@ -320,7 +320,7 @@ fn writers_behind_a_blocked_leader_count_as_queued() {
     std::thread::scope(|scope| {
         let write = || {
             let db = slow.db.clone();
-            scope.spawn(move || db.set(b"key", &[7; 3000]).unwrap());
+            scope.spawn(move || db.set(b"key", [7; 3000]).unwrap());
         };
         write();
         at_log.recv().unwrap();

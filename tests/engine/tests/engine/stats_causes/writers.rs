@@ -12,7 +12,7 @@ fn groups_are_counted_with_their_entries_and_bytes() {
     let db = Slow::open(quiet());
     let mut batch = WriteBatch::new();
     for k in 0..3u8 {
-        batch.put(CfId::DEFAULT, &[k], b"value").unwrap();
+        batch.put(CfId::DEFAULT, [k], b"value").unwrap();
     }
     let bytes = batch.bytes() as f64;
     db.db.write(batch.clone(), &WriteOptions::default()).unwrap();

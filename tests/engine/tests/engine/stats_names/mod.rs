@@ -186,7 +186,8 @@ fn structs() -> BTreeMap<&'static str, Vec<Field>> {
         } else if let Some((name, ty)) = line.strip_prefix("pub ").and_then(|rest| rest.split_once(": "))
             && !name.contains(' ')
         {
-            let json_name = match attribute.strip_prefix("#[cfg_attr(not(nokv_lite), serde(rename = \"") {
+            let json_name = match attribute.strip_prefix("#[cfg_attr(feature = \"serde\", serde(rename = \"")
+            {
                 Some(renamed) => renamed.trim_end_matches("\"))]").to_string(),
                 None if is_pascal => {
                     name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()

@@ -11,7 +11,7 @@ fn a_prefetch_loads_nothing_and_many_keys_are_read_as_each_alone() {
     let db = open(&MemFs::new(), options());
     let keys: Vec<[u8; 4]> = (0..3_000u32).map(|n| (n * 7 % 3_000).to_be_bytes()).collect();
     for key in keys.iter().step_by(2) {
-        db.set(key, &key.repeat(30)).expect("a write");
+        db.set(key, key.repeat(30)).expect("a write");
     }
     // First with cold tables, then with their blocks in the cache.
     for _ in 0..2 {

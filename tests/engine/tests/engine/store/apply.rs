@@ -50,7 +50,7 @@ fn apply_ignores_hot_key_and_user_batch_limits() {
         db.try_apply(&batch("hot", &[i; 300])).unwrap();
     }
     let mut many = WriteBatch::new();
-    (0..10u8).for_each(|i| many.put(CfId::DEFAULT, &[i], b"v").unwrap());
+    (0..10u8).for_each(|i| many.put(CfId::DEFAULT, [i], b"v").unwrap());
     db.apply(many).unwrap();
     assert_eq!(db.get(b"hot").unwrap().as_deref(), Some(&[9; 300][..]));
 }
@@ -63,7 +63,7 @@ fn a_batch_with_preconditions_or_above_the_memtable_is_refused() {
     assert!(matches!(db.try_apply(&conditional), Err(Error::InvalidArgument(_))));
     assert!(matches!(db.apply(conditional), Err(Error::InvalidArgument(_))));
     let mut large = WriteBatch::new();
-    (0..100u8).for_each(|i| large.put(CfId::DEFAULT, &[i], &[0; 1000]).unwrap());
+    (0..100u8).for_each(|i| large.put(CfId::DEFAULT, [i], [0; 1000]).unwrap());
     assert!(matches!(db.apply(large), Err(Error::BatchTooLarge { limit: 65_536, .. })));
     let mut unknown = WriteBatch::new();
     unknown.put(CfId(77), b"k", b"v").unwrap();

@@ -90,8 +90,8 @@ fn the_second_scan_steps_over_few_keys() {
     db.set(b"zebra", b"1").unwrap();
     let name = |n: u64| format!("lock:{n}").into_bytes();
     for n in 0..4000 {
-        db.set(&name(n), b"mine").unwrap();
-        db.del(&name(n)).unwrap();
+        db.set(name(n), b"mine").unwrap();
+        db.del(name(n)).unwrap();
     }
     for _ in 0..2 {
         let (keys, skipped) = scan(&db, "");
@@ -99,7 +99,7 @@ fn the_second_scan_steps_over_few_keys() {
         assert!(skipped <= 20, "{skipped} keys");
     }
     // A deleted key that is written again is visible in both directions.
-    db.set(&name(1234), b"mine").unwrap();
+    db.set(name(1234), b"mine").unwrap();
     assert_eq!(scan(&db, "").0, ["lock:1234", "zebra"]);
     let options = IterOptions { reverse: true, upper: Some(b"z".to_vec()), ..IterOptions::default() };
     assert_eq!(db.iter(options).unwrap().map(|item| item.unwrap().0).collect::<Vec<_>>(), [name(1234)]);
@@ -112,7 +112,7 @@ fn a_scan_skips_few_keys_after_a_queue_has_advanced() {
         let mut batch = WriteBatch::new();
         batch.put(CfId::DEFAULT, format!("job:{:08}", n + 10).as_bytes(), b"work").unwrap();
         batch.delete(CfId::DEFAULT, format!("job:{n:08}").as_bytes()).unwrap();
-        batch.put(CfId::DEFAULT, b"head", &n.to_le_bytes()).unwrap();
+        batch.put(CfId::DEFAULT, b"head", n.to_le_bytes()).unwrap();
         db.write(batch, &Default::default()).unwrap();
     });
     let (keys, skipped) = scan(&db, "job:");
@@ -158,10 +158,10 @@ fn deletes_of_flushed_keys_stop_slowing_scans_after_background_work() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
-    (0..MANY).for_each(|n| db.set(&key(n), b"value").unwrap());
+    (0..MANY).for_each(|n| db.set(key(n), b"value").unwrap());
     db.flush().unwrap();
     db.run_background_work().unwrap();
-    (0..MANY - 1).for_each(|n| db.del(&key(n)).unwrap());
+    (0..MANY - 1).for_each(|n| db.del(key(n)).unwrap());
     let (keys, first) = scan(&db, "");
     assert_eq!((keys.len(), first), (1, MANY - 1));
     db.run_background_work().unwrap();
@@ -174,9 +174,9 @@ fn tombstones_are_dropped_when_writes_stop() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
-    (0..10_000).for_each(|n| db.set(&key(n), b"value").unwrap());
+    (0..10_000).for_each(|n| db.set(key(n), b"value").unwrap());
     db.flush().unwrap();
-    (1..10_000).for_each(|n| db.del(&key(n)).unwrap());
+    (1..10_000).for_each(|n| db.del(key(n)).unwrap());
     db.engine().look_when_idle();
     db.run_background_work().unwrap();
     assert_eq!(db.engine().view().active.deletes(), 9_999, "writes may go on");
@@ -190,16 +190,16 @@ fn garbage_causes_no_flush_while_writers_are_busy_and_goes_when_they_slow_down()
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), Options { mem_table_bytes: 4 << 20, ..large_memtable(&clock) });
     let mut rng = Rng::new(1);
-    (0..2000_u32).for_each(|n| db.set(&n.to_be_bytes(), &rng.bytes(1000)).unwrap());
+    (0..2000_u32).for_each(|n| db.set(n.to_be_bytes(), rng.bytes(1000)).unwrap());
     db.compact().unwrap();
     let second = |writes| {
-        (0..writes).for_each(|_| db.set(b"busy", &[0; 1000]).unwrap());
+        (0..writes).for_each(|_| db.set(b"busy", [0; 1000]).unwrap());
         db.engine().look_when_idle();
         db.run_background_work().unwrap();
         db.engine().view().tables.file_bytes() / 1_000_000
     };
     assert_eq!([100; 3].map(second), [2; 3]);
-    (0..2000_u32).for_each(|n| db.del(&n.to_be_bytes()).unwrap());
+    (0..2000_u32).for_each(|n| db.del(n.to_be_bytes()).unwrap());
     assert_eq!([100, 100, 1].map(second), [2, 2, 0]);
 }
 
@@ -217,7 +217,7 @@ fn reads_match_a_map_while_tombstones_are_dropped() {
     for step in 0..40_000u64 {
         let key = format!("key {:05}", rng.below(3000)).into_bytes();
         if rng.below(100) < 45 {
-            db.set(&key, &step.to_le_bytes()).unwrap();
+            db.set(&key, step.to_le_bytes()).unwrap();
             model.insert(key, step.to_le_bytes().to_vec());
         } else {
             db.del(&key).unwrap();
@@ -266,7 +266,7 @@ fn no_gc_check_is_due_after_a_fatal_error() {
     let mut n = 0u32;
     while !db.engine().is_collection_due() {
         db.run_background_work().unwrap();
-        db.set(&n.to_be_bytes(), &[7; 4000]).unwrap();
+        db.set(n.to_be_bytes(), [7; 4000]).unwrap();
         n += 1;
         assert!(n < 1000, "no look is ever due");
     }

@@ -136,7 +136,7 @@ fn call(fs: &MemFs, db: &TestDb, rng: &mut Rng, step: u64) -> String {
         _ => {
             let told = db.transaction(|tx| {
                 let old = tx.get(CfId::DEFAULT, &key)?;
-                tx.set(CfId::DEFAULT, &key, &old.map_or(0, |old| old.len()).to_le_bytes())
+                tx.set(CfId::DEFAULT, &key, old.map_or(0, |old| old.len()).to_le_bytes())
             });
             format!("{told:?}")
         }
@@ -163,14 +163,14 @@ fn the_same_calls_give_the_same_files_byte_by_byte() {
 fn writers_do_the_work_that_they_would_wait_for() {
     let db = open(&MemFs::new(), options());
     for i in 0..3000u32 {
-        db.set(&i.to_be_bytes(), &[i as u8; 300]).unwrap();
+        db.set(i.to_be_bytes(), [i as u8; 300]).unwrap();
     }
     assert!(db.engine().view().sealed.len() <= 1);
     let levels = db.stats().lsm.levels;
     let has_tables = |level: &LsmLevelStats| level.table_count + level.ingest_tables > 0;
     assert!(levels[1..].iter().any(has_tables), "compactions ran without being asked for: {levels:?}");
     db.wait_idle().unwrap();
-    assert!((0..3000u32).all(|i| db.get(&i.to_be_bytes()).unwrap().as_deref() == Some(&[i as u8; 300][..])));
+    assert!((0..3000u32).all(|i| db.get(i.to_be_bytes()).unwrap().as_deref() == Some(&[i as u8; 300][..])));
     db.close().unwrap();
     assert_eq!(db.run_background_work(), Err(Error::Closed));
 }
@@ -182,7 +182,7 @@ fn a_full_disk_is_reported_to_writers_until_space_returns() {
     let write = |i: u32| {
         db.apply({
             let mut batch = WriteBatch::new();
-            batch.put(CfId::DEFAULT, &i.to_be_bytes(), &[1; 500]).unwrap();
+            batch.put(CfId::DEFAULT, i.to_be_bytes(), [1; 500]).unwrap();
             batch
         })
     };
@@ -196,7 +196,7 @@ fn a_full_disk_is_reported_to_writers_until_space_returns() {
         write(i).unwrap();
         i += 1;
     }
-    assert!((0..i).all(|i| db.get(&i.to_be_bytes()).unwrap().is_some()));
+    assert!((0..i).all(|i| db.get(i.to_be_bytes()).unwrap().is_some()));
     assert_eq!(db.health().cause, None);
 }
 
@@ -214,7 +214,7 @@ fn periodic_tasks_follow_the_injected_clock() {
     let fs = MemFs::new();
     let db = open(&fs, Options { value_log_gc_interval: Duration::ZERO, ..options.clone() });
     for i in 0..100u8 {
-        db.set(&[i % 10], &[i; 4000]).unwrap();
+        db.set([i % 10], [i; 4000]).unwrap();
     }
     db.flush().unwrap();
     // The garbage of an earlier run is no growth, which would start GC at once.

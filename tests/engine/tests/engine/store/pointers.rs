@@ -30,7 +30,7 @@ fn row(group: u64, index: u64) -> Vec<u8> {
 
 fn apply(db: &TestDb, group: u64, index: u64) {
     let mut batch = WriteBatch::new();
-    batch.put(CfId::DEFAULT, &row(group, index), &[1; 200]).unwrap();
+    batch.put(CfId::DEFAULT, row(group, index), [1; 200]).unwrap();
     db.apply(batch).unwrap();
 }
 
@@ -66,7 +66,7 @@ fn the_applied_index_of_a_raft_pointer_covers_only_flushed_writes() {
     wal.set_raft_pointer(pointer(7, end, 1)).unwrap();
     let after = power_cut(&fs);
     assert_eq!((replay(&after, 7).0, after.wal().raft_pointers()), (vec![], vec![pointer(7, end, 1)]));
-    assert!(after.get(&row(7, 1)).unwrap().is_some(), "the log does not have it any more");
+    assert!(after.get(row(7, 1)).unwrap().is_some(), "the log does not have it any more");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_group_is_forgotten_when_its_removal_row_is_flushed() {
     db.wal().remove_raft_group(7).unwrap();
     let after = power_cut(&fs);
     assert_eq!(replay(&after, 7), (vec![], vec![]));
-    assert!(after.get(&row(7, 0)).unwrap().is_some());
+    assert!(after.get(row(7, 0)).unwrap().is_some());
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn verify(db: &TestDb, books: &Books, what: &str) {
         assert!((group.synced_votes..=group.votes).contains(&newest), "{what}: {id}: {votes:?} of {group:?}");
         let applied = pointers.iter().find(|p| p.group == *id).map_or(0, |p| p.applied_index);
         for index in 1..=group.synced {
-            let has_row = db.get(&row(*id, index)).unwrap().is_some();
+            let has_row = db.get(row(*id, index)).unwrap().is_some();
             assert!(has_row || index > applied, "{what}: {id}: {index} is not applied");
             assert!(has_row || entries.contains(&index), "{what}: {id}: {index} is gone, {group:?}");
         }

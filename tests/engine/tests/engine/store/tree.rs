@@ -10,7 +10,7 @@ use super::{open, options};
 
 fn fill(db: &TestDb, keys: std::ops::Range<u32>) {
     for key in keys {
-        db.set(&key.to_be_bytes(), &[7; 200]).expect("a write");
+        db.set(key.to_be_bytes(), [7; 200]).expect("a write");
     }
 }
 
@@ -80,7 +80,7 @@ fn a_tree_that_breaks_a_rule_is_read_and_takes_no_writes() {
     file.sync().expect("a sync");
 
     let db = open(&fs, quiet());
-    assert_eq!(db.get(&7u32.to_be_bytes()).expect("a read").as_deref(), Some(&[7; 200][..]));
+    assert_eq!(db.get(7u32.to_be_bytes()).expect("a read").as_deref(), Some(&[7; 200][..]));
     let refused = db.set(b"key", b"value").expect_err("a tree that breaks a rule");
     assert!(matches!(refused, Error::ReadOnly(_)), "{refused:?}");
 }

@@ -65,7 +65,7 @@ fn one_pass_over_the_log_gives_the_records_of_all_groups() {
         let sections =
             both.each_ref().map(|(group, bytes)| TypedSection { kind: ENTRIES, group: *group, bytes });
         wal.append_sections(&sections, false).unwrap();
-        db.set(&[i], b"v").unwrap();
+        db.set([i], b"v").unwrap();
     }
     assert_eq!(check_replay(&db, 0..8).len(), 120);
     // Covers live copies, copies that no pointer references any more, a removed group, and a removed group
@@ -151,13 +151,13 @@ fn records_behind_a_pointer_are_durable_before_a_table_also_after_a_release() {
     let from = db.wal().active_segment();
     let mut i = 0u32;
     while db.wal().active_segment() == from {
-        db.set(&i.to_be_bytes(), &[7; 1500]).unwrap();
+        db.set(i.to_be_bytes(), [7; 1500]).unwrap();
         i += 1;
     }
     db.wal().release_typed_before(db.wal().end().unwrap()).unwrap();
     db.flush().unwrap();
     let db = open(&fs.crash_clone(1, CrashMode::Posix, CrashImage::None), options());
-    assert!(db.get(&0u32.to_be_bytes()).unwrap().is_some());
+    assert!(db.get(0u32.to_be_bytes()).unwrap().is_some());
     let records: Vec<_> = replay_all(&db).into_iter().map(|(_, _, _, bytes)| bytes).collect();
     assert_eq!(records, [&b"first"[..], b"second"]);
 }
@@ -240,11 +240,11 @@ fn a_batch_with_typed_records_commits_concurrently_with_other_writers() {
                 for i in 0..EACH {
                     let key = [&[thread][..], &i.to_be_bytes()].concat();
                     if thread % 2 == 0 {
-                        db.set(&key, &[thread; 100]).expect("a write");
+                        db.set(&key, [thread; 100]).expect("a write");
                         continue;
                     }
                     let mut batch = WriteBatch::new();
-                    batch.put(CfId::DEFAULT, &key, &[thread; 100]).expect("a small key");
+                    batch.put(CfId::DEFAULT, &key, [thread; 100]).expect("a small key");
                     let section = TypedSection { kind: ENTRIES, group: thread.into(), bytes: &key };
                     let options = WriteOptions::default();
                     db.wal().write_with_sections(&batch, &[section], &options).expect("a write");

@@ -49,7 +49,7 @@ fn write(fs: &MemFs, db: &TestDb, rng: &mut Rng, clock: &ManualClock, step: u64)
         22..26 if v == Version::MAX => batch.delete(CF, &at).unwrap(),
         22..28 if v != Version::MAX => batch.delete_versioned(CF, &at, v).unwrap(),
         26..31 => batch.purge(CF, &at, v).unwrap(),
-        31..33 => batch.delete_range(CF, &at, &key(rng.below(KEYS))).unwrap(),
+        31..33 => batch.delete_range(CF, &at, key(rng.below(KEYS))).unwrap(),
         33..35 => clock.advance_ms(rng.below(60)),
         35..37 => db.flush().unwrap(),
         37 => db.run_background_work().unwrap(),

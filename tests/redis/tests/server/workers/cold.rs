@@ -153,7 +153,7 @@ fn multi_get_of_cold_values_waits_for_the_disk_twice_in_a_row() {
     let db = open_db(fs.clone(), options()).expect("a database");
     let key = |n: usize| format!("{n:04}").into_bytes();
     let value = |n: usize| vec![n as u8; if n.is_multiple_of(50) { 8000 } else { 100 }];
-    (0..3000).for_each(|n| db.set(&key(n), &value(n)).expect("a write"));
+    (0..3000).for_each(|n| db.set(key(n), value(n)).expect("a write"));
     db.flush().expect("a flush");
     let keys: Vec<_> = (0..3000).step_by(50).map(key).collect();
     let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();

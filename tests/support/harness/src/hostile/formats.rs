@@ -53,7 +53,7 @@ pub fn varint(bytes: &[u8]) {
 pub fn names(bytes: &[u8]) {
     let Ok(name) = std::str::from_utf8(bytes) else { return };
     if let Some(id) = parse_table(name) {
-        assert_eq!(table(id), name);
+        assert_eq!(table(id).as_str(), name);
     }
     for ext in [".wal", "", "."] {
         if let Some(number) = parse_segment_file_name(name, ext) {

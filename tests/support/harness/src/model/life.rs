@@ -135,6 +135,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             Ok(cf) => {
                 assert!(!there, "{name} was made twice");
                 assert_eq!(self.db().cf(&name), Some(cf));
+                assert_eq!(self.db().family(&name).map(|family| family.id()), Ok(cf));
                 self.model.create(cf);
                 self.made.push((name, cf));
             }

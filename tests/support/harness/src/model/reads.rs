@@ -159,7 +159,14 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             let past = &self.pasts[at];
             return (self.db().iter_at(&past.snapshot, options).expect("iter_at"), past.at);
         }
-        (self.db().iter(options).expect("iter"), self.now())
+        let is_plain = options.cf == CfId::DEFAULT && !(options.reverse || options.key_only);
+        let iter = match (&options.prefix, &options.lower, &options.upper) {
+            (Some(prefix), None, None) if is_plain => self.db().prefix(prefix),
+            (None, Some(lower), Some(upper)) if is_plain => self.db().range(lower..upper),
+            (None, Some(lower), None) if is_plain => self.db().range(lower..),
+            _ => self.db().iter(options),
+        };
+        (iter.expect("iter"), self.now())
     }
 
     /// An iterator from one end, or with seeks and steps both ways.

@@ -23,10 +23,11 @@ fn transfer<I: MemIndex>(db: &Db<AnyFs, I>, cf: CfId, mut course: Course) -> Res
     for _ in 0..100 {
         let amount = course.next() as u8;
         let moves = [amount, amount.wrapping_neg()].map(|by| ([ACCOUNT, course.below(6) as u8], by));
-        db.transaction(|tx| {
+        let options = nokv_db::WriteOptions { sync: Some(amount < 16), ..Default::default() };
+        db.transaction_with(&options, |tx| {
             moves.iter().try_for_each(|(account, by)| {
                 let balance = tx.get(cf, account)?.map_or(0, |value| value[0]);
-                tx.set(cf, account, &vec![balance.wrapping_add(*by); 1 + 8 * usize::from(amount)])
+                tx.set(cf, account, vec![balance.wrapping_add(*by); 1 + 8 * usize::from(amount)])
             })
         })?;
     }
@@ -41,15 +42,15 @@ fn write_generation<I: MemIndex>(
 ) -> Result<()> {
     let value = vec![generation; db.options().mem_table_bytes / 90];
     if generation.is_multiple_of(2) {
-        db.transaction(|tx| (0..ROWS).try_for_each(|row| tx.set(cf, &[ROW, row], &value)))?;
+        db.transaction(|tx| (0..ROWS).try_for_each(|row| tx.set(cf, [ROW, row], &value)))?;
     } else {
         let mut table = TableWriter::create_on(fs, path, Compression::None)?;
-        (0..ROWS).try_for_each(|row| table.put(cf, &[ROW, row], &value[..50]))?;
+        (0..ROWS).try_for_each(|row| table.put(cf, [ROW, row], &value[..50]))?;
         table.finish()?;
         db.ingest(&[path], None)?;
         fs.unlink(path).expect("unlink");
     }
-    db.set_cf(cf, &[ANNOUNCED], &[generation])?;
+    db.set_cf(cf, [ANNOUNCED], [generation])?;
     db.sync().map(drop)
 }
 

@@ -104,7 +104,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     pub(super) fn delete_range(&mut self) {
         let (cf, (start, end)) = (self.family(), self.range());
         self.note(|_| format!("delete range {cf} {}..{}", short(&start), short(&end)));
-        self.db().delete_range(cf, &start, &end).expect("delete_range");
+        if cf == CfId::DEFAULT {
+            self.db().del_range(&start..&end).expect("del_range");
+        } else {
+            self.db().delete_range(cf, &start, &end).expect("delete_range");
+        }
         if start < end {
             self.model.delete_range(cf, &start, &end);
         }

@@ -181,7 +181,7 @@ impl Work<'_> {
                 return self.db.write(batch_of(ops, seed)?, &options).map(|seq| seq.0);
             }
             Step::Single(Op::Put((cf, key), value)) => {
-                self.db.set_cf(CfId(*cf), key.as_bytes(), &value.bytes(seed))?;
+                self.db.set_cf(CfId(*cf), key.as_bytes(), value.bytes(seed))?;
             }
             Step::Single(Op::Delete((cf, key))) => self.db.del_cf(CfId(*cf), key.as_bytes())?,
             Step::Single(op @ Op::DeleteRange(cf, ..)) => {

@@ -182,7 +182,7 @@ pub fn batch_of(ops: &[Op], seed: u64) -> nokv_db::Result<WriteBatch> {
     let mut batch = WriteBatch::new();
     for op in ops {
         match op {
-            Op::Put((cf, key), value) => batch.put(CfId(*cf), key.as_bytes(), &value.bytes(seed))?,
+            Op::Put((cf, key), value) => batch.put(CfId(*cf), key.as_bytes(), value.bytes(seed))?,
             Op::Delete((cf, key)) => batch.delete(CfId(*cf), key.as_bytes())?,
             Op::DeleteRange(cf, kind, range) => {
                 let (start, end) = (key(*cf, *kind, range.start), key(*cf, *kind, range.end));

@@ -79,7 +79,7 @@ impl Life {
         let Server { db, claim, writer, .. } = &mut self.server;
         self.clock.advance_ms(ms);
         let counter = self.moments.len() as u64;
-        db.set(b"counter", &counter.to_le_bytes()).unwrap();
+        db.set(b"counter", counter.to_le_bytes()).unwrap();
         claim.keep(writer, &Standing::default()).unwrap();
         while writer.step().unwrap() {}
         writer.catch_up().unwrap();
@@ -173,7 +173,7 @@ impl Life {
             }
             5 => {
                 self.mock.switch_on(Quirk::StalledUpload);
-                self.server.db.set(b"large", &self.rng.bytes(LARGE_BYTES + 1000)).unwrap();
+                self.server.db.set(b"large", self.rng.bytes(LARGE_BYTES + 1000)).unwrap();
                 self.write_after(2000);
                 self.server.db.del(b"large").and_then(|()| self.server.db.compact()).unwrap();
             }

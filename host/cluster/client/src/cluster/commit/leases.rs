@@ -18,6 +18,7 @@ use crate::net::Net;
 /// Pushes are deferred for this many milliseconds, plus twice the duration of the last validation.
 const DEFERRAL_MS: u64 = 50;
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Takes or renews the lease `id` on `spans` for `ms` milliseconds, at most one second. While it lasts,
     /// younger writes and coprocessor writes into these ranges back off, each for at most about a second.
@@ -30,7 +31,6 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// Fails if the token may not write the ranges, or a region is unavailable or leased until the deadline.
     /// Some ranges may have been leased.
-    #[doc(hidden)]
     pub async fn lease_ranges(&self, spans: &[Span], id: u64, ms: u64) -> Result<()> {
         let mut backoff = self.backoff();
         loop {
@@ -54,7 +54,6 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Releases the lease `id` on `spans` in the background. If that fails, the lease expires by itself.
-    #[doc(hidden)]
     pub fn release_ranges(&self, spans: &[Span], id: u64) {
         let cluster = self.detached();
         let spans = spans.to_vec();

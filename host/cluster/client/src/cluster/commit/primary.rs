@@ -27,13 +27,13 @@ pub enum Decision {
     Aborted,
 }
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Returns a transaction's status without ever rolling it back. If it is in progress, its minimum commit
     /// timestamp is raised above `push`.
     ///
     /// # Errors
     /// Fails if the primary key's region is unavailable until the deadline.
-    #[doc(hidden)]
     pub async fn check_primary(&self, primary: &Bytes, start: u64, push: u64) -> Result<Status> {
         let check = CheckTxn { primary: primary.clone(), start, now: start, push, ttl_ms: u64::MAX };
         let answer = self.send(primary, &Command::CheckTxn(check), &mut self.backoff()).await?;
@@ -48,7 +48,6 @@ impl<N: Net> Cluster<N> {
     ///
     /// # Errors
     /// Fails if a region is unavailable until the deadline. The transaction may have committed nevertheless.
-    #[doc(hidden)]
     pub async fn commit_primary(
         &self,
         primary: &Bytes,
@@ -79,7 +78,6 @@ impl<N: Net> Cluster<N> {
     ///
     /// # Errors
     /// Fails if a region is unavailable until the deadline.
-    #[doc(hidden)]
     pub async fn push_lock(&self, lock: Lock, at: u64) -> Result<bool> {
         let mut reader = Reader::at(at);
         self.resolve_for_read(vec![lock], &mut reader, &self.backoff()).await?;

@@ -66,6 +66,7 @@ pub(in crate::cluster) enum Attempt {
     },
 }
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// The route of `key`, if its leader is believed to issue the timestamps too.
     pub(in crate::cluster) fn route_with_tso(&self, key: &[u8]) -> Option<Route> {
@@ -115,7 +116,6 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Whether [`Cluster::timestamps_and_rows`] is likely to return these rows.
-    #[doc(hidden)]
     pub fn reads_with_timestamps(&self, keys: &[Bytes]) -> bool {
         self.route_of_read(keys).is_some()
     }
@@ -125,7 +125,6 @@ impl<N: Net> Cluster<N> {
     ///
     /// # Errors
     /// As [`Cluster::timestamps`].
-    #[doc(hidden)]
     pub async fn timestamps_and_rows(&self, count: u32, keys: &[Bytes]) -> Result<(u64, Option<Vec<Value>>)> {
         let backoff = self.backoff();
         if let Some(route) = self.route_of_read(keys)

@@ -51,17 +51,16 @@ pub(in crate::cluster) struct Caller<F: ?Sized = dyn Fn(u64) -> Presence + Send 
     presence: F,
 }
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Returns a clone for one write, which fails with [`ClusterError::RolledBack`] if its caller leaves
     /// before it commits. `presence` gets the time of [`Net::now_ms`].
-    #[doc(hidden)]
     #[must_use]
     pub fn on_behalf_of(self, presence: impl Fn(u64) -> Presence + Send + Sync + 'static) -> Self {
         Self { caller: Some(Arc::new(Caller { attempt_ms: ATTEMPT_MS.into(), presence })), ..self }
     }
 
     /// Returns a clone whose reads fail with [`ClusterError::RolledBack`] if `meter` refuses their rows.
-    #[doc(hidden)]
     #[must_use]
     pub fn metered(self, meter: Option<RowMeter>) -> Self {
         Self { meter, ..self }

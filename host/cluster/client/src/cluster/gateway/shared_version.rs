@@ -19,10 +19,10 @@ use crate::cluster::routing::send::{TxnRefusal, protocol};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Returns the highest shared-state version that this client has seen. After it has obtained a timestamp,
     /// this is at least the version at the time of issue.
-    #[doc(hidden)]
     pub fn shared_version(&self) -> u64 {
         self.inner.shared_version.load(Ordering::Acquire)
     }
@@ -32,7 +32,6 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In
     /// the second case the version may have been raised.
-    #[doc(hidden)]
     pub async fn announce(&self, version: u64) -> Result<()> {
         let answer = self.send(&CONTROL, &Command::Announce(Announce { version }), &mut self.backoff()).await;
         match answer?.map_err(TxnRefusal::into_error)? {
@@ -52,7 +51,6 @@ impl<N: Net> Cluster<N> {
     /// version commits there. For a version that is not announced, this holds only until the region's leader
     /// changes. It requires that the tokens of both clients may write all keys: other tokens cannot raise a
     /// region's version.
-    #[doc(hidden)]
     #[must_use]
     pub fn under(&self, version: u64) -> Self {
         Self { under: Some(version), ..self.clone() }

@@ -67,24 +67,6 @@ impl<N: Net> Cluster<N> {
         SnapshotPin { cluster: self.clone(), at }
     }
 
-    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to
-    /// timestamp `at`. The cluster warns once `at` is older than `lag_ms_max`.
-    ///
-    /// # Errors
-    /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
-    #[doc(hidden)]
-    pub async fn report_follower(&self, follower: u64, at: u64, lag_ms_max: u64) -> Result<()> {
-        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max, ..v1::Hold::default() });
-        self.send(&CONTROL, &report, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
-    }
-
-    /// Tells the audit log what this client is about to do. Nodes of earlier releases ignore it.
-    #[doc(hidden)]
-    pub async fn declare(&self, purpose: v1::Purpose) -> Result<()> {
-        let hold = Command::Hold(v1::Hold { purpose: purpose.into(), ..v1::Hold::default() });
-        self.send(&CONTROL, &hold, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
-    }
-
     async fn report_pins(&self) {
         let net = &self.inner.net;
         let mut reported = u64::MAX;
@@ -116,5 +98,24 @@ impl<N: Net> Cluster<N> {
                 lowest = held.lowest;
             }
         }
+    }
+}
+
+#[doc(hidden)]
+impl<N: Net> Cluster<N> {
+    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to
+    /// timestamp `at`. The cluster warns once `at` is older than `lag_ms_max`.
+    ///
+    /// # Errors
+    /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
+    pub async fn report_follower(&self, follower: u64, at: u64, lag_ms_max: u64) -> Result<()> {
+        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max, ..v1::Hold::default() });
+        self.send(&CONTROL, &report, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
+    }
+
+    /// Tells the audit log what this client is about to do. Nodes of earlier releases ignore it.
+    pub async fn declare(&self, purpose: v1::Purpose) -> Result<()> {
+        let hold = Command::Hold(v1::Hold { purpose: purpose.into(), ..v1::Hold::default() });
+        self.send(&CONTROL, &hold, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
     }
 }

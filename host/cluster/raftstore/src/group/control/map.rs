@@ -53,12 +53,12 @@ pub fn first_rows(
     batch: &mut WriteBatch,
 ) -> Result<()> {
     for store in stores {
-        batch.put(CfId::DEFAULT, &store_key(store.id), &store.encode_to_vec())?;
+        batch.put(CfId::DEFAULT, store_key(store.id), store.encode_to_vec())?;
     }
     for region in regions {
-        batch.put(CfId::DEFAULT, &region_key(&region.start), &region.encode_to_vec())?;
+        batch.put(CfId::DEFAULT, region_key(&region.start), region.encode_to_vec())?;
     }
-    batch.put(CfId::DEFAULT, REPLICAS, &replicas.to_le_bytes())
+    batch.put(CfId::DEFAULT, REPLICAS, replicas.to_le_bytes())
 }
 
 /// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 if the cluster
@@ -80,7 +80,7 @@ pub fn cluster_version(data: &dyn Data) -> Result<u32> {
 
 /// Adds the version of a new cluster to `batch`.
 pub(crate) fn first_cluster_version(version: u32, batch: &mut WriteBatch) -> Result<()> {
-    batch.put(CfId::DEFAULT, CLUSTER_VERSION, &u64::from(version).to_le_bytes())
+    batch.put(CfId::DEFAULT, CLUSTER_VERSION, u64::from(version).to_le_bytes())
 }
 
 /// Appends the operation that stores a new cluster version to `ops`.

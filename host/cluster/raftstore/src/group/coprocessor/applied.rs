@@ -22,7 +22,6 @@ pub trait Applied: Data + Send + Sync {
     fn value(&self, key: &[u8]) -> Result<Option<Value>>;
 
     /// Like [`Applied::value`], but may omit the end of a string. Also returns the number of omitted bytes.
-    #[doc(hidden)]
     fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
         Ok(self.value(key)?.map(|value| (value, 0)))
     }

@@ -68,7 +68,6 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
 
     /// Returns the prefix of `key`, if any, that marks all keys with it as used together. Automatic splits
     /// avoid separating them.
-    #[doc(hidden)]
     fn affinity<'a>(&self, _key: &'a [u8]) -> Option<&'a [u8]> {
         None
     }
@@ -76,7 +75,6 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
     /// Divides `program` into at most the given number of programs that together read about the same rows.
     /// Their disk reads overlap to fill the caches, and their results are discarded. Returns `None` if it
     /// cannot be divided.
-    #[doc(hidden)]
     fn divide(&self, _program: &Bytes, _parts_max: usize) -> Option<Vec<Bytes>> {
         None
     }

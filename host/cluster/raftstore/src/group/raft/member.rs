@@ -356,7 +356,6 @@ impl Raft {
     }
 
     /// The term of the last entry in the log.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_term(&self) -> u64 {
         self.node.raft.raft_log.last_term()

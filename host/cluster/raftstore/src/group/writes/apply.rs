@@ -130,8 +130,8 @@ impl Group {
                         if let Some(counters) = set.counters {
                             batch.put(
                                 rows::FAMILY,
-                                &rows::counters_key(self.region().id),
-                                &counters.encode_to_vec(),
+                                rows::counters_key(self.region().id),
+                                counters.encode_to_vec(),
                             )?;
                         }
                         let old = self.applied.state().clone();

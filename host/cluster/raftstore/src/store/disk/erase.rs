@@ -9,7 +9,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::engine::{Erasure, ErasureStep, prefix_end};
+use nokv_db::core::engine::{Erasure, ErasureStep};
+use nokv_db::core::keys::prefix_end;
 use nokv_db::internal::{kept_copies, remaining_copies};
 use nokv_db::{Db, IterOptions, MemIndex, Vfs};
 use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress};

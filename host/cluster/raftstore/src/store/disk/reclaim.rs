@@ -107,7 +107,6 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
 
     /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such
     /// tasks.
-    #[doc(hidden)]
     pub const fn is_short(&self) -> bool {
         matches!(self.task, Task::Scan(..) | Task::Log(_))
     }

@@ -16,7 +16,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Errors
     /// Returns the engine's error, or [`Error::Corrupt`] if an entry cannot be decoded.
-    #[doc(hidden)]
     pub fn apply_committed(&mut self) -> Result<()> {
         loop {
             // ORDER: from right to left. A merge discards the right region's log, so that log is applied
@@ -42,7 +41,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Errors
     /// See [`Store::apply_committed`].
-    #[doc(hidden)]
     pub fn apply_uncommitted(&mut self, last_term: impl Fn(u64) -> u64) -> Result<()> {
         for (region, group) in self.groups.iter_mut() {
             let raft = group.raft();
@@ -63,7 +61,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
-    #[doc(hidden)]
     pub fn time_window(&self) -> Result<TimeWindow> {
         control::tso::last_window(&self.db)
     }

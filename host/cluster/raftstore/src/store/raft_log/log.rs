@@ -331,7 +331,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Takes the batch that [`Store::work_on`] has sealed. There is no other until it is returned.
-    #[doc(hidden)]
     pub fn take_log_batch(&mut self) -> Option<LogBatch> {
         self.log.in_flight.as_mut()?.batch.take()
     }
@@ -340,7 +339,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Panics
     /// Panics if the batch is not written to its end.
-    #[doc(hidden)]
     pub fn log_written(&mut self, now: Now, batch: LogBatch) {
         self.on_log_written(batch);
         self.on_synced(now);

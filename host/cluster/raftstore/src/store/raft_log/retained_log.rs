@@ -50,7 +50,6 @@ fn pinned_by(group: &Group, index: &LogIndex) -> Option<u32> {
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// For simulators: sets the size of each replica's log cache, and whether older entries are served from
     /// the disk.
-    #[doc(hidden)]
     pub fn configure_logs(&mut self, cache_bytes: usize, is_retained: bool) {
         self.options.raft.log_bytes_kept = cache_bytes;
         self.log.is_retained = is_retained;

@@ -100,7 +100,6 @@ impl Questions {
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the monotonic time at which [`Store::work_on`] has a question to send, even without a new
     /// event.
-    #[doc(hidden)]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let deadlines =
             |link: &Link| [link.late_at_ms(), (!link.queued.is_empty()).then_some(link.sent_ms + HOLD_MS)];

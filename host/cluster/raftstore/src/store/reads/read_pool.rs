@@ -14,27 +14,23 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// A command that reads more than `rows_max` rows is treated as if it had missed the cache. A simulator
     /// imitates a small cache with that; other drivers pass `u64::MAX`.
-    #[doc(hidden)]
     pub fn enable_read_pool(&mut self, rows_max: u64) {
         let pool = ReadPool::new(Arc::new(self.db.clone()), self.options.evaluator.clone(), rows_max);
         self.resources.enable_read_pool(pool);
     }
 
     /// The watchdog with which the driver must register each read that may wait for the disk.
-    #[doc(hidden)]
     pub const fn read_watch(&self) -> &super::read_watch::ReadWatch {
         &self.health.reads
     }
 
     /// Takes the new jobs. Call it after [`Store::work_on`], and report each job with
     /// [`Store::cold_read_ended`].
-    #[doc(hidden)]
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {
         self.resources.take_cold_reads()
     }
 
     /// Reports that a job has ended. The next [`Store::work_on`] retries its request.
-    #[doc(hidden)]
     pub fn cold_read_ended(&mut self, id: ColdReadId) {
         if id == ColdReadId::of_log(id.region) {
             self.log_read_ended(id.region);

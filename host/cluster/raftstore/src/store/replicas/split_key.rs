@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use nokv_db::core::engine::prefix_end;
+use nokv_db::core::keys::prefix_end;
 use nokv_db::{CfId, Db, IterOptions, MemIndex, Result, Vfs};
 use nokv_proto::v1::Region;
 use nokv_proto::{Bytes, attached};

@@ -41,7 +41,6 @@ const fn merge_bytes(split_bytes: u64, configured: u64) -> u64 {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Marks split thresholds as automatic. Without this call, both are explicit.
-    #[doc(hidden)]
     pub const fn set_automatic_splits(&mut self, automatic: AutomaticSplits) {
         self.settings.automatic = automatic;
     }

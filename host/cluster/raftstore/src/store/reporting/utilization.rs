@@ -66,7 +66,6 @@ impl Utilization {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Reports the share of the last second in which the event loop was working.
-    #[doc(hidden)]
     pub const fn set_utilization(&mut self, percent: u32) {
         self.utilization.percent = Some(percent);
     }

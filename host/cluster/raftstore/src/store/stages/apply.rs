@@ -124,7 +124,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
-    #[doc(hidden)]
     pub fn apply_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let mut left = self.run_apply_stage(workers, now, out)?;
         if !left.is_empty() {

@@ -188,7 +188,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
-    #[doc(hidden)]
     pub fn work_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.run_raft_stage(workers, now, out)?;
         self.seal_log_batch(now, out);

@@ -106,7 +106,6 @@ pub fn check(history: &[Txn]) -> Result<(), Anomaly> {
 ///
 /// # Errors
 /// Returns the first anomaly found.
-#[doc(hidden)]
 pub fn check_serializable(history: &[Txn], constraints: &Constraints) -> Result<(), Anomaly> {
     check_with(history, Some(constraints))
 }

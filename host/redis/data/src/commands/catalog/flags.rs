@@ -69,22 +69,16 @@ impl Flags {
     /// forwarded to a region leader.
     pub const LOCAL: Self = Self(1 << 21);
     /// The arguments after its key are members.
-    #[doc(hidden)]
     pub const MEMBERS: Self = Self(1 << 22);
     /// The arguments after its key are members, each followed by a value.
-    #[doc(hidden)]
     pub const MEMBERS_WITH_VALUES: Self = Self(1 << 23);
     /// The arguments after its key are scores, each followed by a member.
-    #[doc(hidden)]
     pub const SCORES_WITH_MEMBERS: Self = Self(1 << 24);
     /// Keyless, but shows or depends on the state that gateways share, so a gateway synchronizes first.
-    #[doc(hidden)]
     pub const READS_SHARED: Self = Self(1 << 27);
     /// Keyless, but may change the state that gateways share, which takes a transaction on a cluster.
-    #[doc(hidden)]
     pub const CHANGES_SHARED: Self = Self(1 << 28);
     /// Uses the time only to tell what has expired, unlike `TTL` and `XPENDING`.
-    #[doc(hidden)]
     pub const TIMELESS: Self = Self(1 << 29);
     /// The flags of a read that uses the time only to tell what has expired.
     pub(crate) const READ_VALUES: Self = Self::READ.and(Self::TIMELESS);

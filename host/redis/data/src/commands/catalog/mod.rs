@@ -4,6 +4,5 @@ pub(super) mod command;
 pub(super) mod flags;
 pub(super) mod help;
 pub(super) mod key_positions;
-#[doc(hidden)]
 pub mod reads;
 pub(super) mod table;

@@ -1,6 +1,5 @@
 //! Geospatial commands, on sorted sets whose scores are geohashes.
 
-#[doc(hidden)]
 pub mod search;
 
 use super::args::{check_name, is};

@@ -1,8 +1,6 @@
 //! RedisJSON-compatible commands that get, set and delete documents and paths.
 
-#[doc(hidden)]
 pub mod arrays;
-#[doc(hidden)]
 pub mod values;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,19 +1,12 @@
 //! Generic key commands: `DEL`, `EXISTS`, `TYPE`, `RENAME`, `COPY`, `MOVE` and their variants.
 
 pub(super) mod cursors;
-#[doc(hidden)]
 pub mod databases;
-#[doc(hidden)]
 pub mod dump;
-#[doc(hidden)]
 pub mod expiry;
-#[doc(hidden)]
 pub mod object;
-#[doc(hidden)]
 pub mod scan;
-#[doc(hidden)]
 pub mod sort;
-#[doc(hidden)]
 pub mod transfer;
 
 use super::args::{check_name, integer, is};

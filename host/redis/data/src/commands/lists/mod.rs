@@ -1,6 +1,5 @@
 //! Non-blocking list commands.
 
-#[doc(hidden)]
 pub mod blocking;
 
 use super::args::{self, integer, is};

@@ -1,17 +1,12 @@
 //! Stream entry commands: `XADD`, `XRANGE`, `XDEL`, `XTRIM` and others.
 
-#[doc(hidden)]
 pub mod claims;
-#[doc(hidden)]
 pub mod consumer_groups;
 pub(super) mod deletes;
 pub(super) mod effects;
 pub(super) mod idempotence;
-#[doc(hidden)]
 pub mod ids;
-#[doc(hidden)]
 pub mod info;
-#[doc(hidden)]
 pub mod reads;
 
 use self::effects::{Words, words};

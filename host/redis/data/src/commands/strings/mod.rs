@@ -1,16 +1,11 @@
 //! String commands.
 
-#[doc(hidden)]
 pub mod bitfield;
-#[doc(hidden)]
 pub mod bits;
 pub(super) mod conditions;
-#[doc(hidden)]
 pub mod hyperloglog;
 pub(super) mod increx;
-#[doc(hidden)]
 pub mod lcs;
-#[doc(hidden)]
 pub mod numbers;
 
 use self::conditions::Comparison;

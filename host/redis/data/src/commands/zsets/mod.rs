@@ -1,10 +1,7 @@
 //! Sorted set commands on individual members: `ZADD`, `ZSCORE`, `ZRANK` and others.
 
-#[doc(hidden)]
 pub mod combine;
-#[doc(hidden)]
 pub mod pops;
-#[doc(hidden)]
 pub mod ranges;
 
 use super::args::is;

@@ -375,13 +375,11 @@ impl<'k> Build<'k> {
 
 impl Keyspace {
     /// Returns whether orphaned elements are waiting for [`Keyspace::begin`] to sweep them.
-    #[doc(hidden)]
     pub const fn has_leftovers(&mut self) -> bool {
         !self.builds().left.is_empty()
     }
 
     /// The deleted collections whose elements are still stored, besides those of a running cleanup.
-    #[doc(hidden)]
     pub const fn leftovers(&mut self) -> usize {
         self.builds().left.len()
     }

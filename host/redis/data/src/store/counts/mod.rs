@@ -31,7 +31,6 @@ pub use recount::Counted;
 const BEFORE_SERVING: Duration = Duration::from_millis(100);
 
 /// A backend that commits the counters with the data.
-#[doc(hidden)]
 pub trait CounterStore {
     /// The stored counters, if they account for every write to the database.
     fn load(&self) -> nokv_core::Result<Option<[Totals; SPACES]>>;
@@ -58,7 +57,6 @@ pub struct Counts {
     may_have_strays: bool,
     failed: Option<Fail>,
     /// The hash fields that have expired since the start, or since the statistics were reset.
-    #[doc(hidden)]
     pub expired_fields: u64,
 }
 
@@ -134,7 +132,6 @@ impl Counts {
     }
 
     /// For tests: counts that stay pending until a result is sent.
-    #[doc(hidden)]
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
         let (sender, result) = channel();
         let mut counts = Self::unknown(None);
@@ -143,7 +140,6 @@ impl Counts {
     }
 
     /// For tests: the totals according to a scan on this thread.
-    #[doc(hidden)]
     pub fn scan(backend: &Arc<dyn Backend>) -> Answer<[Totals; SPACES]> {
         Ok(Recount::open(backend)?.run()?.totals)
     }

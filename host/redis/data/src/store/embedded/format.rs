@@ -94,7 +94,7 @@ mod tests {
         let backend = Embedded::new(db.clone()).unwrap();
         let mut spaces = std::array::from_fn(|space| space as u8);
         spaces.swap(0, 1);
-        db.set_cf(backend.location_of(Table::System).cf, SYSTEM_SPACES, &spaces).unwrap();
+        db.set_cf(backend.location_of(Table::System).cf, SYSTEM_SPACES, spaces).unwrap();
         (Arc::new(backend), spaces)
     }
 

@@ -95,7 +95,6 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
 ///
 /// # Errors
 /// A read or `report` failed.
-#[doc(hidden)]
 pub fn check<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<Option<Summary>> {
     let lacks_system = lacks_system_family(db)?;
     if lacks_system {
@@ -111,7 +110,6 @@ pub fn check<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<O
 ///
 /// # Errors
 /// A read failed.
-#[doc(hidden)]
 pub fn faults<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Vec<String>> {
     check::faults(true, |report| check(db, report).map(Option::unwrap_or_default))
 }

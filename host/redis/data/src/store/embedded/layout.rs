@@ -78,7 +78,7 @@ impl ColumnFamilies {
                 if is_string && keys.expires_at() != NEVER && key.len() <= redis::NAME_BYTES_MAX {
                     let row = redis::expiry_key(0, keys.expires_at(), key);
                     if db.get_stored(self.expiries, &row)?.is_none() {
-                        rows.put(self.expiries, &row, &redis::expiry_value(redis::Kind::String, 0))?;
+                        rows.put(self.expiries, &row, redis::expiry_value(redis::Kind::String, 0))?;
                     }
                 }
                 keys.next_entry()?;
@@ -125,7 +125,7 @@ impl ColumnFamilies {
                 (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
                 (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
                 // This bound is longer than any Redis key, so it sorts after all of them.
-                (None, None) => batch.delete_range(place.cf, lower, &[0xff; redis::NAME_BYTES_MAX + 1])?,
+                (None, None) => batch.delete_range(place.cf, lower, [0xff; redis::NAME_BYTES_MAX + 1])?,
             }
         }
 

@@ -37,7 +37,6 @@ use cursor::Walk;
 use format::FormatMark;
 use layout::{ColumnFamilies, TableLocation};
 use ledger::Ledger;
-#[doc(hidden)]
 pub use {inspect::check, inspect::faults, repair::repair};
 
 /// A write batch buffer larger than this is not kept for reuse.
@@ -75,7 +74,6 @@ enum Reads<V: Vfs, I: MemIndex> {
 ///
 /// # Errors
 /// As [`Embedded::new`].
-#[doc(hidden)]
 #[inline(never)]
 pub fn on_files(db: Db) -> Result<Arc<dyn Backend>> {
     Ok(Arc::new(Embedded::new(db)?))

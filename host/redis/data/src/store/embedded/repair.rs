@@ -38,7 +38,6 @@ const BUFFER_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// A read, a write or `report` failed. The repair can be run again.
-#[doc(hidden)]
 pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<Option<String>> {
     let mut saved = Saved { db, file: None, written: 0, buffer: Vec::new() };
     if lacks_system_family(db)? {
@@ -78,7 +77,7 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
         let system = inspection.backend.location_of(Table::System).cf;
         db.del_cf(system, redis::SYSTEM_MASTER)?;
-        db.set_cf(system, redis::SYSTEM_UNCONFIRMED, &[Unconfirmed::Repaired as u8])?;
+        db.set_cf(system, redis::SYSTEM_UNCONFIRMED, [Unconfirmed::Repaired as u8])?;
     }
 
     db.sync()?;
@@ -112,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
             Remedy::DeleteRows { space, rows } => delete_rows(&mut batch, *space, rows)?,
             Remedy::DeleteRow(table, key) => batch.delete(cf(*table), key)?,
             Remedy::PutRow(table, key, value) => batch.put(cf(*table), key, value)?,
-            Remedy::Recount => batch.delete(cf(Table::System), &[PREFIX, 0])?,
+            Remedy::Recount => batch.delete(cf(Table::System), [PREFIX, 0])?,
         }
         self.backend.db.write_replicated(batch, &UNSYNCED).map(drop)
     }

@@ -48,19 +48,16 @@ impl Counted {
 
 impl Keyspace {
     /// Sets the budget at the start of a request.
-    #[doc(hidden)]
     #[inline]
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
         self.counted = Counted::default();
     }
 
-    #[doc(hidden)]
     pub const fn budget(&mut self) -> &mut Budget {
         &mut self.budget
     }
 
-    #[doc(hidden)]
     pub const fn txn_and_budget(&mut self) -> (&Txn, &mut Budget) {
         (&self.txn, &mut self.budget)
     }
@@ -71,7 +68,6 @@ impl Keyspace {
 
     /// Charges everything buffered until the commit: writes, preconditions, messages, and commands for
     /// replicas. Scripts and `EXEC` call this after each command.
-    #[doc(hidden)]
     pub fn charge_pending(&mut self) -> Answer<()> {
         self.budget.note_value(self.txn.changes().largest_value());
         let mut bytes = self.txn.memory() + self.counted.update(&self.effects);
@@ -92,7 +88,6 @@ impl Keyspace {
 
     /// Charges one cursor per collection before a merge scan starts, because a command may name the same
     /// collection many times.
-    #[doc(hidden)]
     pub fn charge_walks<'a>(&mut self, all: impl Iterator<Item = &'a Collection<'a>>) -> Answer<()> {
         let mut seen = BTreeSet::new();
         for of in all {

@@ -20,7 +20,6 @@ static REWRITES: AtomicU64 = AtomicU64::new(0);
 
 impl Keyspace {
     /// Sets whether the next commands may split strings of space 0.
-    #[doc(hidden)]
     pub const fn set_chunks_all_databases(&mut self, is_on: bool) {
         self.chunks_all_databases = is_on;
     }
@@ -29,7 +28,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// A storage operation failed.
-    #[doc(hidden)]
     pub fn chunks_by_default(&self) -> Answer<bool> {
         Ok(!self.is_shared && self.txn.backend().get(Table::System, SYSTEM_CHUNKS)?.is_some())
     }
@@ -39,7 +37,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The commit failed.
-    #[doc(hidden)]
     pub fn format_new(&mut self) -> Answer<()> {
         if self.is_shared {
             return Ok(());

@@ -10,7 +10,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The background count failed, or the backend is shared.
-    #[doc(hidden)]
     pub fn totals(&mut self, db: u8) -> Answer<Option<Totals>> {
         let space = self.space(db);
         let mut pending = self.txn.deltas().clone();
@@ -21,7 +20,6 @@ impl Keyspace {
     }
 
     /// The number of expired hash fields that the transaction deletes.
-    #[doc(hidden)]
     pub const fn expired_fields(&self) -> u64 {
         self.txn.changes().deltas.expired_fields
     }
@@ -31,7 +29,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The count could not be started. The next start of the server counts.
-    #[doc(hidden)]
     pub fn recount_if_inexact(&mut self) -> Answer<()> {
         if self.counts.needs_recount() { self.counts.recount(self.txn.backend()) } else { Ok(()) }
     }

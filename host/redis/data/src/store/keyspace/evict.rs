@@ -209,7 +209,6 @@ impl Keyspace {
     }
 
     /// Moves the eviction scan to `fork`, until [`Keyspace::absorb`].
-    #[doc(hidden)]
     pub fn lend_victims(&mut self, fork: &mut Self, policy: Policy, samples: usize) {
         self.hand.follow(policy);
         while let Some(seen) = self.hand.scanned.pop_front() {
@@ -230,7 +229,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The store's error.
-    #[doc(hidden)]
     pub fn evict_lent(&mut self, samples: usize, mut bytes: u64) -> Answer<()> {
         let Hand { policy, ref found, .. } = self.hand;
         self.txn.backend().read_ahead(found.len(), &|backend, at| {
@@ -272,7 +270,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The store's error.
-    #[doc(hidden)]
     pub fn evict_keys(&mut self, keys: &[(u8, Vec<u8>)], policy: Policy, bytes: u64) -> Answer<u64> {
         let mut freed = 0;
         for (space, key) in keys {

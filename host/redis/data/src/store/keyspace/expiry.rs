@@ -183,14 +183,12 @@ impl Keyspace {
     }
 
     /// Each space that may have rows due at `now`, with the row at which its scan continues.
-    #[doc(hidden)]
     pub fn due_positions(&self, now: u64) -> Vec<(u8, Vec<u8>)> {
         let due = self.due.times().filter(|(_, time)| *time <= now);
         due.map(|(space, _)| (space, self.due.resume_key(space))).collect()
     }
 
     /// Rewinds the expiry scan, because another writer may have added a row at or after `time`.
-    #[doc(hidden)]
     pub fn expect_expiry(&mut self, space: u8, time: u64) {
         self.due.add(space, time, &[]);
     }
@@ -297,7 +295,6 @@ impl Keyspace {
     }
 
     /// Whether keys can expire without a write, because another program has set their expiry.
-    #[doc(hidden)]
     #[inline]
     pub fn may_expire_unnoticed(&mut self) -> bool {
         !self.is_shared && self.counts.may_have_strays()
@@ -307,7 +304,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     pub fn is_absent_plain_key(&mut self, key: &[u8]) -> Answer<bool> {
         Ok(key.len() <= nokv_core::formats::redis::NAME_BYTES_MAX
             && self.txn.expiry_of(Table::Keys(0), key)?.is_none_or(|time| self.is_over(time)))
@@ -315,7 +311,6 @@ impl Keyspace {
 
     /// Makes replicas delete a key that may have expired unnoticed, and that they may still have, before the
     /// command that finds it missing.
-    #[doc(hidden)]
     pub fn replicate_absence(&mut self, key: &[u8]) {
         let db = self.db_of(0);
         self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);

@@ -28,7 +28,6 @@ pub(super) struct Origin {
     is_for_cleanup: bool,
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Creates a fork and begins its transaction on `snapshot`, for a request that declares `keys`.
     pub fn fork(&mut self, snapshot: Arc<dyn Backend>, keys: Vec<SpaceKey>, now: u64) -> Self {

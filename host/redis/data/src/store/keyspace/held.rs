@@ -38,7 +38,6 @@ impl Found {
     }
 
     /// The length of a string or document, also if it is unread or chunked.
-    #[doc(hidden)]
     pub fn value_len(&self) -> Option<u64> {
         match StoredValue::collection(self.kind as u8, &self.value) {
             Some(StoredValue::ChunkedString { len, .. }) => len,

@@ -55,7 +55,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// As [`Keyspace::slot`].
-    #[doc(hidden)]
     pub fn metadata_slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
         Ok(Slot { db, key, found: self.find_metadata(db, key)? })
     }
@@ -64,7 +63,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// As [`Keyspace::slot`].
-    #[doc(hidden)]
     pub fn find_metadata(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
         self.look_up(db, key, Needed::Metadata)
     }

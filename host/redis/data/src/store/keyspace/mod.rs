@@ -55,14 +55,10 @@ mod transaction;
 
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of};
-#[doc(hidden)]
 pub use order::in_redis_order;
-#[doc(hidden)]
 pub use packed::packed_elements;
-#[doc(hidden)]
 pub use prepared::Footprint;
 pub use sampler::{SampleSpec, Sampler};
-#[doc(hidden)]
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};
 
@@ -142,7 +138,6 @@ impl Keyspace {
 
     /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports
     /// only the expiries set through this keyspace.
-    #[doc(hidden)]
     pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
         let numbers = Numbers::reserved(numbers);
         let due = Due::from(u64::MAX);
@@ -152,7 +147,6 @@ impl Keyspace {
 
     /// Replaces this keyspace with a new [`Keyspace::transient`] one on the same backend. Only the buffers of
     /// the transaction are kept.
-    #[doc(hidden)]
     pub fn reset_transient(&mut self, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) {
         let mut new = Self::transient(self.txn.backend().clone(), spaces, numbers);
         std::mem::swap(&mut new.txn, &mut self.txn);
@@ -196,7 +190,6 @@ impl Keyspace {
 
     /// Records that a forwarded command accessed a key. `used_at` is the access time, if it counts for
     /// LRU/LFU.
-    #[doc(hidden)]
     pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
         if let Some(now) = used_at
             && (writes || !self.uses.ignores_reads)
@@ -282,7 +275,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The backend could not allocate a collection number.
-    #[doc(hidden)]
     pub fn check_numbers(&mut self) -> Result<()> {
         self.numbers.check()
     }

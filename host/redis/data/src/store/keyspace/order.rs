@@ -96,7 +96,6 @@ impl Keyspace {
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.
-#[doc(hidden)]
 pub fn in_redis_order(
     kind: Kind,
     head: &Head,

@@ -68,7 +68,6 @@ fn plain(value: &[u8]) -> Stored {
 
 impl Collection<'_> {
     /// Returns whether the elements are stored in the key's row.
-    #[doc(hidden)]
     pub const fn is_packed(&self) -> bool {
         self.elements.packed.is_some()
     }
@@ -114,7 +113,6 @@ impl Collection<'_> {
 impl Keyspace {
     /// For tests: without packing, each element is one row and is deleted at once. Small collections then reach
     /// the code for rows, and serve as a reference.
-    #[doc(hidden)]
     pub const fn set_packing(&mut self, is_on: bool) {
         self.packs = is_on;
     }
@@ -192,7 +190,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    #[doc(hidden)]
     pub fn all_elements(&self, of: &Collection<'_>) -> Result<Box<dyn Cursor>> {
         match &of.elements.packed {
             Some(packed) => Ok(Box::new(Rows::of(packed, of.space, Table::Elements))),
@@ -313,7 +310,6 @@ impl Keyspace {
 ///
 /// # Errors
 /// The value is corrupt.
-#[doc(hidden)]
 pub fn packed_elements(kind: Kind, value: &[u8]) -> std::result::Result<Option<Box<dyn Cursor>>, Malformed> {
     let Some(packed) = Packed::decode(kind, value)? else { return Ok(None) };
     Ok(Some(Box::new(Rows::of(&packed, 0, Table::Elements))))

@@ -9,7 +9,6 @@ use crate::store::backend::{Backend, Table, Unchanged};
 use crate::store::ranks::Ranks;
 
 /// What a read-only command has depended on.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Footprint {
     /// The sequence number before the command's first read.
@@ -62,7 +61,6 @@ impl Footprint {
 }
 
 /// Methods for the thread that makes the reads ahead.
-#[doc(hidden)]
 impl Keyspace {
     /// A keyspace that never commits. A command that needs a rank index fails as after a cache miss.
     pub fn for_preparing(backend: Arc<dyn Backend>) -> Self {
@@ -93,7 +91,6 @@ impl Keyspace {
 
 /// Methods for the command's own transaction. An error of the backend counts as a change: the command then
 /// runs into that error by itself.
-#[doc(hidden)]
 impl Keyspace {
     /// Returns whether no commit has written one of the keys since they were read.
     pub fn is_unchanged(&self, footprint: &Footprint) -> bool {

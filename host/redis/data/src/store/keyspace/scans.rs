@@ -39,7 +39,7 @@ impl Keyspace {
         from: &[u8],
         needs_values: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let end = nokv_core::engine::prefix_end(prefix);
+        let end = nokv_core::keys::prefix_end(prefix);
         let from = prefix.max(end.as_deref().map_or(from, |end| from.min(end)));
         let table = Table::Keys(self.space(db));
         if needs_values {

@@ -200,7 +200,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// A storage operation failed. That collection's rows stay until its next pop, or the next start.
-    #[doc(hidden)]
     pub fn sweep_stale_rows(&mut self, now: u64) -> Answer<()> {
         if now.abs_diff(self.removals.swept_at) < SWEEP_EVERY_MS {
             return Ok(());
@@ -227,7 +226,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// A storage operation failed.
-    #[doc(hidden)]
     pub fn sweep_all_stale_rows(&mut self, now: u64) -> Answer<()> {
         self.removals.swept_at = 0;
         for _ in 0..=self.removals.of.len() / SWEPT_MAX {
@@ -239,7 +237,6 @@ impl Keyspace {
     /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads
     /// and change no element, so they need no order among commands. What it leaves stays until the next pop,
     /// or the next start. Call it while reads may wait.
-    #[doc(hidden)]
     pub fn take_cold_sweep(&mut self) -> Option<impl FnOnce() -> Answer<()> + Send + use<>> {
         if self.removals.cold.is_empty() {
             return None;

@@ -17,13 +17,11 @@ impl Keyspace {
     }
 
     /// Converts a client's Unix time to the store's clock. Only 0 maps to 0.
-    #[doc(hidden)]
     pub fn store_time(&self, unix_ms: u64) -> u64 {
         shifted(unix_ms, self.clock_offset_ms().saturating_neg())
     }
 
     /// Converts a time on the store's clock to Unix time, for a reply.
-    #[doc(hidden)]
     pub fn wall_time(&self, store_ms: u64) -> u64 {
         shifted(store_ms, self.clock_offset_ms())
     }

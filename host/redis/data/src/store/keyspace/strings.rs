@@ -56,7 +56,6 @@ fn gather(chunks: &mut dyn Cursor, range: Range<usize>) -> Answer<Vec<u8>> {
 ///
 /// # Errors
 /// A storage operation failed, or the string is corrupt.
-#[doc(hidden)]
 pub fn join_chunks(head: &Head, chunks: &mut dyn Cursor) -> Answer<Vec<u8>> {
     gather(chunks, 0..length_of(head)?)
 }

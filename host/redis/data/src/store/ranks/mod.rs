@@ -34,7 +34,6 @@ use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head};
 
 use self::fences::{Fences, RunPosition, SIZES, Sizes, runs_of};
 use self::own::Own;
-#[doc(hidden)]
 pub use self::stored::RankIndex;
 use super::backend::{Backend, Table, Unchanged};
 use super::changes::Changes;
@@ -376,19 +375,16 @@ impl Index {
 
 impl Keyspace {
     /// For tests: disables rank indexes, so that every rank is found by a scan.
-    #[doc(hidden)]
     pub fn disable_rank_indexes(&mut self) {
         *self.ranks_and_txn().0 = Ranks::none();
     }
 
     /// For tests: returns whether a key has a rank index.
-    #[doc(hidden)]
     pub fn has_ranks(&mut self, space: u8, key: &[u8]) -> bool {
         self.ranks_and_txn().0.has(space, key)
     }
 
     /// For tests: how often a rank index was used.
-    #[doc(hidden)]
     pub fn rank_index_uses(&mut self) -> u64 {
         self.ranks_and_txn().0.uses
     }

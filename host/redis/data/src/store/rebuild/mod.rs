@@ -105,7 +105,6 @@ impl Keyspace {
     ///
     /// # Errors
     /// The backend's error. The transaction must not commit then.
-    #[doc(hidden)]
     pub fn rebuild_ahead(&mut self) -> Result<()> {
         while self.txn().memory() > AHEAD_FROM_BYTES
             && let Some(changed) = self.most_changed()

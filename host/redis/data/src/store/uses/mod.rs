@@ -89,7 +89,6 @@ impl Uses {
     }
 
     /// Sets whether only writes count as accesses, as the `*-lrm` (least recently modified) policies require.
-    #[doc(hidden)]
     pub const fn ignore_reads(&mut self, ignores_reads: bool) {
         self.ignores_reads = ignores_reads;
     }

@@ -116,13 +116,11 @@ impl Tracking {
     }
 
     /// Returns whether a client may cache a key: it has read the key, or has a prefix of it.
-    #[doc(hidden)]
     pub fn has(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key) || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
 
     /// Returns whether a client may cache what a key held before a commit.
-    #[doc(hidden)]
     pub fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
         self.keys.get(key).is_some_and(|readers| readers.snapshot < commit)
     }
@@ -309,7 +307,6 @@ impl State {
 
     /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
     /// value.
-    #[doc(hidden)]
     pub fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
         for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
             let readers = self.tracking.take(key);
@@ -319,7 +316,6 @@ impl State {
     }
 
     /// Sends one client an invalidation for a key, if the client may have cached the key.
-    #[doc(hidden)]
     pub fn invalidate_for(&self, id: u64, key: &[u8]) {
         if self.has_prefix_of(id, key) || (self.is_reader(id, key) && self.has_tracks(id, |_| true)) {
             self.invalidate(id, &Reply::Array(vec![Reply::bulk(key)]));
@@ -328,7 +324,6 @@ impl State {
 
     /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may
     /// cache the key.
-    #[doc(hidden)]
     pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
         /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens
         /// within this time after its expiry.

@@ -214,7 +214,6 @@ impl CoprocessorRows {
     }
 
     /// Starts a unit: a group of accesses that needs all its keys in one region. It gets a budget of its own.
-    #[doc(hidden)]
     pub fn begin_unit(&mut self) {
         self.unit = Unit::default();
         self.touched.begin_unit();
@@ -223,7 +222,6 @@ impl CoprocessorRows {
 
     /// Whether the running unit failed only because a range index is incomplete. Every request advances that
     /// index, so the unit should be sent again instead of falling back to a transaction.
-    #[doc(hidden)]
     pub const fn is_postponed(&self) -> bool {
         self.unit.is_postponed
     }
@@ -249,7 +247,6 @@ impl CoprocessorRows {
     }
 
     /// The timestamp that [`CoprocessorRows::unix_ms`] comes from.
-    #[doc(hidden)]
     pub const fn timestamp(&self) -> u64 {
         self.timestamp
     }
@@ -335,7 +332,6 @@ impl CoprocessorRows {
     ///
     /// # Errors
     /// As [`CoprocessorRows::get`].
-    #[doc(hidden)]
     pub fn get_owned(&mut self, key: Bytes) -> Result<Option<Value>, NeedsTransaction> {
         Ok(self.newest_version(key)?.filter(|value| !value.deleted))
     }
@@ -367,7 +363,6 @@ impl CoprocessorRows {
     ///
     /// # Errors
     /// As [`CoprocessorRows::get`].
-    #[doc(hidden)]
     pub fn is_unchanged(&mut self, key: &[u8], since: u64) -> Result<bool, NeedsTransaction> {
         Ok(match self.newest_version(Bytes::copy_from_slice(key))? {
             Some(value) => value.version <= since && !self.writes.contains_key(key),
@@ -390,7 +385,6 @@ impl CoprocessorRows {
     /// # Errors
     /// As for [`CoprocessorRows::write`], but writes that add data are refused only once the disks are
     /// exhausted.
-    #[doc(hidden)]
     pub fn write_on_reserve(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
         self.add_writes(writes, true)
     }

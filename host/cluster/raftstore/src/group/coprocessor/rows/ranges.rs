@@ -134,7 +134,6 @@ impl CoprocessorRows {
     ///
     /// # Errors
     /// Returns [`NeedsTransaction`] if a row is unreadable.
-    #[doc(hidden)]
     pub fn index(&mut self, range: (&[u8], &[u8])) -> Result<bool, NeedsTransaction> {
         let is_here =
             range.0 < range.1 && self.covers(range.0) && (self.end.is_empty() || *range.1 <= *self.end);
@@ -186,7 +185,6 @@ impl CoprocessorRows {
     /// # Errors
     /// As [`CoprocessorRows::scan`]. Also fails while the index is incomplete: see
     /// [`CoprocessorRows::is_postponed`].
-    #[doc(hidden)]
     pub fn rank(&mut self, range: (&[u8], &[u8]), key: &[u8]) -> Result<Option<u64>, NeedsTransaction> {
         if !self.admit_ranks(range)? {
             return Ok(None);
@@ -202,7 +200,6 @@ impl CoprocessorRows {
     ///
     /// # Errors
     /// As [`CoprocessorRows::rank`].
-    #[doc(hidden)]
     pub fn key_at(&mut self, range: (&[u8], &[u8]), rank: u64) -> Result<Option<Bytes>, NeedsTransaction> {
         if !self.admit_ranks(range)? {
             return Ok(None);

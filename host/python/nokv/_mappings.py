@@ -1,0 +1,184 @@
+"""The mapping protocols that databases, column families, snapshots and transactions share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+
+if TYPE_CHECKING:
+    from _typeshed import SupportsKeysAndGetItem
+
+    from . import _nokv
+    from ._nokv import _Bytes, _Range
+
+    _Key = TypeVar("_Key", bound=_Bytes)
+
+_T = TypeVar("_T")
+_ALL = (None, None, None, False)
+_REQUIRED: Any = object()
+
+
+class _Sorted(Mapping[bytes, bytes]):
+    """The scans of one column family in a database, snapshot or transaction."""
+
+    __slots__ = ()
+    _cf = 0
+
+    if TYPE_CHECKING:
+
+        def _scan(self, cf: int, range: _Range, columns: Literal["keys", "values", "items"]) -> _nokv.Scan[Any]: ...
+        @overload
+        def get(self, key: _Bytes, default: None = None) -> bytes | None: ...
+        @overload
+        def get(self, key: _Bytes, default: bytes) -> bytes: ...
+        @overload
+        def get(self, key: _Bytes, default: _T) -> bytes | _T: ...
+        def get(self, key: _Bytes, default: object = None) -> object: ...
+
+    def scan(
+        self,
+        start: _Bytes | None = None,
+        stop: _Bytes | None = None,
+        *,
+        prefix: _Bytes | None = None,
+        reverse: bool = False,
+    ) -> _nokv.Scan[tuple[bytes, bytes]]:
+        """Iterate over the (key, value) pairs with `start <= key < stop` whose keys begin with `prefix`.
+
+        `reverse` returns the same pairs in descending order.
+        """
+        return self._scan(self._cf, (start, stop, prefix, reverse), "items")
+
+    def scan_keys(
+        self,
+        start: _Bytes | None = None,
+        stop: _Bytes | None = None,
+        *,
+        prefix: _Bytes | None = None,
+        reverse: bool = False,
+    ) -> _nokv.Scan[bytes]:
+        """As `scan`, but read only the keys."""
+        return self._scan(self._cf, (start, stop, prefix, reverse), "keys")
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self.scan_keys()
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return self.scan_keys(reverse=True)
+
+    def __len__(self) -> int:
+        return self.scan_keys()._count()
+
+    def __bool__(self) -> bool:
+        return next(iter(self), None) is not None
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        return _Items(self)
+
+    def values(self) -> ValuesView[bytes]:
+        return _Values(self)
+
+
+class _RangeDeletes:
+    """The range deletes of one column family in a database, batch or transaction."""
+
+    __slots__ = ()
+    _cf = 0
+
+    if TYPE_CHECKING:
+
+        def _delete_range(self, cf: int, start: _Bytes | None, stop: _Bytes | None) -> None: ...
+
+    def delete_range(self, start: _Bytes | None = None, stop: _Bytes | None = None) -> None:
+        """Delete the keys with `start <= key < stop` in one write, without reading them. None is no bound."""
+        self._delete_range(self._cf, start, stop)
+
+
+class _Mutable(_Sorted, _RangeDeletes, MutableMapping[bytes, bytes]):
+    """Widens the inherited methods to all types of byte strings."""
+
+    __slots__ = ()
+
+    if TYPE_CHECKING:
+
+        @overload
+        def pop(self, key: _Bytes, /) -> bytes: ...
+        @overload
+        def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
+        @overload
+        def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
+        def pop(self, key: _Bytes, /, default: object = ...) -> object: ...
+        def __setitem__(self, key: _Bytes, value: _Bytes, /) -> None: ...
+        def __getitem__(self, key: _Bytes, /) -> bytes: ...
+
+        # Without keyword arguments, whose keys would be text.
+        def update(
+            self, other: SupportsKeysAndGetItem[_Key, _Bytes] | Iterable[tuple[_Bytes, _Bytes]] = (), /
+        ) -> None: ...
+
+    def clear(self) -> None:
+        """Delete all keys in one write."""
+        self.delete_range()
+
+    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
+        if (value := self.get(key)) is not None:
+            return value
+        if not isinstance(default, (bytes, bytearray, memoryview)):
+            raise TypeError(f"default must be bytes, not {'None' if default is _REQUIRED else type(default).__name__}")
+        self[key] = default
+        return self[key]
+
+
+class _Shared(_Mutable):
+    """A mapping that threads share. Programs rely on these methods being atomic, as they are for a dict."""
+
+    __slots__ = ()
+
+    if TYPE_CHECKING:
+
+        def _atomically(self, function: Callable[[_Mutable], _T]) -> _T: ...
+
+    @overload
+    def pop(self, key: _Bytes, /) -> bytes: ...
+    @overload
+    def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
+    @overload
+    def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
+    def pop(self, key: _Bytes, /, default: object = _REQUIRED) -> object:
+        """Atomically delete `key` and return its value. If it is absent, return `default` or raise KeyError."""
+        if default is _REQUIRED:
+            return self._atomically(lambda tx: tx.pop(key))
+        # `default` may be an object that `transact` refuses to return.
+        value = self._atomically(lambda tx: tx.pop(key, None))
+        return default if value is None else value
+
+    def popitem(self) -> tuple[bytes, bytes]:
+        """Atomically delete and return the pair with the smallest key."""
+        while (key := next(iter(self), None)) is not None:
+            if (value := self.pop(key, None)) is not None:
+                return key, value
+        raise KeyError("the mapping is empty")
+
+    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
+        """Atomically set `key` to `default` if it is absent, and return its value."""
+        return self._atomically(lambda tx: tx.setdefault(key, default))
+
+
+# The standard views look up each key again, which is slower and fails if the key was deleted meanwhile.
+class _Items(ItemsView[bytes, bytes]):
+    __slots__ = ()
+    _mapping: _Sorted
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        return self._mapping.scan()
+
+
+class _Values(ValuesView[bytes]):
+    __slots__ = ()
+    _mapping: _Sorted
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self._mapping._scan(self._mapping._cf, _ALL, "values")
+
+    def __contains__(self, value: object) -> bool:
+        return any(stored == value for stored in self)
