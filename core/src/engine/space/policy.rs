@@ -206,9 +206,9 @@ impl Plan {
         let value_step = (segment_max * STEP_SEGMENTS).min(usage.value_log);
         let step = table_step.max(value_step).min(stored / STEP_SHARE);
         let reserved_step = if usage.is_replica { 0 } else { step };
-        let reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
+        let whole_reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
         let floor = floor_bytes(usage, segment, sizes.table.min(file_max));
-        let reserve = reserve - usage.reserve_file.min(floor).min(usage.memtables + reserved_step / 2);
+        let reserve = whole_reserve - usage.reserve_file.min(floor).min(usage.memtables + reserved_step / 2);
         debug_assert!(segment <= file_max, "a segment exceeds the limit of a file (rule 1)");
 
         // Rule 4.
@@ -220,7 +220,8 @@ impl Plan {
         let leftover = free.saturating_add(usage.garbage);
         let disk = volume.max(usage.disk);
         let defended = disk / DEFENDED_SHARE;
-        let half = leftover.saturating_sub(reserve) / 2;
+        // The reserve file looks like used space to an operator, so its floor is taken from the working space.
+        let half = (leftover.saturating_sub(whole_reserve) / 2).saturating_sub(usage.reserve_file.min(floor));
         let working_min = volume / WORKING_SHARE_MIN;
         let working = half.min(leftover.saturating_sub(defended)).max(working_min);
         let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
@@ -337,8 +338,10 @@ fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
     }
     // After a crash, the recovery first writes again what was not synced. On btrfs, the old blocks stay taken.
     let owed = usage.memtables + usage.unsynced + usage.unflushed_values.min(segment) + usage.manifest;
-    // A file is rewritten after half of it was deleted. Those deletes take tables of their own.
-    let rewrite = usage.largest_file / 8 * 5 + usage.largest_file.min(table) / 2;
+    // A file is rewritten after half of it was deleted. Those deletes take tables of their own, but no more
+    // than the keys do now.
+    let deletes = (usage.largest_file.min(table) / 2).min(usage.tables + usage.memtables);
+    let rewrite = usage.largest_file / 8 * 5 + deletes;
     owed + rewrite + RESERVE_FILE_BYTES_MIN
 }
 

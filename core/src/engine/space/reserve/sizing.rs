@@ -34,10 +34,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// for garbage, which costs fewer rewrites.
     pub(in crate::engine) fn yield_reserve_to_step(&self) {
         let plan = self.space.plan();
+        let bytes_max = plan.reserve_file_bytes_max;
+        // Both limits change with every step, and following them closely would cost a port its filler each time.
+        let tolerance = bytes_max.saturating_sub(plan.floor_bytes).max(plan.floor_bytes / 4);
         if plan.left_after(self.gc.unmoved_bytes()).is_none() {
             self.shrink_reserve(0);
-        } else if self.space.reserve.capacity().reserve_bytes / 2 > plan.reserve_file_bytes_max {
-            self.shrink_reserve(plan.reserve_file_bytes_max);
+        } else if self.space.reserve.capacity().reserve_bytes > bytes_max.saturating_add(tolerance) {
+            self.shrink_reserve(bytes_max);
         }
     }
 
