@@ -88,7 +88,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// A column family as an argument: its [`CfId`], or a reference to its handle.
+/// A column family as an argument: its [`CfId`] or its handle, or a reference to either.
 ///
 /// A number means another family in another database. A handle knows its database, and is refused elsewhere.
 pub trait AsFamily {
@@ -105,6 +105,18 @@ impl AsFamily for CfId {
     #[inline]
     fn id(&self) -> CfId {
         *self
+    }
+}
+
+impl<F: AsFamily> AsFamily for &F {
+    #[inline]
+    fn id(&self) -> CfId {
+        F::id(self)
+    }
+
+    #[inline]
+    fn database(&self) -> Option<u64> {
+        F::database(self)
     }
 }
 

@@ -104,7 +104,7 @@ pub mod api {
     pub use nokv_db::{BoxedIter, CoreSnapshot, CoreTransaction};
 }
 
-/// Bulk loads: write sorted rows with a [`TableWriter`](ingest::TableWriter), and add the file with
+/// Bulk loads: write sorted rows with a [`TableWriter`], and add the file with
 /// [`Db::ingest`].
 pub mod ingest {
     #[doc(inline)]

@@ -18,7 +18,9 @@ impl fmt::Display for Error {
             Self::ReadOnly(cause) => write!(f, "the database is read-only: {cause}"),
             Self::Locked { file, pid: None } => write!(f, "{file} is locked"),
             Self::Locked { file, pid: Some(pid) } => write!(f, "{file} is locked by process {pid}"),
-            Self::Conflict => write!(f, "write conflict: a key in the batch's preconditions was changed"),
+            Self::Conflict => {
+                write!(f, "write conflict: something that the write depends on has changed or expired")
+            }
             Self::BatchTooLarge { bytes, count, limit } => {
                 write!(f, "the batch of {bytes} bytes and {count} operations is above the limit of {limit}")
             }

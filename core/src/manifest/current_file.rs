@@ -50,28 +50,33 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
     Ok(false)
 }
 
-/// Fails if `dir` has files of something else, and no part of a database. That is a wrong argument and not
-/// damage, after which a program might delete the directory. Writes nothing.
+/// Checks `dir` before its lock file is made. Files of something else, without any part of a database, are a
+/// wrong argument and not damage, after which a program might delete the directory. Writes nothing.
 pub(crate) fn refuse_other_files<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     let entries = match fs.list(dir) {
         // The open reports both.
         Err(error) if matches!(error.kind, IoErrorKind::NotFound | IoErrorKind::FlashStore) => return Ok(()),
         listed => listed.at("list", dir)?,
     };
-    let has_dir = |name: &str| entries.iter().any(|entry| entry.is_dir && entry.name == name);
-    if ["wal", "tables", "vlog"].into_iter().any(has_dir) {
-        return Ok(());
-    }
+    let has =
+        |name: &str, is_dir: bool| entries.iter().any(|entry| entry.name == name && entry.is_dir == is_dir);
     let refuse =
         |what: &str| Err(Error::InvalidArgument(format!("{dir} holds {what}: use a dedicated directory")));
+    let has_data = ["wal", "tables", "vlog"].into_iter().any(|name| has(name, true));
 
     // These stores use the same names, and write the name of their manifest into `CURRENT`.
-    let has_current = entries.iter().any(|entry| entry.name == NAME && !entry.is_dir);
-    if has_current && read_whole(fs, &join(dir, NAME), BYTES_MAX)?.starts_with(b"MANIFEST-") {
+    if !has_data && has(NAME, false) && read_whole(fs, &join(dir, NAME), BYTES_MAX)?.starts_with(b"MANIFEST-")
+    {
         return refuse("a database of LevelDB, RocksDB or Pebble");
     }
-    if entries.iter().any(|entry| entry.name.starts_with(NAME) || parse_name(&entry.name).is_some()) {
-        return Ok(());
+    let has_manifest = entries.iter().any(|entry| parse_name(&entry.name).is_some());
+    if has_data || has_manifest {
+        // Without a lock file, no writer is changing the files. One that cannot open is to leave none behind.
+        return if has("LOCK", false) { Ok(()) } else { probe(fs, dir).map(drop) };
+    }
+    match read_from(fs, dir, &entries) {
+        Ok(None) | Err(Error::Corrupt { .. }) => {}
+        found => return found.map(drop),
     }
     for entry in &entries {
         if !may_be_in_a_new_database(fs, dir, entry)? {

@@ -4,6 +4,7 @@
 //! Built with `--cfg loom` or `--cfg shuttle` they are those of the checker of that name instead (`model`):
 //! the tests that run the engine over all or many schedules are built so, nothing else is.
 
+#[doc(no_inline)]
 pub use alloc::sync::Arc;
 
 pub(crate) use lazy::Lazy;
@@ -25,6 +26,7 @@ pub use model::{
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,
 };
 #[cfg(not(any(loom, shuttle)))]
+#[doc(no_inline)]
 pub use real::{
     ArcCell, ArcGuard, ArcSlot, AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64,
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,

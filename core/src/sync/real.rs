@@ -4,6 +4,7 @@
 use super::Arc;
 
 pub use core::hint::spin_loop;
+#[doc(no_inline)]
 pub use portable_atomic::{
     AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };

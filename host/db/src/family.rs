@@ -8,6 +8,9 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 use crate::sync::atomic::Ordering;
 use crate::{BuiltinIndex, CfOptions, Db, Expiry, Iter, IterOptions, StdFs};
 
+/// The start of the names of the families that hold typed tables.
+pub(crate) const TABLE_PREFIX: &str = "table.";
+
 /// A column family: a named key space, from [`Db::family`]. It reads and writes as [`Db`] does in the default
 /// family. Like `Db`, it is a cheap handle that threads can share, and it keeps the database open.
 ///
@@ -32,7 +35,8 @@ use crate::{BuiltinIndex, CfOptions, Db, Expiry, Iter, IterOptions, StdFs};
 /// ```
 ///
 /// # Errors
-/// Its methods fail as those of `Db` do, and with [`Error::UnknownFamily`] once the family is dropped.
+/// Its methods fail as those of `Db` do, and with [`Error::UnknownFamily`] once the family is dropped. So
+/// do reads of it at an earlier snapshot.
 pub struct Family<V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(crate) db: Db<V, I>,
     pub(crate) id: CfId,
@@ -82,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Family<V, I> {
     }
 }
 
-impl<V: Vfs, I: MemIndex> AsFamily for &Family<V, I> {
+impl<V: Vfs, I: MemIndex> AsFamily for Family<V, I> {
     fn id(&self) -> CfId {
         self.id
     }
@@ -107,12 +111,18 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Family<V, I> {
 /// # Column families
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Opens the column family `name`, and creates it if it is missing. `default` is the family of
-    /// [`Db::get`] and [`Db::set`]. It always exists, as do `lock` and `write`.
+    /// [`Db::get`] and [`Db::set`]. It always exists, as do `lock` and `write`, which only a cluster uses.
     ///
     /// # Errors
-    /// As [`Db::create_cf`]; [`Error::UnknownFamily`] if it is missing and the database is read-only.
+    /// As [`Db::create_cf`], also for a name that starts with `table.`; [`Error::UnknownFamily`] if it is
+    /// missing and the database is read-only.
     pub fn family(&self, name: &str) -> Result<Family<V, I>> {
         self.check(CfId::DEFAULT)?;
+        if name.starts_with(TABLE_PREFIX) {
+            return Err(Error::InvalidArgument(format!(
+                "the column family {name} is reserved for a typed table"
+            )));
+        }
         let id = match self.cf(name) {
             Some(id) => id,
             None if self.inner.options.read_only => return Err(Error::UnknownFamily(name.to_owned())),

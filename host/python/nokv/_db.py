@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _fork, _nokv
 from ._errors import ClosedError, ConflictError, NotFoundError
-from ._family import BatchFamily, Family, SnapshotFamily, TransactionFamily
+from ._family import BatchFamily, Family, SnapshotFamily, TransactionFamily, number_in
 from ._mappings import _Mutable, _RangeDeletes, _Shared, _Sorted
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class Snapshot(_nokv.Snapshot, _Sorted):
 
     def family(self, family: Family) -> SnapshotFamily:
         """Return `family` as this snapshot sees it."""
-        return SnapshotFamily(self, family._number_in(self._db))
+        return SnapshotFamily(self, number_in(self._db, family))
 
     def __enter__(self) -> Self:
         return self
@@ -69,7 +69,7 @@ class Batch(_nokv.Batch, _RangeDeletes):
 
     def family(self, family: Family) -> BatchFamily:
         """Return the writes of this batch to `family`."""
-        return BatchFamily(self, family._number_in(self._db))
+        return BatchFamily(self, number_in(self._db, family))
 
     def __enter__(self) -> Self:
         return self
@@ -88,7 +88,7 @@ class Transaction(_nokv.Transaction, _Mutable):
 
     def family(self, family: Family) -> TransactionFamily:
         """Return `family` as this transaction reads and writes it."""
-        return TransactionFamily(self, family._number_in(self._db))
+        return TransactionFamily(self, number_in(self._db, family))
 
     def __enter__(self) -> Self:
         return self

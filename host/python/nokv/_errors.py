@@ -42,7 +42,7 @@ class StorageError(Error, OSError):
 
 
 class NotFoundError(StorageError, FileNotFoundError):
-    """The database or one of its files is missing. An absent key raises KeyError instead."""
+    """The database, one of its files or a column family is missing. An absent key raises KeyError instead."""
 
 
 class NoSpaceError(StorageError):

@@ -44,7 +44,7 @@ class _Writes(_RangeDeletes, Generic[_Writer]):
         """Delete `key` without reading it. An absent key is not an error."""
         self._owner._delete(self._cf, key)
 
-    def _delete_range(self, cf: int, start: _Bytes | None, stop: _Bytes | None) -> None:
+    def _delete_range(self, cf: int, start: _Bytes, stop: _Bytes | None) -> None:
         self._owner._delete_range(cf, start, stop)
 
 
@@ -97,10 +97,14 @@ class Family(_Reads["Db"], _Writes["Db"], _Shared):
     def _atomically(self, function: Callable[[_Mutable], _T]) -> _T:
         return self._owner.transact(lambda tx: function(tx.family(self)))
 
-    def _number_in(self, db: _nokv.Db) -> int:
-        if db is not self._owner:
-            raise InvalidArgumentError(f"the column family {self.name} is of another database, or of an earlier open")
-        return self._cf
-
     def __repr__(self) -> str:
         return f"<nokv.Family {self.name!r} of {self._owner!r}>"
+
+
+def number_in(db: _nokv.Db, family: object) -> int:
+    """Return the number of `family`, which must be a family of `db`."""
+    if not isinstance(family, Family):
+        raise TypeError(f"family must be the result of Db.family, not {type(family).__name__}")
+    if family._owner is not db:
+        raise InvalidArgumentError(f"the column family {family.name} is of another database, or of an earlier open")
+    return family._cf

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _ALL = (None, None, None, False)
 _REQUIRED: Any = object()
+_NO_END: Any = object()
 
 
 class _Sorted(Mapping[bytes, bytes]):
@@ -87,11 +88,14 @@ class _RangeDeletes:
 
     if TYPE_CHECKING:
 
-        def _delete_range(self, cf: int, start: _Bytes | None, stop: _Bytes | None) -> None: ...
+        def _delete_range(self, cf: int, start: _Bytes, stop: _Bytes | None) -> None: ...
 
-    def delete_range(self, start: _Bytes | None = None, stop: _Bytes | None = None) -> None:
-        """Delete the keys with `start <= key < stop` in one write, without reading them. None is no bound."""
-        self._delete_range(self._cf, start, stop)
+    def delete_range(self, start: _Bytes = b"", stop: _Bytes = _NO_END) -> None:
+        """Delete the keys with `start <= key < stop` in one write, without reading them. Either may be left out."""
+        # None is more likely the result of a failed lookup than a wish to delete everything.
+        if stop is None:
+            raise TypeError("stop must be bytes, not None")
+        self._delete_range(self._cf, start, None if stop is _NO_END else stop)
 
 
 class _Mutable(_Sorted, _RangeDeletes, MutableMapping[bytes, bytes]):

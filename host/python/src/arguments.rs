@@ -167,10 +167,7 @@ pub fn file_system(keywords: &Bound<'_, PyDict>) -> PyResult<StdFs> {
 }
 
 /// The keys from `start` up to, but not including, `stop`.
-pub fn key_range<'a>(
-    start: &'a Option<Start<'_>>,
-    stop: &'a Option<Stop<'_>>,
-) -> impl nokv_db::KeyRange + use<'a> {
+pub fn key_range<'a>(start: &'a Start<'_>, stop: &'a Option<Stop<'_>>) -> impl nokv_db::KeyRange + use<'a> {
     use std::ops::Bound::{Excluded, Included, Unbounded};
-    (start.as_deref().map_or(Unbounded, Included), stop.as_deref().map_or(Unbounded, Excluded))
+    (Included(&**start), stop.as_deref().map_or(Unbounded, Excluded))
 }

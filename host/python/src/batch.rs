@@ -67,7 +67,7 @@ impl Batch {
         self.add(|batch| batch.delete(CfId(cf), &*key))
     }
 
-    fn _delete_range(&mut self, cf: u32, start: Option<Start<'_>>, stop: Option<Stop<'_>>) -> PyResult<()> {
+    fn _delete_range(&mut self, cf: u32, start: Start<'_>, stop: Option<Stop<'_>>) -> PyResult<()> {
         self.add(|batch| batch.del_range(CfId(cf), key_range(&start, &stop)))
     }
 

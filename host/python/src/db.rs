@@ -294,7 +294,7 @@ impl Db {
         &self,
         py: Python<'_>,
         cf: u32,
-        start: Option<Start<'_>>,
+        start: Start<'_>,
         stop: Option<Stop<'_>>,
     ) -> PyResult<()> {
         let mut deletes = WriteBatch::new();

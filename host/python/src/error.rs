@@ -34,6 +34,7 @@ pub fn raise(error: Error) -> PyErr {
         ErrorKind::Io => "StorageError",
         ErrorKind::Locked => "LockedError",
         ErrorKind::NoSpace => "NoSpaceError",
+        ErrorKind::NotFound => "NotFoundError",
         ErrorKind::OutcomeUnknown => "OutcomeUnknownError",
         ErrorKind::ReadOnly => "ReadOnlyError",
         ErrorKind::TooLarge => "TooLargeError",

@@ -86,7 +86,7 @@ impl Transaction {
         self.open()?.del(CfId(cf), &*key).map_err(raise)
     }
 
-    fn _delete_range(&mut self, cf: u32, start: Option<Start<'_>>, stop: Option<Stop<'_>>) -> PyResult<()> {
+    fn _delete_range(&mut self, cf: u32, start: Start<'_>, stop: Option<Stop<'_>>) -> PyResult<()> {
         self.open()?.del_range(CfId(cf), key_range(&start, &stop)).map_err(raise)
     }
 

@@ -17,14 +17,14 @@ def test_families_in_random_calls_match_dicts(db):
         return bytes(rng.choices(b"\0ab\xff", k=rng.randrange(3)))
 
     def write(target, model):
-        start, stop = rng.choice([None, key()]), rng.choice([None, key()])
+        start, stop = key(), rng.choice([None, key()])
         if rng.randrange(8) == 0:
-            target.delete_range(start, stop)
-            for old in [old for old in model if (start or b"") <= old and (stop is None or old < stop)]:
+            target.delete_range(*([start] if stop is None else [start, stop]))
+            for old in [old for old in model if start <= old and (stop is None or old < stop)]:
                 del model[old]
         elif rng.randrange(4) == 0:
-            target.delete(start or b"")
-            model.pop(start or b"", None)
+            target.delete(start)
+            model.pop(start, None)
         else:
             new = key()
             target[new] = model[new] = rng.randbytes(2)
@@ -65,6 +65,8 @@ def test_a_dropped_or_foreign_family_is_refused(db, tmp_path):
         for handle in [other.snapshot(), other.batch(), other.transaction()]:
             with pytest.raises(nokv.InvalidArgumentError):
                 handle.family(users)
+            with pytest.raises(TypeError):
+                handle.family("users")
     db.drop_family("users")
     db.family("users")
     with pytest.raises(nokv.NotFoundError):

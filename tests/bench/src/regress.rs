@@ -93,6 +93,14 @@ fn build(
     if !args.own_bench && commit != head {
         let _ = std::fs::remove_dir_all(&bench);
         quiet(Command::new("git").current_dir(&tree).args(["checkout", head, "--", "tests/bench"]))?;
+        // Up to 0.8.0, options from TOML are no feature.
+        let read =
+            |path: &Path| std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()));
+        if !read(&tree.join("host/Cargo.toml"))?.contains("\ntoml = [") {
+            let manifest = bench.join("Cargo.toml");
+            std::fs::write(&manifest, read(&manifest)?.replace(", \"toml\"]", "]"))
+                .map_err(|e| e.to_string())?;
+        }
     }
     eprintln!("building {name}, {commit}");
     let target = dir.join("target").join(name);

@@ -51,8 +51,9 @@ pub trait Sealed<K> {
     fn bounds(&self) -> Bounds;
 }
 
-/// A range of keys of type `K`: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, or a pair of [`Bound`]s. The
-/// ends are [`AsKey`] arguments. A range whose start is after its end is empty.
+/// A range of keys of type `K`: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, a pair of [`Bound`]s, or a
+/// [`Prefix`](crate::Prefix) of a [`KeyPrefix`]. The ends are [`AsKey`] arguments. A range whose start is
+/// after its end is empty.
 // `RangeBounds<A>` would leave `A` ambiguous for `..` and for `&a..&b`.
 pub trait KeyRange<K>: Sealed<K> {}
 
@@ -61,6 +62,12 @@ impl<K, R: Sealed<K>> KeyRange<K> for R {}
 impl<K> Sealed<K> for ops::RangeFull {
     fn bounds(&self) -> Bounds {
         Bounds { start: vec![ROW], end: vec![ROW + 1] }
+    }
+}
+
+impl<K, P: KeyPrefix<K>> Sealed<K> for crate::Prefix<P> {
+    fn bounds(&self) -> Bounds {
+        Bounds::of_prefix(&self.0)
     }
 }
 

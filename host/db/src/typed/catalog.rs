@@ -9,15 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DESCRIPTOR_KEY, Key, Table, wrong_type};
+use crate::family::TABLE_PREFIX;
 use crate::{CfId, Db, Error, IterOptions, MemIndex, Result, Vfs};
-
-const FAMILY_PREFIX: &str = "table.";
 
 fn family_name(table: &str) -> Result<String> {
     if table.is_empty() {
         return Err(Error::InvalidArgument("the name of a table cannot be empty".to_owned()));
     }
-    Ok(format!("{FAMILY_PREFIX}{table}"))
+    Ok(format!("{TABLE_PREFIX}{table}"))
 }
 
 /// # Typed tables
@@ -49,11 +48,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// The names of all typed tables, sorted.
     pub fn table_names(&self) -> Vec<String> {
-        self.cfs()
-            .iter()
-            .filter_map(|(name, _)| name.strip_prefix(FAMILY_PREFIX))
-            .map(str::to_owned)
-            .collect()
+        self.cfs().iter().filter_map(|(name, _)| name.strip_prefix(TABLE_PREFIX)).map(str::to_owned).collect()
     }
 
     fn open_table_family(&self, name: &str, key_type: &str) -> Result<CfId> {

@@ -193,9 +193,21 @@ fn a_crash_keeps_all_or_nothing_of_a_large_transaction_with_a_range_delete() -> 
 }
 
 #[test]
+fn a_typed_table_deletes_a_prefix_in_a_transaction_and_is_no_plain_family() -> Result<()> {
+    let db = open(&MemFs::new(), "db");
+    let table = db.open_table::<(String, u8), u8>("t")?;
+    [("a", 1), ("a", 2), ("ab", 1)].into_iter().try_for_each(|key| table.insert(key, &0))?;
+    db.transaction(|tx| table.in_tx(tx).remove_range(Prefix(("a",))))?;
+    assert_eq!(table.iter()?.collect::<Result<Vec<_>>>()?, [(("ab".to_owned(), 1), 0)]);
+    assert_invalid(db.family("table.t"));
+    Ok(())
+}
+
+#[test]
 fn a_directory_of_something_else_is_a_wrong_argument_and_stays_as_it_is() {
     let rocksdb = [("CURRENT", "MANIFEST-000005\n"), ("MANIFEST-000005", "edits"), ("000004.log", "")];
-    for (files, cause) in [(&[("settings.json", "{}")][..], "other files"), (&rocksdb, "RocksDB")] {
+    let [settings, notes] = [[("settings.json", "{}")], [("CURRENT", "my current plans")]];
+    for (files, cause) in [(&settings[..], "other files"), (&notes, "other files"), (&rocksdb, "RocksDB")] {
         for read_only in [false, true] {
             let fs = MemFs::new();
             fs.create_dir_all("db").unwrap();
