@@ -138,7 +138,7 @@ fn get_and_set(c: &mut Criterion) {
     let dir = tempfile::tempdir().expect("directory");
     let db = Db::open(Options::new(dir.path())).expect("open");
     for n in 0..200_000 {
-        db.set(&key(n), &[3; 256]).expect("set");
+        db.set(key(n), [3; 256]).expect("set");
     }
     db.flush().expect("flush");
     db.compact_range(CfId::DEFAULT, None, None).expect("compact");
@@ -147,19 +147,19 @@ fn get_and_set(c: &mut Criterion) {
     c.bench_function("db/get", |b| {
         b.iter(|| {
             n = (n + 7919) % 200_000;
-            assert!(db.get(&key(n)).expect("get").is_some());
+            assert!(db.get(key(n)).expect("get").is_some());
         });
     });
     c.bench_function("db/get_absent", |b| {
         b.iter(|| {
             n += 1;
-            black_box(db.get(&key(1_000_000 + n)).expect("get"))
+            black_box(db.get(key(1_000_000 + n)).expect("get"))
         });
     });
     c.bench_function("db/set", |b| {
         b.iter(|| {
             n = (n + 7919) % 200_000;
-            db.set(&key(n), &[4; 256]).expect("set");
+            db.set(key(n), [4; 256]).expect("set");
         });
     });
     drop(db);

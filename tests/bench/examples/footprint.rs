@@ -70,7 +70,7 @@ fn main() {
     let mut value = [0; 256];
     for n in (0..records).step_by((records / 1000).max(1) as usize) {
         fill(n, 6, &mut value);
-        assert_eq!(db.get(&Key::of(n).bytes).expect("get").as_deref(), Some(&value[..]), "record {n}");
+        assert_eq!(db.get(Key::of(n).bytes).expect("get").as_deref(), Some(&value[..]), "record {n}");
     }
     println!("1000 records read back right");
 }
@@ -92,7 +92,7 @@ fn put_all(db: &Db, records: u64, round: u64) -> f64 {
                 let mut value = [0; 256];
                 for n in (thread..records).step_by(2) {
                     fill(n, round, &mut value);
-                    db.set(&Key::of(n).bytes, &value).expect("set");
+                    db.set(Key::of(n).bytes, value).expect("set");
                     if n % 100_000 < 2 {
                         let now = anonymous();
                         let mut peak = peak.lock().unwrap();
