@@ -220,8 +220,8 @@ impl Plan {
         let leftover = free.saturating_add(usage.garbage);
         let disk = volume.max(usage.disk);
         let defended = disk / DEFENDED_SHARE;
-        // The reserve file looks like used space to an operator, so its floor is taken from the working space.
-        let half = (leftover.saturating_sub(whole_reserve) / 2).saturating_sub(usage.reserve_file.min(floor));
+        // The reserve file looks like used space to an operator, so garbage gains nothing from it.
+        let half = leftover.saturating_sub(whole_reserve) / 2;
         let working_min = volume / WORKING_SHARE_MIN;
         let working = half.min(leftover.saturating_sub(defended)).max(working_min);
         let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
