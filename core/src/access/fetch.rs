@@ -96,9 +96,17 @@ impl Fetch {
         Scope { outer: CURRENT.replace(Some(self)), thread: PhantomData }
     }
 
-    /// Returns what the reads in the current scope have missed since the last call.
+    /// Runs `reads` in the current scope, and returns what they have missed.
     #[inline]
-    pub fn take_missed() -> Missed {
+    pub fn observe<T>(reads: impl FnOnce() -> T) -> (T, Missed) {
+        // What earlier reads have missed says nothing about these.
+        Self::take_missed();
+        let result = reads();
+        (result, Self::take_missed())
+    }
+
+    #[inline]
+    fn take_missed() -> Missed {
         with_current(|fetch| core::mem::take(&mut fetch.status)).unwrap_or_default()
     }
 

@@ -27,23 +27,34 @@ const ERROR_SHARE: u64 = 16;
 /// A profile resolves this fraction of the values.
 const RESOLUTION: u64 = 1024;
 
-/// Ascending block numbers from 0 to the end, each with the value bytes before it. Blocks between two have
-/// equal shares.
-pub(super) struct ValueProfile(Vec<(usize, u64)>);
+#[derive(Clone, Copy, PartialEq)]
+struct Point {
+    block: usize,
+    /// The value bytes of all blocks before it.
+    bytes_before: u64,
+}
+
+/// Ascending points from block 0 to the end. The blocks between two have equal shares.
+pub(super) struct ValueProfile(Vec<Point>);
 
 impl ValueProfile {
     /// Interpolates the value bytes of some blocks, the first and the last among them.
     fn new(sample: &BTreeMap<usize, u64>) -> Self {
         let mut points = Vec::new();
         let mut total = 0u64;
-        let mut last = (0, 0u64);
+        let mut gap_start = 0;
+        let mut previous_bytes = 0u64;
         for (&block, &bytes) in sample {
-            total += last.1.midpoint(bytes) * (block - last.0) as u64;
-            points.extend([(block, total), (block + 1, total + bytes)]);
+            // Each block in the gap counts as the mean of the two samples around it.
+            total += previous_bytes.midpoint(bytes) * (block - gap_start) as u64;
+            points.push(Point { block, bytes_before: total });
             total += bytes;
-            last = (block + 1, bytes);
+            points.push(Point { block: block + 1, bytes_before: total });
+            gap_start = block + 1;
+            previous_bytes = bytes;
         }
-        let step = |point: &(usize, u64)| share(RESOLUTION, point.1, total);
+
+        let step = |point: &Point| share(RESOLUTION, point.bytes_before, total);
         let ends = points.chunk_by(|a, b| step(a) == step(b)).flat_map(|run| [run[0], run[run.len() - 1]]);
         let mut points = Vec::from_iter(ends);
         points.dedup();
@@ -51,17 +62,14 @@ impl ValueProfile {
     }
 
     fn total(&self) -> u64 {
-        self.0.last().map_or(0, |(_, bytes)| *bytes)
+        self.0.last().map_or(0, |point| point.bytes_before)
     }
 
     fn before(&self, block: usize) -> u64 {
-        let next = self.0.partition_point(|(at, _)| *at <= block);
-        match self.0.get(next.wrapping_sub(1)).zip(self.0.get(next)) {
-            Some((low, high)) => {
-                low.1 + share(high.1 - low.1, (block - low.0) as u64, (high.0 - low.0) as u64)
-            }
-            None => self.total(),
-        }
+        let (up_to, after) = self.0.split_at(self.0.partition_point(|point| point.block <= block));
+        let (Some(low), Some(high)) = (up_to.last(), after.first()) else { return self.total() };
+        let bytes = high.bytes_before - low.bytes_before;
+        low.bytes_before + share(bytes, (block - low.block) as u64, (high.block - low.block) as u64)
     }
 }
 

@@ -166,12 +166,20 @@ pub struct Head {
     pub longest: u32,
     /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`], [`Head::EXPIRING_FIELDS`].
     pub flags: u8,
-    /// For a list: the positions of the first and last elements. For a sorted set: inclusive bounds on the
-    /// score bits, not necessarily tight; `None` is unknown. For a hash with field expiries: the earliest
-    /// time and their number.
+    /// The lowest and the highest key of the ordered rows: a list's positions, or bounds on a sorted set's score
+    /// bits, which need not be tight. `None` is unknown. A hash stores its [`FieldExpiries`] here.
     pub ends: Option<(u64, u64)>,
     /// Approximate total bytes of the elements. `None` for streams and for heads written by earlier versions.
     pub bytes: Option<u64>,
+}
+
+/// The fields of a hash that have expiries of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct FieldExpiries {
+    /// None of them expires earlier.
+    pub first_ms: u64,
+    /// Their number.
+    pub count: u64,
 }
 
 impl Head {
@@ -190,6 +198,19 @@ impl Head {
     /// Is this bit set?
     pub const fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
+    }
+
+    /// The field expiries of a hash, if it has any.
+    pub const fn field_expiries(&self) -> Option<FieldExpiries> {
+        match self.ends {
+            Some((first_ms, count)) => Some(FieldExpiries { first_ms, count }),
+            None => None,
+        }
+    }
+
+    /// Sets [`Head::field_expiries`].
+    pub fn set_field_expiries(&mut self, expiries: Option<FieldExpiries>) {
+        self.ends = expiries.map(|expiries| (expiries.first_ms, expiries.count));
     }
 
     /// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the

@@ -34,19 +34,23 @@ pub struct Request<'r> {
     pub(crate) multi: Option<&'r Multi>,
     /// The key that woke the command, if it was blocked.
     pub(crate) ready: Option<&'r [u8]>,
+    /// The client is blocked in this command already.
+    pub(crate) is_retry: bool,
+    /// `maxmemory` was exceeded at its admission.
+    pub(crate) lacks_room: bool,
     /// What an I/O thread has done ahead.
     pub(crate) prepared: Option<&'r Prepared>,
 }
 
 impl<'r> Request<'r> {
     pub const fn command(entry: &'static Entry, args: &'r [&'r [u8]]) -> Self {
-        Self { entry, args, multi: None, ready: None, prepared: None }
+        Self { entry, args, multi: None, ready: None, is_retry: false, lacks_room: false, prepared: None }
     }
 }
 
 impl<'r> From<Request<'r>> for executor::Request<'r> {
-    fn from(Request { entry, args, multi, ready, .. }: Request<'r>) -> Self {
-        Self { command: entry.index, args, multi, ready }
+    fn from(Request { entry, args, multi, ready, lacks_room, .. }: Request<'r>) -> Self {
+        Self { command: entry.index, args, multi, ready, lacks_room }
     }
 }
 
@@ -96,7 +100,9 @@ impl Server for ServerHost<'_> {
         // An earlier `SELECT` in this transaction reaches the client only at the commit, so apply it
         // temporarily.
         let own_db = in_exec.then(|| std::mem::replace(&mut client.borrow_mut().db, db));
-        let result = (command.handler)(&mut Call { args, command, db, keys, state, client, in_exec });
+        let result = self.staged.around(state, self.client, |staged, state| {
+            (command.handler)(&mut Call { args, command, db, keys, state, client, staged, in_exec })
+        });
 
         if let Some(own_db) = own_db {
             client.borrow_mut().db = own_db;
@@ -125,15 +131,15 @@ impl Server for ServerHost<'_> {
     }
 
     fn script_time_max(&self) -> Option<Duration> {
-        self.state.replay_limits.map(|limits| limits.script_time)
+        self.state.persistence.replay_limits.map(|limits| limits.script_time)
     }
 
     fn is_no_touch(&self) -> bool {
-        self.client.borrow().no_touch
+        self.client.borrow().profile.no_touch
     }
 
     fn tracks_reads(&self) -> bool {
-        self.state.tracking.is_on() && self.client.borrow().tracks_reads()
+        self.state.clients.tracking.is_on() && self.client.borrow().tracks_reads()
     }
 
     fn allows(&self, spec: &Spec, args: &[&[u8]]) -> bool {

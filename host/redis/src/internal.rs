@@ -9,15 +9,15 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::unconfirmed::Directory;
 pub use crate::server::access::ports::{Demand, Native, NativePort, Ports, open_port};
-pub use crate::server::connection::Shared;
-pub use crate::server::dispatch::{
-    CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,
-    TRIES, Task, Ticket, commit_failure, declared_keys, execute_all,
-};
+pub use crate::server::attempt::{Attempt, Pace, Ran, Response};
+pub use crate::server::dispatch::{CONTENDED, Flight, Job, Mode, Scheduler, TRIES, Task, Ticket};
 pub use crate::server::net::bind_error::is_unix_socket_error;
+pub use crate::server::pending::{Deferral, Pending, declared_keys};
+pub use crate::server::prepare::Parts;
 pub use crate::server::remote::routing::Routing;
 pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
     Subscription, Topic, peer_query,
 };
 pub use crate::server::request::{Cancellation, Meter};
+pub use crate::server::state::Shared;

@@ -9,7 +9,9 @@ use nokv_vfs_mem::MemFs;
 use super::config::Config;
 use super::notify;
 use super::resp::reply::Protocol;
-use super::server::exec::{Clock, Server, now_ms};
+use super::server::clock::Clock;
+use super::server::clock::now_ms;
+use super::server::state::Server;
 use super::server::state::State;
 use super::store::check::faults_of;
 use super::store::counts::Counts;
@@ -100,7 +102,7 @@ impl Bench {
         let listener = self.connect();
         let id = listener.borrow().id;
         let pattern = b"__keyevent@0__:*".to_vec();
-        self.server.state.pubsub.patterns.insert(pattern, [id].into());
+        self.server.state.clients.pubsub.patterns.insert(pattern, [id].into());
         self.server.state.config.notify = notify::parse(classes).expect("classes");
         listener
     }
@@ -183,12 +185,12 @@ impl Bench {
 }
 
 fn connect(server: &mut Server) -> ClientRef {
-    let id = server.state.next_client();
-    let common = server.state.common.clone();
+    let id = server.state.clients.next_client();
+    let common = server.state.clients.common.clone();
     let mut client = Client::new(id, "test:1".to_owned(), "test:2".to_owned(), common);
-    client.user = server.state.acl.at_start();
+    client.user = server.state.access.acl.at_start();
     let client = ClientRef::new(client.into());
-    server.state.clients.insert(id, client.clone());
+    server.state.clients.by_id.insert(id, client.clone());
     client
 }
 
@@ -202,7 +204,7 @@ pub fn events(listener: &ClientRef) -> String {
 
 /// The output that a client has received since the last call, as text.
 pub fn replies(client: &ClientRef) -> String {
-    let out = std::mem::take(&mut client.borrow_mut().out);
+    let out = std::mem::take(&mut client.borrow_mut().output.buffer);
     let mut rest = &out[..];
     let mut shown = Vec::new();
     while !rest.is_empty() {

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
-use nokv::redis::store::backend::Backend;
+use nokv::redis::store::backend::Placement;
 use nokv::redis::store::embedded::Embedded;
 use nokv::{CfId, Db, Options};
 use nokv_core::formats::redis::{FAMILY_KEYS, Head};

@@ -19,6 +19,7 @@ pub mod features;
 #[doc(hidden)]
 pub mod internal;
 #[doc(hidden)]
+mod meanings;
 pub mod spaces;
 pub mod weight;
 

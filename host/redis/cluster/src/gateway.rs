@@ -15,6 +15,7 @@ use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Net, SnapshotPin, Sp
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
 use nokv_redis::internal::Cancellation;
+use nokv_redis::store::backend::{Admin, Clock, Placement};
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
 };
@@ -419,72 +420,11 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         (self.role == Role::Standalone).then(|| Arc::new(idle()) as _)
     }
 
-    fn unused_numbers(&self) -> Result<Option<Range<u64>>> {
-        let numbers = std::mem::take(&mut self.snapshot.lock().numbers);
-        Ok(Some(if numbers.is_empty() { self.more_numbers()? } else { numbers }))
-    }
-
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
         let stored = keys.iter().filter(|key| !self.is_unwritten(table, key));
         let keys: Vec<Bytes> = stored.filter_map(|key| self.layout.key(table, key).ok()).collect();
         // The read that needs a row reports its error.
         let _ = self.at().and_then(|at| self.reader.stored(at, &keys));
-    }
-
-    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
-        let number = self.layout.assign_number(number, key);
-        self.created.lock().insert(number);
-        number
-    }
-
-    fn is_away(&self, number: u64, key: &[u8]) -> bool {
-        self.layout.is_away(number, key)
-            && self.shared.full_until_ms.load(Ordering::Relaxed) <= self.shared.now_ms()
-    }
-
-    fn fits(&self, row: &[u8]) -> bool {
-        layout::fits(row)
-    }
-
-    fn is_shared(&self) -> bool {
-        true
-    }
-
-    fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        self.put_note(name, note, expires_at)
-    }
-
-    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.get_note(name)
-    }
-
-    fn attach(&self, metrics: Arc<dyn RedisMetrics>) {
-        *self.shared.metrics.lock() = Some(metrics);
-    }
-
-    fn has_range_deletes(&self) -> bool {
-        false
-    }
-
-    fn unix_ms(&self) -> Option<u64> {
-        Some(self.shared.estimate_ms())
-    }
-
-    fn snapshot_ms(&self) -> Option<u64> {
-        match self.role {
-            _ if self.is_loader => None,
-            Role::Idle => self.unix_ms(),
-            _ => Some(self.snapshot.lock().unix_ms),
-        }
-    }
-
-    fn clock_offset_ms(&self) -> i64 {
-        self.shared.cluster().clock_offset().0
-    }
-
-    fn wall_us(&self) -> Option<u64> {
-        let wall_ms = self.shared.cluster().clock_offset().to_wall(self.shared.estimate_ms());
-        Some(layout::wall_us(wall_ms, self.shared.newest.load(Ordering::Relaxed)))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
@@ -552,11 +492,6 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         self.cursor(table, Span { reverse, ..span }, skip, whole)
     }
 
-    fn reads_ahead(&self) -> bool {
-        // A dump reads each row once, and keeps none.
-        self.reader.is_blocking() && self.role != Role::Standalone
-    }
-
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
         self.cursor(table, Span { keys_only: true, ..span }, skip, None)
@@ -589,23 +524,95 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         Ok(condition.since <= at
             && self.are_unchanged(at, &[(key_of(condition.table, &condition.key)?, condition.since)])?)
     }
+}
 
-    fn sync(&self) -> Result<u64> {
-        Ok(u64::MAX)
+impl<N: BlockingNet> Placement for Gateway<N> {
+    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
+        let number = self.layout.assign_number(number, key);
+        self.created.lock().insert(number);
+        number
     }
 
-    /// Does nothing: a cluster never removes expired Redis keys on its own.
-    fn keep_expired_from(&self, _: u64) {}
+    fn is_away(&self, number: u64, key: &[u8]) -> bool {
+        self.layout.is_away(number, key)
+            && self.shared.full_until_ms.load(Ordering::Relaxed) <= self.shared.now_ms()
+    }
 
-    fn failure(&self) -> Option<String> {
-        None
+    fn fits(&self, row: &[u8]) -> bool {
+        layout::fits(row)
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn has_range_deletes(&self) -> bool {
+        false
+    }
+
+    fn unused_numbers(&self) -> Result<Option<Range<u64>>> {
+        let numbers = std::mem::take(&mut self.snapshot.lock().numbers);
+        Ok(Some(if numbers.is_empty() { self.more_numbers()? } else { numbers }))
+    }
+
+    fn batch_limit(&self) -> BatchLimit {
+        layout::BATCH_LIMIT
     }
 
     fn value_bytes_max(&self) -> Option<usize> {
         Some(nokv_client::PAIR_BYTES_MAX)
     }
 
-    fn batch_limit(&self) -> BatchLimit {
-        layout::BATCH_LIMIT
+    fn reads_ahead(&self) -> bool {
+        // A dump reads each row once, and keeps none.
+        self.reader.is_blocking() && self.role != Role::Standalone
+    }
+
+    fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        self.put_note(name, note, expires_at)
+    }
+
+    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.get_note(name)
+    }
+}
+
+impl<N: BlockingNet> Clock for Gateway<N> {
+    fn unix_ms(&self) -> Option<u64> {
+        Some(self.shared.estimate_ms())
+    }
+
+    fn snapshot_ms(&self) -> Option<u64> {
+        match self.role {
+            _ if self.is_loader => None,
+            Role::Idle => self.unix_ms(),
+            _ => Some(self.snapshot.lock().unix_ms),
+        }
+    }
+
+    fn clock_offset_ms(&self) -> i64 {
+        self.shared.cluster().clock_offset().0
+    }
+
+    fn wall_us(&self) -> Option<u64> {
+        let wall_ms = self.shared.cluster().clock_offset().to_wall(self.shared.estimate_ms());
+        Some(layout::wall_us(wall_ms, self.shared.newest.load(Ordering::Relaxed)))
+    }
+
+    /// Does nothing: a cluster never removes expired Redis keys on its own.
+    fn keep_expired_from(&self, _: u64) {}
+}
+
+impl<N: BlockingNet> Admin for Gateway<N> {
+    fn sync(&self) -> Result<u64> {
+        Ok(u64::MAX)
+    }
+
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
+    fn attach(&self, metrics: Arc<dyn RedisMetrics>) {
+        *self.shared.metrics.lock() = Some(metrics);
     }
 }

@@ -11,6 +11,7 @@ use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
 use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
+use nokv_redis::store::backend::Clock;
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
 use parking_lot::MutexGuard;

@@ -36,7 +36,7 @@ pub trait Router: Send + Sync {
     /// are too old to keep it, or if the gateway's token does not cover all keys.
     fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>>;
 
-    /// Stores notes, as names and values, for `ttl_ms`. See [`Backend::read_note`].
+    /// Stores notes, as names and values, for `ttl_ms`. See `Placement::read_note`.
     fn keep_notes(&self, notes: Vec<(Vec<u8>, Vec<u8>)>, ttl_ms: u64, deadline_ms: u64) -> Later<Result<()>>;
 
     /// How long a unit may wait for an unavailable region, in milliseconds.

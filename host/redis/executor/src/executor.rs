@@ -94,6 +94,8 @@ pub struct Request<'r> {
     pub multi: Option<&'r Multi>,
     /// The key that woke the command, if it was blocked.
     pub ready: Option<&'r [u8]>,
+    /// See [`Session::lacks_room`].
+    pub lacks_room: bool,
 }
 
 /// Runs units in an open transaction.
@@ -113,7 +115,8 @@ pub struct Executor<'e> {
 impl Executor<'_> {
     /// Runs a unit. If a script pauses, the reply is [`Reply::None`], and the same call resumes it.
     pub fn execute<'r>(&mut self, request: impl Into<Request<'r>>) -> Answer<Reply> {
-        let Request { command, args, multi, ready } = request.into();
+        let Request { command, args, multi, ready, lacks_room } = request.into();
+        self.session.lacks_room = lacks_room;
         let spec = self.catalog.at(command);
         if let Some(key) = ready
             && !waits_for(spec, self.keys.find(self.db, key)?.map(|found| found.kind))

@@ -163,6 +163,7 @@ impl Runner {
             args: &args,
             multi: unit.multi.as_ref(),
             ready: unit.ready.as_deref(),
+            lacks_room: false,
         });
         self.slices += UNIT_SLICES_MAX - executor.slices_left.unwrap_or(0);
 

@@ -95,8 +95,6 @@ pub struct Detached<'d> {
     pub caller: &'d Caller,
     pub cache: &'d mut ScriptCache,
     pub libraries: &'d mut Libraries,
-    /// See [`Scripts::lacks_room`].
-    pub lacks_room: bool,
     /// The server rejects writes now. A script that tries to write must rerun on the connection thread to get
     /// the error.
     pub denies_writes: bool,
@@ -156,8 +154,8 @@ impl Site<'_> {
     pub(crate) fn scripts(&mut self) -> Scripts<'_> {
         match self {
             Self::Server(server) => server.scripts(),
-            Self::Detached(Detached { cache, libraries, lacks_room, .. }) => {
-                Scripts { cache, libraries, may_run_all: false, lacks_room: *lacks_room }
+            Self::Detached(Detached { cache, libraries, .. }) => {
+                Scripts { cache, libraries, may_run_all: false }
             }
         }
     }
@@ -234,7 +232,6 @@ impl<'d> Detached<'d> {
             caller,
             cache: &mut runtime.cache,
             libraries: &mut runtime.libraries,
-            lacks_room: false,
             denies_writes: false,
             user: None,
             cursors: None,

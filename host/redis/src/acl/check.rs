@@ -89,8 +89,13 @@ impl User {
     pub fn may_keep(&self, client: &Client) -> bool {
         let may_subscribe =
             |name: &[u8], is_pattern| self.all_selectors().any(|s| s.may_subscribe(name, is_pattern));
-        client.channels.iter().chain(client.shard_channels.iter()).all(|name| may_subscribe(name, false))
-            && client.patterns.iter().all(|pattern| may_subscribe(pattern, true))
+        client
+            .subscribed
+            .channels
+            .iter()
+            .chain(client.subscribed.shard_channels.iter())
+            .all(|name| may_subscribe(name, false))
+            && client.subscribed.patterns.iter().all(|pattern| may_subscribe(pattern, true))
     }
 }
 

@@ -16,7 +16,9 @@ use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check
 use crate::rdb::load::{Expired, Loaded, load};
 use crate::rdb::start::{Progress, open};
 use crate::replication::apply::Master;
-use crate::server::exec::{Clock, Server, now_ms};
+use crate::server::clock::Clock;
+use crate::server::clock::now_ms;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::keyspace::Keyspace;
 
@@ -100,7 +102,7 @@ impl<'p> Replay<'p> {
         // A replica expires nothing by itself.
         own.replicated.master = Some((String::new(), 0));
         let mut state = State::new(own).map_err(|what| Fail::text(format!("ERR {what}")))?;
-        state.replay_limits = Some(limits);
+        state.persistence.replay_limits = Some(limits);
 
         Ok(Self {
             server: Server { keys, state, clock: Clock::before_all() },

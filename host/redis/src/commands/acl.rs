@@ -74,7 +74,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "list",
             arity: 2,
             handler: |call| {
-                Ok(Reply::Array(call.state.acl.all().map(|user| Reply::bulk(user.line())).collect()))
+                Ok(Reply::Array(call.state.access.acl.all().map(|user| Reply::bulk(user.line())).collect()))
             },
             summary: "Shows each user as a line of rules.",
             ..SUB
@@ -117,7 +117,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "users",
             arity: 2,
             handler: |call| {
-                Ok(Reply::Array(call.state.acl.all().map(|user| Reply::bulk(&user.name)).collect()))
+                Ok(Reply::Array(call.state.access.acl.all().map(|user| Reply::bulk(&user.name)).collect()))
             },
             summary: "Names every user.",
             ..SUB
@@ -167,16 +167,16 @@ fn delete(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR The 'default' user cannot be removed"));
     }
     call.change(Change::Begin)?;
-    let before = call.state.acl.all().count();
+    let before = call.state.access.acl.all().count();
     for name in &call.args[2..] {
         call.change(Change::DeleteUser(&text(name)))?;
     }
-    Ok(Reply::count(before - call.state.acl.all().count()))
+    Ok(Reply::count(before - call.state.access.acl.all().count()))
 }
 
 fn dry_run(call: &mut Call<'_>) -> Answer<Reply> {
     let name = text(call.args[2]);
-    let user = call.state.acl.get(&name).cloned();
+    let user = call.state.access.acl.get(&name).cloned();
     let user = user.ok_or_else(|| Fail::text(format!("ERR User '{name}' not found")))?;
 
     let args = &call.args[3..];
@@ -226,7 +226,7 @@ fn generate(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
-    let Some(user) = call.state.acl.get(&text(call.args[2])) else { return Ok(Reply::Nil) };
+    let Some(user) = call.state.access.acl.get(&text(call.args[2])) else { return Ok(Reply::Nil) };
     let [commands, keys, channels] = rights(&user.root);
     let selectors = user.selectors.iter().map(|selector| Reply::Map(rights(selector).into()));
     let passwords =
@@ -280,9 +280,9 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
     let file = acl_file(call)?;
     call.change(Change::Begin)?;
-    let users: Vec<_> = call.state.acl.all().cloned().collect();
+    let users: Vec<_> = call.state.access.acl.all().cloned().collect();
     call.change(Change::SaveUsers(&users))?;
-    call.state.acl.save(&file).map_err(|error| {
+    call.state.access.acl.save(&file).map_err(|error| {
         tracing::warn!(file = %file.display(), %error, "the users were not saved");
         Fail::text(format!("ERR There was an error trying to save the ACLs: {error}"))
     })?;
@@ -293,7 +293,7 @@ fn log(call: &mut Call<'_>) -> Answer<Reply> {
     let count = match call.args {
         [_, _] => 10,
         [_, _, word] if is(word, "reset") => {
-            call.state.acl.log.clear();
+            call.state.access.acl.log.clear();
             return Ok(Reply::Ok);
         }
         [_, _, count] => usize::try_from(integer(count)?).unwrap_or(0),
@@ -301,7 +301,7 @@ fn log(call: &mut Call<'_>) -> Answer<Reply> {
     };
 
     let now = call.keys.now();
-    let entries = call.state.acl.log.iter().take(count).map(|refusal| {
+    let entries = call.state.access.acl.log.iter().take(count).map(|refusal| {
         let age = now.saturating_sub(refusal.created_ms) as f64 / 1000.0;
         Reply::Map(vec![
             (Reply::Text("count"), Reply::count(refusal.count)),
@@ -325,7 +325,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR Usernames can't contain spaces or null characters"));
     }
     call.change(Change::Begin)?;
-    let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
+    let user = call.state.access.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
     call.change(Change::CheckUser(&user))?;
     let says_off = |rule: &&[u8]| rule.eq_ignore_ascii_case(b"off") || rule.eq_ignore_ascii_case(b"reset");
     let is_switched_off = !user.is_on && call.args[3..].iter().any(says_off);
@@ -391,7 +391,7 @@ mod tests {
         );
         let client = bench.connect();
         bench.server.request(&client, &[b"ACL", b"GETUSER", b"nobody"]);
-        assert_eq!(&client.borrow().out[..], b"$-1\r\n");
+        assert_eq!(&client.borrow().output.buffer[..], b"$-1\r\n");
     }
 
     #[test]
@@ -411,7 +411,7 @@ mod tests {
             for user in (0..=others).chain([0]) {
                 bench.run(&format!("AUTH user{user} x"));
             }
-            assert_eq!(bench.server.state.acl.log.len(), entries);
+            assert_eq!(bench.server.state.access.acl.log.len(), entries);
         }
     }
 

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
 use nokv_redis_data::cursors::Cursors;
 
-use super::{Answer, Call, Command, Fail, Reply};
-use crate::server::clients::blocked::class_of;
+use super::args::is;
+use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::server::attempt::Staged;
 use crate::server::clients::client::{Blocked, ClientRef};
 use crate::server::clients::wait_queues::Class;
 use crate::server::state::State;
@@ -59,7 +60,7 @@ impl Call<'_> {
         let mut session = {
             let client = self.client.borrow();
             Session {
-                is_master: client.is_master,
+                is_master: client.replication.is_master,
                 in_script: self.state.scripts.is_client(self.client),
                 is_subscribed: client.subscriptions() > 0,
                 may_stream: self.may_stream(),
@@ -74,19 +75,19 @@ impl Call<'_> {
             db: self.db,
             keys: self.keys,
             session: &mut session,
-            host: &ServerHost { state: self.state, client: self.client },
+            host: &ServerHost { state: self.state, client: self.client, staged: self.staged },
             in_exec: self.in_exec,
             ready: None,
         });
 
         debug_assert!(session.wait.is_none(), "a server command runs no code that blocks");
-        self.state.counters.hits += session.hits;
-        self.state.counters.misses += session.misses;
+        self.state.diagnostics.counters.hits += session.hits;
+        self.state.diagnostics.counters.misses += session.misses;
         if let Some(db) = session.selected {
             self.client.borrow_mut().db = db;
         }
         if let Some(rest) = session.rest {
-            self.client.borrow_mut().rest = Some(rest);
+            self.client.borrow_mut().output.rest = Some(rest);
         }
         result
     }
@@ -119,11 +120,26 @@ impl State {
         let blocked = Blocked::new(&args, db, &keys, (since, until), wait.otherwise);
         let mut client = client.borrow_mut();
         let class = self.table.named(&args).map_or(Class::Each, |entry| class_of(entry.command, &args));
-        self.common.waiting.add_in(client.id, &blocked, class);
+        self.clients.common.waiting.add_in(client.id, &blocked, class);
         if wait.is_for_count {
-            self.common.waiting.add_for_count(client.id);
+            self.clients.common.waiting.add_for_count(client.id);
         }
         client.blocked = Some(blocked);
+    }
+}
+
+/// The class of a blocked command.
+fn class_of(command: &Command, args: &[&[u8]]) -> Class {
+    match command.group {
+        "list" => Class::List,
+        "sorted-set" => Class::SortedSet,
+        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is
+        // always tried.
+        "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
+            let group = args.windows(2).find(|pair| is(pair[0], "group"));
+            group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
+        }
+        _ => Class::Each,
     }
 }
 
@@ -132,6 +148,7 @@ impl State {
 pub(crate) struct ServerHost<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) client: &'a ClientRef,
+    pub(crate) staged: &'a mut Staged,
 }
 
 impl Host for ServerHost<'_> {
@@ -150,15 +167,15 @@ impl Host for ServerHost<'_> {
         let most = state.request_bytes_max().max(bytes);
         let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
 
-        if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len()))
-            || self.client.borrow().is_master
+        if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.by_id.len()))
+            || self.client.borrow().replication.is_master
         {
-            return Ok(state.pubsub.count(to, channel) + at_peers);
+            return Ok(state.clients.pubsub.count(to, channel) + at_peers);
         }
 
-        let count = state.pubsub.checked_count(to, channel)?;
+        let count = state.clients.pubsub.checked_count(to, channel)?;
         // A client with many matching patterns is bounded by its own output limit.
-        let copies = count.min(state.clients.len());
+        let copies = count.min(state.clients.by_id.len());
         if fits(copies) {
             return Ok(count + at_peers);
         }

@@ -3,8 +3,9 @@
 use nokv_core::read::point::Value;
 
 use super::{Answer, Command};
+use crate::server::attempt::Staged;
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::now_ms;
+use crate::server::clock::now_ms;
 use crate::server::state::State;
 use crate::store::keyspace::{Found, Keyspace};
 
@@ -22,6 +23,8 @@ pub struct Call<'c> {
     pub state: &'c mut State,
     /// The calling client. Keep borrows short: `CLIENT` commands borrow every client.
     pub client: &'c ClientRef,
+    /// What its attempt has changed outside the transaction.
+    pub(crate) staged: &'c mut Staged,
     /// The command is inside `EXEC` or a script, so it must not block.
     pub in_exec: bool,
 }
@@ -30,7 +33,7 @@ impl Call<'_> {
     /// The time to record in stored data. It differs from [`Keyspace::now`] only for a master's commands,
     /// which run at time 0.
     pub fn wall_ms(&self) -> u64 {
-        if self.client.borrow().is_master { now_ms() } else { self.keys.now() }
+        if self.client.borrow().replication.is_master { now_ms() } else { self.keys.now() }
     }
 
     /// Looks up a key for a read-only command, and counts a hit or miss.

@@ -7,6 +7,7 @@ use super::connection::{BAD_NAME, is_plain};
 use super::tracking;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::resp::reply::Protocol;
+use crate::server::clients::client::Unblock;
 use crate::server::clients::client::{Blocked, Client, Close, ReplyMode};
 use crate::server::clients::tracking::Mode;
 use crate::server::state::{Pause, State};
@@ -37,7 +38,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "getname",
             arity: 2,
             handler: |call| {
-                let name = call.client.borrow().name.clone();
+                let name = call.client.borrow().profile.name.clone();
                 Ok(if name.is_empty() { Reply::Nil } else { Reply::Bulk(name) })
             },
             since: "2.6.9",
@@ -95,7 +96,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN,
             handler: |call| {
                 let flag = on_or_off(call.args[2])?;
-                call.client.borrow_mut().no_evict = flag;
+                call.client.borrow_mut().profile.no_evict = flag;
                 Ok(Reply::Ok)
             },
             since: "7.0.0",
@@ -108,7 +109,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 3,
             handler: |call| {
                 let flag = on_or_off(call.args[2])?;
-                call.client.borrow_mut().no_touch = flag;
+                call.client.borrow_mut().profile.no_touch = flag;
                 Ok(Reply::Ok)
             },
             since: "7.2.0",
@@ -152,7 +153,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 if !is_plain(name) {
                     return Err(BAD_NAME);
                 }
-                call.client.borrow_mut().name = name.to_vec();
+                call.client.borrow_mut().profile.name = name.to_vec();
                 Ok(Reply::Ok)
             },
             since: "2.6.9",
@@ -193,9 +194,9 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: ADMIN,
             handler: |call| {
-                call.state.pause = call.state.own_pause();
+                call.state.clients.pause = call.state.own_pause();
                 let me = call.client.borrow().id;
-                let others = call.state.clients.iter().filter(|(id, _)| **id != me);
+                let others = call.state.clients.by_id.iter().filter(|(id, _)| **id != me);
                 for (_, client) in others {
                     client.borrow().wake.notify_one();
                 }
@@ -224,10 +225,10 @@ fn on_or_off(arg: &[u8]) -> Answer<bool> {
 pub fn line(client: &Client) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut flags = String::new();
-    if client.is_monitor {
+    if client.subscribed.is_monitor {
         flags.push('O');
     }
-    if client.feed.is_some() {
+    if client.replication.feed.is_some() {
         flags.push('S');
     }
     if client.blocked.is_some() || client.is_postponed {
@@ -253,13 +254,13 @@ pub fn line(client: &Client) -> String {
     if tracks.is_some_and(|tracks| matches!(tracks.mode, Mode::Broadcast(_))) {
         flags.push('B');
     }
-    if client.is_unix {
+    if client.link.is_unix {
         flags.push('U');
     }
-    if client.no_evict {
+    if client.profile.no_evict {
         flags.push('e');
     }
-    if client.no_touch {
+    if client.profile.no_touch {
         flags.push('T');
     }
     if flags.is_empty() {
@@ -271,23 +272,23 @@ pub fn line(client: &Client) -> String {
          qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} oll=0 omem={} tot-mem={} events=r \
          cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
         client.id,
-        client.peer,
-        client.local,
-        client.fd,
-        text(&client.name),
-        client.created.elapsed().as_secs(),
-        client.active.elapsed().as_secs(),
+        client.link.peer,
+        client.link.local,
+        client.link.fd,
+        text(&client.profile.name),
+        client.link.created.elapsed().as_secs(),
+        client.link.active.elapsed().as_secs(),
         client.db,
-        client.channels.len(),
-        client.patterns.len(),
-        client.shard_channels.len(),
+        client.subscribed.channels.len(),
+        client.subscribed.patterns.len(),
+        client.subscribed.shard_channels.len(),
         client.queue.as_ref().map_or(-1, |queue| queue.commands.len() as i64),
-        client.query_bytes - client.args_bytes,
-        client.query_free,
-        client.args_bytes + client.blocked.as_ref().map_or(0, Blocked::bytes),
+        client.input.bytes - client.input.args_bytes,
+        client.input.free_bytes,
+        client.input.args_bytes + client.blocked.as_ref().map_or(0, Blocked::bytes),
         client.queue.as_ref().map_or(0, |queue| queue.bytes),
-        client.out.capacity(),
-        client.out.capacity(),
+        client.output.buffer.capacity(),
+        client.output.buffer.capacity(),
         client.waiting_bytes(),
         client.waiting_bytes(),
         client.bytes(),
@@ -295,8 +296,8 @@ pub fn line(client: &Client) -> String {
         client.user.as_ref().map_or(crate::acl::DEFAULT, |user| &user.name),
         tracks.map_or(-1, |tracks| i64::try_from(tracks.redirect).unwrap_or(i64::MAX)),
         if client.protocol == Protocol::V3 { 3 } else { 2 },
-        text(&client.lib_name),
-        text(&client.lib_version),
+        text(&client.profile.lib_name),
+        text(&client.profile.lib_version),
     )
 }
 
@@ -320,9 +321,9 @@ fn kind(arg: &[u8]) -> Answer<Kind> {
 }
 
 fn is_kind(client: &Client, kind: Kind) -> bool {
-    let actual = if client.is_master {
+    let actual = if client.replication.is_master {
         Kind::Master
-    } else if client.feed.is_some() {
+    } else if client.replication.feed.is_some() {
         Kind::Replica
     } else if client.subscriptions() > 0 {
         Kind::PubSub
@@ -354,7 +355,7 @@ pub(crate) fn list_own(state: &State, args: &[&[u8]]) -> Answer<String> {
     }
 
     let mut text = String::new();
-    for client in state.clients.values() {
+    for client in state.clients.by_id.values() {
         let client = client.borrow();
         let is_meant = of_kind.is_none_or(|kind| is_kind(&client, kind))
             && ids.as_ref().is_none_or(|ids| ids.contains(&client.id));
@@ -386,7 +387,7 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
     };
 
     if let [addr] = args {
-        let found = state.clients.values().find(|client| client.borrow().peer.as_bytes() == *addr);
+        let found = state.clients.by_id.values().find(|client| client.borrow().link.peer.as_bytes() == *addr);
         let Some(found) = found else { return Ok(0) };
         end(&mut found.borrow_mut());
         return Ok(1);
@@ -418,7 +419,7 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
             b"type" => of_kind = Some(kind(value)?),
             b"user" => {
                 let name = String::from_utf8_lossy(value).into_owned();
-                if state.acl.get(&name).is_none() {
+                if state.access.acl.get(&name).is_none() {
                     return Err(Fail::text(format!("ERR No such user '{name}'")));
                 }
                 user = Some(name);
@@ -441,14 +442,14 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
     }
 
     let mut killed = usize::from(ends_link);
-    for client in state.clients.values() {
+    for client in state.clients.by_id.values() {
         let mut client = client.borrow_mut();
         let is_meant = id.is_none_or(|id| id == client.id)
             && of_kind.is_none_or(|kind| is_kind(&client, kind))
             && user.as_ref().is_none_or(|name| client.user.as_ref().is_some_and(|user| user.name == *name))
-            && addr.is_none_or(|addr| addr == client.peer.as_bytes())
-            && local.is_none_or(|local| local == client.local.as_bytes())
-            && client.created.elapsed().as_secs() >= age_min
+            && addr.is_none_or(|addr| addr == client.link.peer.as_bytes())
+            && local.is_none_or(|local| local == client.link.local.as_bytes())
+            && client.link.created.elapsed().as_secs() >= age_min
             && !(spares_me && Some(client.id) == me);
         if is_meant {
             killed += 1;
@@ -471,11 +472,11 @@ fn pause(call: &mut Call<'_>) -> Answer<Reply> {
     let mut until = Instant::now().checked_add(Duration::from_millis(ms)).ok_or(bad)?;
     let mut pause = Pause { until, is_for_all };
     // A new pause never shortens or weakens the current one.
-    if let Some(now) = call.state.pause {
+    if let Some(now) = call.state.clients.pause {
         until = until.max(now.until);
         pause = Pause { until, is_for_all: is_for_all || now.is_for_all };
     }
-    call.state.pause = Some(pause);
+    call.state.clients.pause = Some(pause);
     Ok(Reply::Ok)
 }
 
@@ -488,8 +489,8 @@ fn reply(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let mut client = call.client.borrow_mut();
     // If replies are already off, `SKIP` must not turn them on again after the next command.
-    if !(mode == ReplyMode::SkipNext && client.reply_mode == ReplyMode::Off) {
-        client.reply_mode = mode;
+    if !(mode == ReplyMode::SkipNext && client.output.reply_mode == ReplyMode::Off) {
+        client.output.reply_mode = mode;
     }
     Ok(Reply::Ok)
 }
@@ -508,7 +509,8 @@ fn set_info(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::text(format!("ERR {name} cannot contain spaces, newlines or special characters.")));
     }
     let mut client = call.client.borrow_mut();
-    *(if is_version { &mut client.lib_version } else { &mut client.lib_name }) = value.to_vec();
+    *(if is_version { &mut client.profile.lib_version } else { &mut client.profile.lib_name }) =
+        value.to_vec();
     Ok(Reply::Ok)
 }
 
@@ -528,9 +530,11 @@ pub(crate) fn unblock_own(state: &mut State, args: &[&[u8]], acts: bool) -> Answ
         }
         _ => return Err(Fail::of("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    let client = u64::try_from(id).ok().and_then(|id| state.clients.get(&id).cloned());
+    let client = u64::try_from(id).ok().and_then(|id| state.clients.by_id.get(&id).cloned());
     let blocked = client.filter(|client| client.borrow().blocked.is_some());
-    Ok(blocked.is_some_and(|client| !acts || state.stop_waiting(&client, instead)))
+    Ok(blocked.is_some_and(|client| {
+        !acts || state.stop_waiting(&client, instead.map_or(Unblock::AsTimeout, Unblock::With))
+    }))
 }
 
 #[cfg(test)]
@@ -541,7 +545,7 @@ mod tests {
     fn a_replica_is_no_normal_client() {
         let mut bench = Bench::new();
         let replica = bench.connect();
-        replica.borrow_mut().feed = Some(Box::default());
+        replica.borrow_mut().replication.feed = Some(Box::default());
         assert!(bench.run("client list type replica").contains("flags=S"));
         assert_eq!(bench.run("client kill type normal"), ":0");
         assert_eq!(bench.run("client kill type slave"), ":1");

@@ -149,7 +149,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     if config.clients_max > call.state.config.clients_max {
-        let most = descriptors::room_for(config.clients_max, call.state.files_kept);
+        let most = descriptors::room_for(config.clients_max, call.state.clients.files_kept);
         if most < config.clients_max {
             return Err(Fail::text(format!(
                 "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is not able to handle \
@@ -158,7 +158,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         }
     }
 
-    let default = if done.contains(&"requirepass") { call.state.acl.get(DEFAULT) } else { None };
+    let default = if done.contains(&"requirepass") { call.state.access.acl.get(DEFAULT) } else { None };
     let default = default.map(|user| {
         let mut user = User::clone(user);
         user.set_only_password(config.password.as_deref());
@@ -194,8 +194,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         Some(user) if is_shared => call.change(Change::Password(user, old.password))?,
         Some(user) => {
             // Authenticated clients stay authenticated.
-            let user = call.state.acl.insert(user);
-            call.state.replace_user(call.client, DEFAULT, Some(&user));
+            let user = call.state.access.acl.insert(user);
+            call.state.clients.replace_user(call.client, DEFAULT, Some(&user));
         }
         None => {}
     }
@@ -228,11 +228,11 @@ fn ask_system(state: &mut State, old: &Config) -> Result<(), (&'static str, Stri
     }
     if (&config.bind, config.port) != (&old.bind, old.port) {
         let name = if config.port == old.port { "bind" } else { "port" };
-        if let Err(what) = state.listeners.listen_again(config) {
+        if let Err(what) = state.access.listeners.listen_again(config) {
             let _ = if has_score { oom::apply(old) } else { Ok(()) };
             return Err((name, what));
         }
-        state.tcp_port = state.listeners.port().unwrap_or_default();
+        state.access.tcp_port = state.access.listeners.port().unwrap_or_default();
     }
     Ok(())
 }
@@ -245,13 +245,13 @@ fn apply(state: &mut State, old: &Config) {
     {
         set(config.log_level.unwrap_or_default());
     }
-    state.common.output.set(config.output_limits());
-    state.slow.commands.truncate(config.slow_kept);
-    state.acl.log.truncate(config.acl_log_kept);
+    state.clients.common.output.set(config.output_limits());
+    state.diagnostics.slow.commands.truncate(config.slow_kept);
+    state.access.acl.log.truncate(config.acl_log_kept);
     state.resize_pool();
-    state.acl.all_channels = config.all_channels;
+    state.access.acl.all_channels = config.all_channels;
     if config.sync != old.sync
-        && let Some(sync) = &state.sync
+        && let Some(sync) = &state.persistence.sync
     {
         sync.follow(config.sync);
     }
@@ -269,10 +269,10 @@ pub fn is_allowed(call: &Call<'_>, access: DebugAccess) -> bool {
 fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
     call.keys.counts().expired_fields = 0;
     call.state.watch.reset_statistics();
-    call.state.resync.syncs = Default::default();
-    call.state.prepared_reads = Default::default();
+    call.state.replication.resync.syncs = Default::default();
+    call.state.diagnostics.prepared_reads = Default::default();
     call.state.scripts.cache.evicted = 0;
-    let counters = &mut call.state.counters;
+    let counters = &mut call.state.diagnostics.counters;
     let commands = counters.by_command.len();
     *counters = Default::default();
     counters.by_command = vec![CommandCounters::default(); commands];
@@ -286,13 +286,13 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         .remote
         .as_ref()
         .and_then(|remote| remote.own_configuration(call.state))
-        .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
+        .unwrap_or_else(|| (call.state.config.clone(), call.state.access.acl.all().cloned().collect()));
     if let Some(file) = &config.acl_file {
         users.clear();
         let stays_open = !crate::acl::Acl::of_file(file, false).is_ok_and(|saved| saved.at_start().is_none());
         // Only `ACL SAVE` stores the default user. Until then, no restart may find it without a password.
-        if config.password.is_none() && call.state.acl.at_start().is_none() {
-            let acl = &call.state.acl;
+        if config.password.is_none() && call.state.access.acl.at_start().is_none() {
+            let acl = &call.state.access.acl;
             config.password =
                 acl.start_password.clone().or_else(|| acl.outdated_password.clone().filter(|_| stays_open));
         }
@@ -310,7 +310,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         std::io::ErrorKind::NotFound => Ok(Vec::new()),
         _ => Err(fail(error)),
     })?;
-    let lines = match conf_file::user_lines(&config, &call.state.acl, &users) {
+    let lines = match conf_file::user_lines(&config, &call.state.access.acl, &users) {
         Ok(lines) => lines,
         Err(what) => {
             // Sentinel ignores the reply, and a restart with the old role would lose writes.
@@ -326,7 +326,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
     call.state.config.note_rewritten(&config, false);
     call.state.note_rewritten_role();
-    call.state.acl.start_password = conf_file::next_password(&config);
+    call.state.access.acl.start_password = conf_file::next_password(&config);
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }
@@ -383,7 +383,7 @@ mod tests {
         crate::conf_file::load(&file, &mut again).expect("a file that reads");
         assert_eq!(again.password.as_deref(), Some("two words\n#"));
         let acl = crate::acl::Acl::new(&again).expect("users");
-        assert!(acl.all().eq(bench.server.state.acl.all()));
+        assert!(acl.all().eq(bench.server.state.access.acl.all()));
         assert_eq!(acl.get("q").map(|user| user.root.key_rules()), Some(vec![b"~a\"b".to_vec()]));
         assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 1);
     }

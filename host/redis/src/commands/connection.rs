@@ -117,7 +117,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     if let Some(name) = name {
-        client.name = name.to_vec();
+        client.profile.name = name.to_vec();
     }
     client.protocol = protocol;
 
@@ -145,7 +145,7 @@ pub fn is_plain(text: &[u8]) -> bool {
 fn auth(call: &mut Call<'_>) -> Answer<Reply> {
     match call.args {
         [_, password] => {
-            let is_open = call.state.acl.get(acl::DEFAULT).is_some_and(|user| user.takes_any_password);
+            let is_open = call.state.access.acl.get(acl::DEFAULT).is_some_and(|user| user.takes_any_password);
             if is_open {
                 return Err(Fail::of(
                     "ERR AUTH <password> called without any password configured for the default user. Are you sure \
@@ -162,11 +162,11 @@ fn auth(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
     let needs_password = call.state.needs_password(&call.client.borrow());
-    let found = call.state.acl.log_in(user, password);
+    let found = call.state.access.acl.log_in(user, password);
     let Some(user) = found.filter(|user| !(needs_password && user.takes_any_password)) else {
-        call.state.counters.auth_denied += 1;
+        call.state.diagnostics.counters.auth_denied += 1;
         // A name that no user has may be a password in the wrong place.
-        let name = std::str::from_utf8(user).ok().filter(|name| call.state.acl.get(name).is_some());
+        let name = std::str::from_utf8(user).ok().filter(|name| call.state.access.acl.get(name).is_some());
         let actor = audit::actor(&call.client.borrow()).named(name.unwrap_or("(unknown)"));
         actor.denied(call.command.name, "WRONGPASS");
 
@@ -182,7 +182,7 @@ fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
             created_ms: now,
             updated_ms: now,
         };
-        call.state.acl.note(refusal, call.state.config.acl_log_kept);
+        call.state.access.acl.note(refusal, call.state.config.acl_log_kept);
         return Err(Fail::of("WRONGPASS invalid username-password pair or user is disabled."));
     };
 
@@ -194,20 +194,20 @@ fn reset(call: &mut Call<'_>) -> Answer<Reply> {
     let mut client = call.client.borrow_mut();
     client.queue = None;
     client.watched.clear();
-    if std::mem::take(&mut client.is_monitor) {
-        call.state.monitors = call.state.monitors.saturating_sub(1);
+    if std::mem::take(&mut client.subscribed.is_monitor) {
+        call.state.clients.monitors = call.state.clients.monitors.saturating_sub(1);
     }
     call.state.forget_subscriptions(&client);
-    call.state.tracking.stop(&mut client);
-    client.channels.clear();
-    client.patterns.clear();
-    client.shard_channels.clear();
+    call.state.clients.tracking.stop(&mut client);
+    client.subscribed.channels.clear();
+    client.subscribed.patterns.clear();
+    client.subscribed.shard_channels.clear();
     client.db = 0;
-    client.name.clear();
+    client.profile.name.clear();
     client.protocol = Protocol::V2;
-    client.reply_mode = ReplyMode::On;
-    client.no_evict = false;
-    client.no_touch = false;
+    client.output.reply_mode = ReplyMode::On;
+    client.profile.no_evict = false;
+    client.profile.no_touch = false;
     call.state.log_in_by_default(&mut client);
     Ok(Reply::Status("RESET".into()))
 }

@@ -169,6 +169,7 @@ fn encoding(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<String>> {
         keys: &mut *call.keys,
         state: &mut *call.state,
         client: call.client,
+        staged: &mut *call.staged,
         in_exec: true,
     };
     Ok(match ask.in_session(object, object.handler)? {
@@ -196,7 +197,7 @@ mod tests {
             bench.speak(protocol);
             let client = bench.client.clone();
             bench.server.request(&client, &[b"debug", b"protocol", b"attrib"]);
-            let out = std::mem::take(&mut client.borrow_mut().out);
+            let out = std::mem::take(&mut client.borrow_mut().output.buffer);
             assert_eq!(String::from_utf8_lossy(&out), format!("{before}{said}"));
         }
     }

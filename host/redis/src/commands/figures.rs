@@ -18,7 +18,7 @@ fn shown(name: &str, call: &Call<'_>) -> String {
 
 pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let state = &call.state;
-    let uptime = state.started.elapsed().as_secs();
+    let uptime = state.diagnostics.started.elapsed().as_secs();
     line(out, format_args!("redis_version:{REDIS_VERSION}"));
     line(out, format_args!("redis_git_sha1:00000000"));
     line(out, format_args!("redis_git_dirty:0"));
@@ -51,7 +51,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("process_supervised:{supervised}"));
 
     line(out, format_args!("run_id:{}", state.run_id));
-    line(out, format_args!("tcp_port:{}", state.tcp_port));
+    line(out, format_args!("tcp_port:{}", state.access.tcp_port));
     line(out, format_args!("server_time_usec:{}", call.keys.wall_time(call.keys.now()) * 1000));
     line(out, format_args!("uptime_in_seconds:{uptime}"));
     line(out, format_args!("uptime_in_days:{}", uptime / 86_400));
@@ -64,7 +64,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("config_file:{file}"));
     line(out, format_args!("io_threads_active:{}", u8::from(state.config.io_threads > 1)));
 
-    if let Some(port) = state.listeners.port() {
+    if let Some(port) = state.access.listeners.port() {
         let at: String = state.config.bind.iter().map(|address| format!(",bind={address}")).collect();
         line(out, format_args!("listener0:name=tcp{at},port={port}"));
     }
@@ -117,7 +117,7 @@ fn heap_bytes() -> u64 {
 
 pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let space = call.keys.txn().backend().space();
-    let clients = call.state.clients_bytes as u64;
+    let clients = call.state.clients.bytes as u64;
     // A gateway has no store that counts its memory, so the rest of the heap stands for it.
     let store = space.memory.unwrap_or_else(|| heap_bytes().saturating_sub(clients));
     let allocated = clients + store;
@@ -136,9 +136,9 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         None => allocated,
     };
 
-    call.state.memory.look(store, clients);
+    call.state.diagnostics.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();
-    let seen = &call.state.memory;
+    let seen = &call.state.diagnostics.memory;
     let resident = Resident::now();
 
     let mut figure = |name: &str, bytes: Option<u64>| {
@@ -189,7 +189,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         out,
         format_args!(
             "lazyfree_pending_objects:{}",
-            call.keys.leftovers() + call.state.health.swept_collections
+            call.keys.leftovers() + call.state.diagnostics.health.swept_collections
         ),
     );
 
@@ -200,7 +200,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         out,
         format_args!("nokv_expiry_lag_ms:{}", call.state.remote_status.expiry_lag_ms.unwrap_or(own_ms)),
     );
-    line(out, format_args!("lazyfreed_objects:{}", call.state.counters.freed_lazily));
+    line(out, format_args!("lazyfreed_objects:{}", call.state.diagnostics.counters.freed_lazily));
     budget(call, out);
     Ok(())
 }
@@ -228,7 +228,7 @@ fn budget(call: &mut Call<'_>, out: &mut String) {
             line(out, format_args!("nokv_memory_{name}_limit:{limit}"));
         }
     };
-    part("clients", call.state.clients_bytes as u64, call.state.config.clients_limit() as u64);
+    part("clients", call.state.clients.bytes as u64, call.state.config.clients_limit() as u64);
     for (name, memory) in call.keys.txn().backend().memory().unwrap_or_default().consumers {
         part(&name, memory.used_bytes, memory.budget_bytes);
     }
@@ -266,7 +266,7 @@ pub(super) fn files(call: &mut Call<'_>, out: &mut String) {
 
 /// Recent network throughput.
 pub(super) fn traffic(call: &Call<'_>, out: &mut String) {
-    let counters = &call.state.counters;
+    let counters = &call.state.diagnostics.counters;
     let kib = |bytes: f64| bytes / 1024.0;
     line(out, format_args!("instantaneous_input_kbps:{:.2}", kib(counters.rate_in.mean())));
     line(out, format_args!("instantaneous_output_kbps:{:.2}", kib(counters.rate_out.mean())));

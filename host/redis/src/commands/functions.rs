@@ -159,7 +159,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::text(format!("ERR Unknown option given: {}", String::from_utf8_lossy(unknown))));
     }
     refresh(call)?;
-    if !call.client.borrow().is_master {
+    if !call.client.borrow().replication.is_master {
         call.state.scripts.libraries.admit(code)?;
     }
     let name = call.state.scripts.libraries.load(code, !options.is_empty())?;
@@ -225,7 +225,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let was_changed = libraries.is_changed;
     let removed = if how == "flush" { libraries.flush() } else { Vec::new() };
     let load = |code: &Vec<u8>| {
-        if !call.client.borrow().is_master {
+        if !call.client.borrow().replication.is_master {
             libraries.admit(code)?;
         }
         libraries.load(code, how == "replace")

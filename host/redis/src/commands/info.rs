@@ -77,14 +77,14 @@ pub(crate) fn client_counts(state: &State) -> [usize; 6] {
     let mut timed = 0;
     let mut subscribed = 0;
     let mut watching = 0;
-    for client in state.clients.values() {
+    for client in state.clients.by_id.values() {
         let client = client.borrow();
         blocked += usize::from(client.blocked.is_some() || client.is_postponed);
         timed += usize::from(client.blocked.as_ref().is_some_and(|blocked| blocked.until.is_some()));
         subscribed += usize::from(client.subscriptions() > 0);
         watching += usize::from(!client.watched.is_empty());
     }
-    [state.clients.len(), blocked, state.tracking.clients, timed, subscribed, watching]
+    [state.clients.by_id.len(), blocked, state.clients.tracking.clients, timed, subscribed, watching]
 }
 
 fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
@@ -99,15 +99,15 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     }
     let [connected, blocked, tracking, timed, subscribed, watching] = counts;
 
-    for client in state.clients.values() {
+    for client in state.clients.by_id.values() {
         let client = client.borrow();
-        input = client.query_bytes.max(input);
+        input = client.input.bytes.max(input);
         output = client.waiting_bytes().max(output);
     }
 
     line(out, format_args!("connected_clients:{connected}"));
     if !state.is_standalone() {
-        line(out, format_args!("nokv_gateway_clients:{}", state.clients.len()));
+        line(out, format_args!("nokv_gateway_clients:{}", state.clients.by_id.len()));
     }
     line(out, format_args!("cluster_connections:0"));
     line(out, format_args!("maxclients:{}", state.config.clients_max));
@@ -124,17 +124,17 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("clients_in_timeout_table:{timed}"));
     line(out, format_args!("pubsub_clients:{subscribed}"));
     line(out, format_args!("watching_clients:{watching}"));
-    line(out, format_args!("total_blocking_keys:{}", state.common.waiting.keys()));
+    line(out, format_args!("total_blocking_keys:{}", state.clients.common.waiting.keys()));
     Ok(())
 }
 
 fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    let durable = call.state.sync.as_ref().map(|sync| sync.durable()).unwrap_or_default();
+    let durable = call.state.persistence.sync.as_ref().map(|sync| sync.durable()).unwrap_or_default();
     // Include the earlier commands of this transaction or pipeline.
-    let changes = call.state.saver.changes + call.keys.effects().stream.changes;
+    let changes = call.state.persistence.saver.changes + call.keys.effects().stream.changes;
     let status = |is_good: bool| if is_good { "ok" } else { "err" };
-    let saver = &call.state.saver;
-    let loading = &call.state.loading;
+    let saver = &call.state.persistence.saver;
+    let loading = &call.state.persistence.loading;
     let or_none =
         |seconds: Option<u64>| seconds.map_or(-1, |seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
 
@@ -151,7 +151,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("nokv_rdb_last_save_left_out:{}", saver.left_out));
 
     line(out, format_args!("aof_enabled:1"));
-    let eraser = &call.state.eraser;
+    let eraser = &call.state.persistence.eraser;
     line(out, format_args!("aof_rewrite_in_progress:{}", u8::from(eraser.is_busy())));
     line(out, format_args!("aof_rewrite_scheduled:{}", u8::from(eraser.is_scheduled())));
     line(out, format_args!("aof_last_bgrewrite_status:{}", status(!eraser.has_failed)));
@@ -176,7 +176,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let expired_fields = call.keys.counts().expired_fields;
     let state = &call.state;
-    let counters = &call.state.counters;
+    let counters = &call.state.diagnostics.counters;
 
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
@@ -193,9 +193,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_net_output_bytes:{}", counters.bytes_out));
     line(out, format_args!("rejected_connections:{}", counters.refused));
 
-    line(out, format_args!("sync_full:{}", state.resync.syncs.full));
-    line(out, format_args!("sync_partial_ok:{}", state.resync.syncs.partial));
-    line(out, format_args!("sync_partial_err:{}", state.resync.syncs.partial_refused));
+    line(out, format_args!("sync_full:{}", state.replication.resync.syncs.full));
+    line(out, format_args!("sync_partial_ok:{}", state.replication.resync.syncs.partial));
+    line(out, format_args!("sync_partial_err:{}", state.replication.resync.syncs.partial_refused));
 
     // Redis and Valkey have different names for this counter.
     line(out, format_args!("expired_subkeys:{expired_fields}"));
@@ -204,8 +204,8 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
     line(out, format_args!("evicted_scripts:{}", state.scripts.cache.evicted));
-    line(out, format_args!("prepared_reads_used:{}", state.prepared_reads.used));
-    line(out, format_args!("prepared_reads_dropped:{}", state.prepared_reads.dropped));
+    line(out, format_args!("prepared_reads_used:{}", state.diagnostics.prepared_reads.used));
+    line(out, format_args!("prepared_reads_dropped:{}", state.diagnostics.prepared_reads.dropped));
 
     let waits = state.waits();
     line(out, format_args!("cancelled_requests:{}", waits.cancelled));
@@ -222,7 +222,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("latest_fork_usec:0"));
     line(out, format_args!("total_forks:0"));
     line(out, format_args!("migrate_cached_sockets:{}", state.migrations.count()));
-    for (name, size) in ["keys", "items", "prefixes"].into_iter().zip(state.tracking.sizes()) {
+    for (name, size) in ["keys", "items", "prefixes"].into_iter().zip(state.clients.tracking.sizes()) {
         line(out, format_args!("tracking_total_{name}:{size}"));
     }
     line(out, format_args!("total_error_replies:{}", counters.errors));
@@ -264,7 +264,10 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             line(out, format_args!("nokv_repl_offsets_estimated:1"));
         }
         if of.link.state == LinkState::Syncing {
-            line(out, format_args!("master_sync_read_bytes:{}", state.resync.syncs.received_bytes));
+            line(
+                out,
+                format_args!("master_sync_read_bytes:{}", state.replication.resync.syncs.received_bytes),
+            );
             line(out, format_args!("master_sync_last_io_seconds_ago:{}", ago(of.link.heard)));
         }
         if !is_up {
@@ -285,12 +288,12 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("replica_announced:{}", u8::from(settings.is_announced)));
     }
 
-    let replicas = state.replicas_shown();
+    let replicas = state.replication.replicas_shown();
     line(out, format_args!("connected_slaves:{}", replicas.len()));
     if settings.requires_replicas() {
         line(out, format_args!("min_slaves_good_slaves:{}", state.count_good_replicas()));
     }
-    for (at, (of, (_, replica))) in replicas.iter().zip(state.replicas()).enumerate() {
+    for (at, (of, (_, replica))) in replicas.iter().zip(state.replication.replicas()).enumerate() {
         let state = replica.state();
         let port = of.port;
         let offset = of.offset;
@@ -306,14 +309,15 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         Some((id, offset)) => (id.clone(), (offset + 1).to_string()),
         None => ("0".repeat(40), "-1".to_owned()),
     };
-    line(out, format_args!("master_failover_state:{}", state.failover_state()));
+    line(out, format_args!("master_failover_state:{}", state.replication.failover_state()));
     line(out, format_args!("master_replid:{}", of.id));
     line(out, format_args!("master_replid2:{second_id}"));
     line(out, format_args!("master_repl_offset:{}", of.offset));
     line(out, format_args!("second_repl_offset:{second_offset}"));
     line(out, format_args!("repl_backlog_active:{}", u8::from(of.backlog.is_some())));
     line(out, format_args!("repl_backlog_size:{}", settings.backlog_bytes));
-    let (first, length) = state.backlog_start().map_or((0, 0), |start| (start + 1, of.offset - start));
+    let (first, length) =
+        state.replication.backlog_start().map_or((0, 0), |start| (start + 1, of.offset - start));
     line(out, format_args!("repl_backlog_first_byte_offset:{first}"));
     line(out, format_args!("repl_backlog_histlen:{length}"));
     Ok(())
@@ -321,7 +325,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn command_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     for entry in call.state.table.entries() {
-        let Some(c) = call.state.counters.by_command.get(entry.index) else { continue };
+        let Some(c) = call.state.diagnostics.counters.by_command.get(entry.index) else { continue };
         if c.calls == 0 && c.rejected == 0 {
             continue;
         }
@@ -339,7 +343,7 @@ fn command_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 fn error_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    for (code, count) in &call.state.counters.by_error {
+    for (code, count) in &call.state.diagnostics.counters.by_error {
         line(out, format_args!("errorstat_{code}:count={count}"));
     }
     Ok(())
@@ -347,7 +351,9 @@ fn error_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn latency_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     for entry in call.state.table.entries() {
-        let Some(c) = call.state.counters.by_command.get(entry.index).filter(|c| c.times.count > 0) else {
+        let Some(c) =
+            call.state.diagnostics.counters.by_command.get(entry.index).filter(|c| c.times.count > 0)
+        else {
             continue;
         };
         let shown = call.state.config.percentiles.iter();

@@ -27,7 +27,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "len",
                 arity: 2,
-                handler: |call| Ok(Reply::count(call.state.slow.commands.len())),
+                handler: |call| Ok(Reply::count(call.state.diagnostics.slow.commands.len())),
                 summary: "Counts the recorded slow commands.",
                 ..SLOWLOG
             },
@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "reset",
                 arity: 2,
                 handler: |call| {
-                    call.state.slow.commands.clear();
+                    call.state.diagnostics.slow.commands.clear();
                     Ok(Reply::Ok)
                 },
                 summary: "Forgets the recorded slow commands.",
@@ -106,7 +106,7 @@ fn slow_commands(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::arity("slowlog|get")),
     };
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let entries = call.state.slow.commands.iter().take(count).map(|slow| {
+    let entries = call.state.diagnostics.slow.commands.iter().take(count).map(|slow| {
         Reply::Array(vec![
             Reply::count(slow.id),
             Reply::count(slow.at_unix),
@@ -120,7 +120,7 @@ fn slow_commands(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn latest(call: &mut Call<'_>) -> Answer<Reply> {
-    let entries = call.state.latency.events.iter().filter_map(|(name, spikes)| {
+    let entries = call.state.diagnostics.latency.events.iter().filter_map(|(name, spikes)| {
         let (at, ms) = spikes.samples.back()?;
         Some(Reply::Array(vec![
             Reply::Text(name),
@@ -133,7 +133,7 @@ fn latest(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn spikes<'c>(call: &'c Call<'_>, event: &[u8]) -> Option<&'c Spikes> {
-    call.state.latency.events.get(std::str::from_utf8(event).ok()?)
+    call.state.diagnostics.latency.events.get(std::str::from_utf8(event).ok()?)
 }
 
 fn history(call: &mut Call<'_>) -> Answer<Reply> {
@@ -143,7 +143,7 @@ fn history(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn reset(call: &mut Call<'_>) -> Answer<Reply> {
-    let events = &mut call.state.latency.events;
+    let events = &mut call.state.diagnostics.latency.events;
     let before = events.len();
     match &call.args[2..] {
         [] => events.clear(),
@@ -164,7 +164,7 @@ fn histogram(call: &mut Call<'_>) -> Answer<Reply> {
 
     let mut found = Vec::new();
     for entry in call.state.table.entries().iter().filter(|entry| is_meant(&entry.full)) {
-        let Some(counters) = call.state.counters.by_command.get(entry.index) else { continue };
+        let Some(counters) = call.state.diagnostics.counters.by_command.get(entry.index) else { continue };
         if counters.calls == 0 {
             continue;
         }
@@ -193,7 +193,7 @@ fn doctor(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     let mut text = String::new();
-    for (name, spikes) in &call.state.latency.events {
+    for (name, spikes) in &call.state.diagnostics.latency.events {
         let count = spikes.samples.len().max(1) as u64;
         let mean = spikes.samples.iter().map(|(_, ms)| ms).sum::<u64>() / count;
         text.push_str(&format!(

@@ -152,25 +152,25 @@ const CHANNELS: Side = Side {
     topic: Topic::Channel,
     subscribe: "subscribe",
     unsubscribe: "unsubscribe",
-    own: |client| &mut client.channels,
+    own: |client| &mut client.subscribed.channels,
     all: |pubsub| &mut pubsub.channels,
-    count: |client| client.channels.len() + client.patterns.len(),
+    count: |client| client.subscribed.channels.len() + client.subscribed.patterns.len(),
 };
 const PATTERNS: Side = Side {
     topic: Topic::Pattern,
     subscribe: "psubscribe",
     unsubscribe: "punsubscribe",
-    own: |client| &mut client.patterns,
+    own: |client| &mut client.subscribed.patterns,
     all: |pubsub| &mut pubsub.patterns,
-    count: |client| client.channels.len() + client.patterns.len(),
+    count: |client| client.subscribed.channels.len() + client.subscribed.patterns.len(),
 };
 const SHARD_CHANNELS: Side = Side {
     topic: Topic::Shard,
     subscribe: "ssubscribe",
     unsubscribe: "sunsubscribe",
-    own: |client| &mut client.shard_channels,
+    own: |client| &mut client.subscribed.shard_channels,
     all: |pubsub| &mut pubsub.shard_channels,
-    count: |client| client.shard_channels.len(),
+    count: |client| client.subscribed.shard_channels.len(),
 };
 
 fn push(kind: &'static str, name: Reply, count: usize) -> Reply {
@@ -183,7 +183,7 @@ fn subscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
     for name in &call.args[1..] {
         if (side.own)(&mut client).insert(name) {
             let id = client.id;
-            (side.all)(&mut call.state.pubsub).entry(name.to_vec()).or_default().insert(id);
+            (side.all)(&mut call.state.clients.pubsub).entry(name.to_vec()).or_default().insert(id);
             call.state.note_subscription(side.topic, name);
         }
         replies.push(push(side.subscribe, Reply::bulk(name), (side.count)(&client)));
@@ -204,7 +204,7 @@ fn unsubscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
     let mut replies = Vec::with_capacity(names.len());
     for name in names {
         if (side.own)(&mut client).remove(&name) {
-            pubsub::remove((side.all)(&mut call.state.pubsub), &name, client.id);
+            pubsub::remove((side.all)(&mut call.state.clients.pubsub), &name, client.id);
             call.state.note_subscription(side.topic, &name);
         }
         replies.push(push(side.unsubscribe, Reply::Bulk(name), (side.count)(&client)));

@@ -121,7 +121,7 @@ fn waitaof(call: &mut Call<'_>) -> Answer<Reply> {
     }
     // Hold the reply until all earlier writes are durable.
     let mut client = call.client.borrow_mut();
-    client.needs_durable = client.needs_durable.max(call.keys.txn().backend().seq());
+    client.output.needs_durable = client.output.needs_durable.max(call.keys.txn().backend().seq());
     drop(client);
     master::wait(call, replicas, seconds, true)
 }
@@ -149,7 +149,7 @@ fn role(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Array(vec![role, host, Reply::Int(0), link, Reply::Int(-1)]));
     }
 
-    let replicas = call.state.replicas_shown().into_iter().filter(|replica| replica.is_online);
+    let replicas = call.state.replication.replicas_shown().into_iter().filter(|replica| replica.is_online);
     let shown = |of: Shown| [of.address, of.port.to_string(), of.offset.to_string()].map(Reply::bulk).into();
     let shown = Reply::Array(replicas.map(shown).map(Reply::Array).collect());
     Ok(Reply::Array(vec![Reply::Text("master"), Reply::count(of.offset), shown]))
@@ -165,8 +165,8 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     // In doubt, the operator or Sentinel may know more than this server.
-    let is_in_doubt = call.state.is_switch_in_doubt();
-    if call.state.resync.failover.is_some() && !is_in_doubt {
+    let is_in_doubt = call.state.replication.is_switch_in_doubt();
+    if call.state.replication.resync.failover.is_some() && !is_in_doubt {
         return Err(Fail::of("ERR REPLICAOF not allowed while failing over."));
     }
 
@@ -176,7 +176,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         } else if call.state.is_replica() {
             call.state.promote_on_request(call.keys)?;
             call.state.update_stored_role();
-            call.state.warn_of_sentinels(call.client);
+            call.state.clients.warn_of_sentinels(call.client);
         } else {
             crate::replication::unconfirmed::confirm(call.keys)?;
         }

@@ -129,7 +129,7 @@ fn is_our_name(call: &Call<'_>) -> bool {
 
 /// This server and the other gateways.
 fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
-    let (own, mut others) = topology::servers(call, &call.state.sentinel.gateways);
+    let (own, mut others) = topology::servers(call, &call.state.replication.sentinel.gateways);
     // Every gateway acts as a Sentinel, and all must report the same address for this one, so prefer its
     // announced address.
     let announced = topology::address_for(&call.client.borrow(), &call.state.remote_status.own);
@@ -153,7 +153,7 @@ fn oldest<T>(own: &Peer, others: &[Peer], address: impl Fn(&Peer) -> Option<T>) 
 fn elected(call: &Call<'_>) -> Address {
     let state = &*call.state;
     let client = call.client.borrow();
-    let found = oldest(&state.remote_status.own, &state.sentinel.gateways, |peer| {
+    let found = oldest(&state.remote_status.own, &state.replication.sentinel.gateways, |peer| {
         topology::address_for(&client, peer)
     });
     found.filter(|master| master.run_id != state.run_id).unwrap_or_else(|| servers(call).0)
@@ -168,8 +168,8 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
         return Some(Address { run_id: String::new(), host, port });
     }
     let master = elected(call);
-    call.state.sentinel.named =
-        Some(ReportedMaster { address: master.clone(), is_tls: call.client.borrow().is_tls });
+    call.state.replication.sentinel.named =
+        Some(ReportedMaster { address: master.clone(), is_tls: call.client.borrow().link.is_tls });
     Some(master)
 }
 
@@ -267,14 +267,15 @@ impl State {
     /// Updates the list of the other gateways, and queues `+switch-master` if the master changed or a gateway
     /// left. `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
-        if self.sentinel.gateways == gateways {
+        if self.replication.sentinel.gateways == gateways {
             return;
         }
-        let old = std::mem::replace(&mut self.sentinel.gateways, gateways.to_vec());
+        let old = std::mem::replace(&mut self.replication.sentinel.gateways, gateways.to_vec());
 
         // Publish only if Sentinel is in use here, so that subscribers to `*` get no unexpected messages.
-        let is_used = self.sentinel.named.is_some() || self.pubsub.channels.contains_key(SWITCH_CHANNEL);
-        let named = self.sentinel.named.as_ref();
+        let is_used = self.replication.sentinel.named.is_some()
+            || self.clients.pubsub.channels.contains_key(SWITCH_CHANNEL);
+        let named = self.replication.sentinel.named.as_ref();
         let is_tls = named.is_some_and(|named| named.is_tls);
         let address = |peer: &Peer| address_of(peer, is_tls);
         let named_own = named
@@ -292,15 +293,15 @@ impl State {
         for (host, port) in old.iter().filter_map(address).filter(|old| !present.contains(old)).chain(deposed)
         {
             let message = format!("{} {host} {port} {new_host} {new_port}", self.config.sentinel_master_name);
-            self.sentinel.switches.push((SWITCH_DELAY_TICKS, message));
+            self.replication.sentinel.switches.push((SWITCH_DELAY_TICKS, message));
         }
     }
 
     /// Publishes the `+switch-master` messages that are due. Called on each tick.
     pub(crate) fn publish_switches(&mut self) {
-        for (ticks, message) in std::mem::take(&mut self.sentinel.switches) {
+        for (ticks, message) in std::mem::take(&mut self.replication.sentinel.switches) {
             if ticks > 1 {
-                self.sentinel.switches.push((ticks - 1, message));
+                self.replication.sentinel.switches.push((ticks - 1, message));
             } else {
                 self.deliver(Listeners::Channels, SWITCH_CHANNEL, message.as_bytes());
             }

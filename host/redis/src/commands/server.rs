@@ -174,9 +174,9 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn lastsave(call: &mut Call<'_>) -> Answer<Reply> {
-    let saved = call.state.saver.at_unix;
-    let started =
-        (call.keys.wall_time(call.keys.now()) / 1000).saturating_sub(call.state.started.elapsed().as_secs());
+    let saved = call.state.persistence.saver.at_unix;
+    let started = (call.keys.wall_time(call.keys.now()) / 1000)
+        .saturating_sub(call.state.diagnostics.started.elapsed().as_secs());
     Ok(Reply::count(if saved == 0 { started } else { saved }))
 }
 
@@ -185,8 +185,8 @@ fn monitor(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
     let mut client = call.client.borrow_mut();
-    if !std::mem::replace(&mut client.is_monitor, true) {
-        call.state.monitors += 1;
+    if !std::mem::replace(&mut client.subscribed.is_monitor, true) {
+        call.state.clients.monitors += 1;
     }
     Ok(Reply::Ok)
 }

@@ -80,7 +80,7 @@ impl Address {
 
 /// The address that a server has announced, if this client can reach it.
 pub(crate) fn address_for(client: &Client, peer: &Peer) -> Option<Address> {
-    let port = if client.is_tls { peer.tls_port } else { peer.port };
+    let port = if client.link.is_tls { peer.tls_port } else { peer.port };
     let is_loopback = peer.host == "localhost" || peer.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     (port != 0 && !peer.host.is_empty() && (client.is_local() || !is_loopback)).then(|| Address {
         run_id: peer.run_id.clone(),
@@ -93,14 +93,15 @@ pub(crate) fn address_for(client: &Client, peer: &Peer) -> Option<Address> {
 pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>) {
     let client = call.client.borrow();
     let state = &call.state;
-    let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
+    let came_to =
+        client.link.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.access.tcp_port)));
     // A TLS client verifies the certificate against the host in the reply, so prefer the announced host name.
     let name = address_for(&client, &state.remote_status.own)
         .map(|own| own.host)
-        .filter(|host| client.is_tls && host.parse::<IpAddr>().is_err());
+        .filter(|host| client.link.is_tls && host.parse::<IpAddr>().is_err());
     let host =
         announced_host(&state.config).or(name).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
-    let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
+    let port = announced_port(&state.config, client.link.is_tls).unwrap_or(came_to.port());
     let own = Address { run_id: state.run_id.clone(), host, port };
     let mut others = Vec::<Address>::new();
     for peer in peers.iter().filter(|peer| !peer.is_behind).filter_map(|peer| address_for(&client, peer)) {
@@ -215,8 +216,10 @@ pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR This instance has cluster support disabled"));
     }
 
-    let shards =
-        shards(call, call.state.remote_status.peers.as_ref().unwrap_or(&call.state.sentinel.gateways));
+    let shards = shards(
+        call,
+        call.state.remote_status.peers.as_ref().unwrap_or(&call.state.replication.sentinel.gateways),
+    );
     Ok(match call.command.name {
         "readonly" | "readwrite" | "asking" => Reply::Ok,
         "keyslot" => Reply::Int(slot_of(call.args[2]).into()),
@@ -225,9 +228,9 @@ pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
         "links" => Reply::Array(Vec::new()),
         "info" => info(&shards, call.state.is_cut_off()),
         "slots" => Reply::Array(shards.iter().map(Shard::as_slots).collect()),
-        "shards" => {
-            Reply::Array(shards.iter().map(|shard| shard.as_shard(call.client.borrow().is_tls)).collect())
-        }
+        "shards" => Reply::Array(
+            shards.iter().map(|shard| shard.as_shard(call.client.borrow().link.is_tls)).collect(),
+        ),
         "nodes" => {
             Reply::Verbatim("txt", shards.iter().flat_map(Shard::lines).map(|line| line + "\n").collect())
         }

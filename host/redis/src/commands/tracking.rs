@@ -25,7 +25,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let options = options(call)?;
     let mode = call.args[2];
     if is(mode, "off") {
-        call.state.tracking.stop(&mut call.client.borrow_mut());
+        call.state.clients.tracking.stop(&mut call.client.borrow_mut());
         return Ok(Reply::Ok);
     }
     if !is(mode, "on") {
@@ -75,7 +75,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let redirect = options.redirect.unwrap_or(0);
     let no_loop = options.no_loop;
     let tracks = Tracks { redirect, is_broken: false, mode, no_loop, is_asked: false };
-    call.state.tracking.start(&mut client, tracks);
+    call.state.clients.tracking.start(&mut client, tracks);
     call.state.notify_remote(Event::TrackingStarted);
     Ok(Reply::Ok)
 }
@@ -90,7 +90,8 @@ fn options<'a>(call: &Call<'a>) -> Answer<Options<'a>> {
                 if options.redirect.is_some() {
                     return Err(Fail::of("ERR A client can only redirect to a single other client"));
                 }
-                let id = u64::try_from(integer(id)?).ok().filter(|id| call.state.clients.contains_key(id));
+                let id =
+                    u64::try_from(integer(id)?).ok().filter(|id| call.state.clients.by_id.contains_key(id));
                 options.redirect =
                     Some(id.ok_or(Fail::of("ERR The client ID you want redirect to does not exist"))?);
                 after

@@ -94,7 +94,7 @@ fn watch(call: &mut Call<'_>) -> Answer<Reply> {
     if call.client.borrow().queue.is_some() {
         return Err(Fail::of("ERR WATCH inside MULTI is not allowed"));
     }
-    call.state.has_watches = true;
+    call.state.clients.has_watches = true;
     let table = Table::Keys(call.keys.space(call.db));
     let since = call.pin_watches()?;
     let mut client = call.client.borrow_mut();

@@ -130,7 +130,7 @@ fn a_rewrite_names_a_changed_user_of_another_file() {
         fs::write(&file, dir_line(dir.path()) + "include users.conf\n").expect("a file");
         let mut bench = Bench::new();
         load(&file, &mut bench.server.state.config).expect("settings");
-        bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
+        bench.server.state.access.acl = Acl::new(&bench.server.state.config).expect("users");
         assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
         bench.run(change);
         let refused = bench.run("CONFIG REWRITE");
@@ -183,7 +183,7 @@ fn started_in(dir: &Path) -> Bench {
     bench.server.state.config.dir = dir.to_owned();
     load(&dir.join("first.conf"), &mut bench.server.state.config).expect("settings");
     load(&dir.join("redis.conf"), &mut bench.server.state.config).expect("settings");
-    bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
+    bench.server.state.access.acl = Acl::new(&bench.server.state.config).expect("users");
     bench
 }
 

@@ -20,7 +20,7 @@ use super::known::{Fingerprint, Known, fingerprint};
 use super::start::is_own_dump;
 use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
-use crate::server::exec::Server;
+use crate::server::state::Server;
 
 /// The dump that the server has last read or written.
 pub(super) struct Watched {
@@ -54,7 +54,7 @@ impl Server {
     /// Finds the dump to watch, after a start or a load.
     pub(crate) fn watch_dump(&mut self) -> Answer<()> {
         let config = &self.state.config;
-        self.state.saver.watched = None;
+        self.state.persistence.saver.watched = None;
         let own = (!config.dir.as_os_str().is_empty()).then(|| config.dir.join(&config.dump_file));
         let Some(path) = own.filter(|path| path.is_file()).or_else(|| overridden_dump(config)) else {
             return Ok(());
@@ -76,7 +76,8 @@ impl Server {
             let written_at = path.metadata().and_then(|about| about.modified());
             let written_at = written_at.map_err(|error| crate::aof::unreadable(&path, &error))?;
             let is_own = is_written(&*backend, &path, &file)?;
-            self.state.saver.watched = Some(Watched { path, file, written_at, is_own, is_behind });
+            self.state.persistence.saver.watched =
+                Some(Watched { path, file, written_at, is_own, is_behind });
         }
         Ok(())
     }
@@ -91,14 +92,14 @@ impl Server {
         if let Some(path) = overridden_dump(&self.state.config).filter(was_read) {
             let failure = no_backup(&path);
             tracing::error!(error = failure, "an outdated dump keeps its name");
-            self.state.saver.failure = Some(failure);
+            self.state.persistence.saver.failure = Some(failure);
         }
     }
 
     /// Renames the dump if it is outdated. A failure counts as that of a save.
     pub(crate) fn look_at_dump(&mut self, is_stopping: bool) {
-        let saver = &self.state.saver;
-        if saver.watched.is_none() || saver.is_busy() || self.state.loading.is_some() {
+        let saver = &self.state.persistence.saver;
+        if saver.watched.is_none() || saver.is_busy() || self.state.persistence.loading.is_some() {
             return;
         }
         if self.are_writes_stopped() {
@@ -106,14 +107,14 @@ impl Server {
         }
         if let Err(fail) = self.retire_if_outdated(is_stopping) {
             tracing::error!(error = %fail.line(), "an outdated dump keeps its name");
-            self.state.saver.watched = None;
-            self.state.saver.failure = Some(fail.line().into_owned());
+            self.state.persistence.saver.watched = None;
+            self.state.persistence.saver.failure = Some(fail.line().into_owned());
         }
     }
 
     fn retire_if_outdated(&mut self, is_stopping: bool) -> Answer<()> {
         let backend = self.keys.txn().backend().clone();
-        let saver = &mut self.state.saver;
+        let saver = &mut self.state.persistence.saver;
         let Some(dump) = &mut saver.watched else { return Ok(()) };
         if saver.changes > 0 && !dump.is_behind {
             Known::update(&backend, |known| known.is_dump_behind = true)?;
@@ -166,7 +167,7 @@ mod tests {
 
     fn save(bench: &mut Bench) {
         bench.run("BGSAVE");
-        while bench.server.state.saver.is_busy() {
+        while bench.server.state.persistence.saver.is_busy() {
             bench.server.look_at_saver();
             std::thread::yield_now();
         }
@@ -181,7 +182,8 @@ mod tests {
     }
 
     fn age(bench: &mut Bench, seconds: u64) {
-        bench.server.state.saver.watched.as_mut().expect("a dump").written_at -= Duration::from_secs(seconds);
+        bench.server.state.persistence.saver.watched.as_mut().expect("a dump").written_at -=
+            Duration::from_secs(seconds);
     }
 
     #[test]
@@ -194,11 +196,20 @@ mod tests {
         let backend = bench.server.keys.txn().backend().clone();
         Known::update(&backend, |known| known.add(Origin::Read, &[file])).expect("a commit");
         save(&mut bench);
-        assert!(bench.server.state.saver.failure.as_ref().is_some_and(|text| text.contains("is no backup")));
+        assert!(
+            bench
+                .server
+                .state
+                .persistence
+                .saver
+                .failure
+                .as_ref()
+                .is_some_and(|text| text.contains("is no backup"))
+        );
 
         std::fs::remove_file(old.path().join("dump.rdb")).expect("a removal");
         save(&mut bench);
-        assert_eq!(bench.server.state.saver.failure, None);
+        assert_eq!(bench.server.state.persistence.saver.failure, None);
     }
 
     #[test]
@@ -247,7 +258,7 @@ mod tests {
             age(&mut bench, 3000);
             assert_eq!(files_after_look(&mut bench, false), "dump.outdated.rdb");
         }
-        assert_eq!(bench.server.state.saver.saves, 3);
+        assert_eq!(bench.server.state.persistence.saver.saves, 3);
     }
 
     #[test]
@@ -256,7 +267,7 @@ mod tests {
         save(&mut bench);
         bench.run("SET k 1");
         assert_eq!(files_after_look(&mut bench, false), "dump.rdb");
-        bench.server.state.saver = Default::default();
+        bench.server.state.persistence.saver = Default::default();
         bench.server.watch_dump().expect("a dump");
         assert_eq!(files_after_look(&mut bench, true), "dump.outdated.rdb");
     }

@@ -27,7 +27,9 @@ use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::exec::{Server, now_ms};
+use crate::server::clients::client::Unblock;
+use crate::server::clock::now_ms;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
@@ -182,8 +184,9 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
         .name("nokv-redis-save".to_owned())
         .spawn(run)
         .map_err(|error| not_written(&error))?;
-    let changes = state.saver.changes;
-    state.saver.running = Some(Running { thread, result, stop, since: Instant::now(), seq, changes });
+    let changes = state.persistence.saver.changes;
+    state.persistence.saver.running =
+        Some(Running { thread, result, stop, since: Instant::now(), seq, changes });
     Ok(true)
 }
 
@@ -192,7 +195,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
 /// # Errors
 /// A save is already in progress, or a storage error.
 pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
-    if call.state.saver.is_busy() {
+    if call.state.persistence.saver.is_busy() {
         return Err(RUNNING);
     }
     if !start(call.keys, call.state)? {
@@ -202,7 +205,7 @@ pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let reply = call.wait(0.0, Reply::Ok);
     let id = call.client.borrow().id;
-    call.state.saver.waiting.push(id);
+    call.state.persistence.saver.waiting.push(id);
     Ok(reply)
 }
 
@@ -216,16 +219,16 @@ pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
         [_, word] if is(word, "schedule") => true,
         _ => return Err(Fail::SYNTAX),
     };
-    if call.state.saver.is_busy() {
+    if call.state.persistence.saver.is_busy() {
         if !is_scheduled {
             return Err(RUNNING);
         }
-        call.state.saver.is_wanted = true;
+        call.state.persistence.saver.is_wanted = true;
         return Ok(Reply::Status("Background saving scheduled".into()));
     }
     if call.in_exec {
         // Start after the commit, so that the dump includes the transaction's writes.
-        call.state.saver.is_wanted = true;
+        call.state.persistence.saver.is_wanted = true;
     } else if !start(call.keys, call.state)? {
         sync(call);
     }
@@ -234,7 +237,7 @@ pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// Asks for a sync of the database.
 pub fn sync(call: &Call<'_>) {
-    if let Some(sync) = &call.state.sync {
+    if let Some(sync) = &call.state.persistence.sync {
         sync.now();
     }
 }
@@ -242,12 +245,12 @@ pub fn sync(call: &Call<'_>) {
 impl Server {
     /// Completes a finished save, replies to its clients, and starts a scheduled one.
     pub fn look_at_saver(&mut self) {
-        let result = self.state.saver.running.as_ref().map(|running| running.result.try_recv());
+        let result = self.state.persistence.saver.running.as_ref().map(|running| running.result.try_recv());
         let logged = match &result {
-            Some(Ok(Err(fail))) => Some(self.state.loggable(&fail.line()).to_owned()),
+            Some(Ok(Err(fail))) => Some(self.state.access.loggable(&fail.line()).to_owned()),
             _ => None,
         };
-        let saver = &mut self.state.saver;
+        let saver = &mut self.state.persistence.saver;
         if let Some(result @ (Ok(_) | Err(TryRecvError::Disconnected))) = result
             && let Some(running) = saver.running.take()
         {
@@ -273,23 +276,24 @@ impl Server {
                     Ok(_) => Reply::Ok,
                     Err(fail) => Reply::Error(fail.line().into_owned().into()),
                 };
-                if let Some(client) = self.state.clients.get(&id).cloned() {
-                    self.state.stop_waiting(&client, Some(reply));
+                if let Some(client) = self.state.clients.by_id.get(&id).cloned() {
+                    self.state.stop_waiting(&client, Unblock::With(reply));
                 }
             }
             if let Ok((_, watched)) = result {
-                self.state.saver.watched = Some(watched);
+                self.state.persistence.saver.watched = Some(watched);
                 self.note_overridden_dump();
             }
         }
 
         // A dump of a half-loaded database must not replace the last good one.
-        let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
-        if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
+        let may_start =
+            self.state.persistence.saver.running.is_none() && self.state.persistence.loading.is_none();
+        if may_start && std::mem::take(&mut self.state.persistence.saver.is_wanted) {
             self.begin();
             let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());
             if let Err(fail) = started {
-                self.state.saver.failure = Some(fail.line().into_owned());
+                self.state.persistence.saver.failure = Some(fail.line().into_owned());
             }
         }
     }

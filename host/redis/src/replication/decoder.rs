@@ -15,7 +15,7 @@ use super::times::absolute;
 use super::unsupported::Skipper;
 use crate::commands::args::is;
 use crate::resp::request::{Limits, Parser, ProtocolError};
-use crate::server::exec::now_ms;
+use crate::server::clock::now_ms;
 
 /// Redis takes more arguments than a client may send here, and passes them on.
 pub(crate) const LIMITS: Limits = Limits { args_max: i32::MAX as usize, ..Limits::USUAL };

@@ -18,8 +18,10 @@ use crate::ServeError;
 use crate::commands::Call;
 use crate::commands::args::{integer, is};
 use crate::fail::{Answer, Fail};
+use crate::replication::Replication;
 use crate::resp::reply::Reply;
-use crate::server::exec::Server;
+use crate::server::clients::client::Unblock;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::keyspace::Keyspace;
 
@@ -86,10 +88,10 @@ pub(crate) fn failover(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR FAILOVER is not supported on a cluster, which fails over by itself"));
     }
     if matches!(call.args, [_, word] if is(word, "abort")) {
-        if state.resync.failover.is_none() {
+        if state.replication.resync.failover.is_none() {
             return Err(Fail::of("ERR No failover in progress."));
         }
-        if state.is_switch_in_doubt() {
+        if state.replication.is_switch_in_doubt() {
             return Ok(handover::abort_in_doubt(call));
         }
         state.abort_failover(call.keys, "FAILOVER ABORT")?;
@@ -98,21 +100,39 @@ pub(crate) fn failover(call: &mut Call<'_>) -> Answer<Reply> {
 
     let options = Options::parse(&call.args[1..])?;
     state.check_failover(&options)?;
-    state.resync.failover = Some(Failover::WaitingForSync(options, None));
-    state.pause_writes();
+    state.replication.resync.failover = Some(Failover::WaitingForSync(options, None));
+    state.clients.pause_writes();
     state.jobs.done.notify_one();
     Ok(Reply::Ok)
 }
 
+impl Replication {
+    /// The state as `INFO` shows it.
+    pub(crate) const fn failover_state(&self) -> &'static str {
+        match self.resync.failover {
+            None => "no-failover",
+            Some(Failover::WaitingForSync(..)) => "waiting-for-sync",
+            Some(Failover::InProgress(_)) => "failover-in-progress",
+        }
+    }
+
+    /// Returns whether a failover holds the writes of clients back.
+    pub(crate) fn pauses_for_failover(&self) -> bool {
+        self.resync.failover.is_some() && !self.handover().is_some_and(|handover| handover.is_resumed)
+    }
+}
+
 impl State {
     fn check_failover(&self, options: &Options) -> Answer<()> {
-        let target =
-            options.target.as_ref().map(|target| self.replicas().find(|(_, replica)| replica.is_at(target)));
-        let refusal = if self.resync.failover.is_some() {
+        let target = options
+            .target
+            .as_ref()
+            .map(|target| self.replication.replicas().find(|(_, replica)| replica.is_at(target)));
+        let refusal = if self.replication.resync.failover.is_some() {
             "ERR FAILOVER already in progress."
         } else if self.is_replica() {
             "ERR FAILOVER is not valid when server is a replica."
-        } else if !self.replicas().any(|(_, replica)| replica.server_address().is_some()) {
+        } else if !self.replication.replicas().any(|(_, replica)| replica.server_address().is_some()) {
             "ERR FAILOVER requires connected replicas."
         } else if options.is_forced && (options.deadline.is_none() || target.is_none()) {
             "ERR FAILOVER with force option requires both a timeout and target HOST and IP."
@@ -128,23 +148,9 @@ impl State {
         Err(Fail::of(refusal))
     }
 
-    /// The state as `INFO` shows it.
-    pub(crate) const fn failover_state(&self) -> &'static str {
-        match self.resync.failover {
-            None => "no-failover",
-            Some(Failover::WaitingForSync(..)) => "waiting-for-sync",
-            Some(Failover::InProgress(_)) => "failover-in-progress",
-        }
-    }
-
-    /// Returns whether a failover holds the writes of clients back.
-    pub(crate) fn pauses_for_failover(&self) -> bool {
-        self.resync.failover.is_some() && !self.handover().is_some_and(|handover| handover.is_resumed)
-    }
-
     /// Stays a master, or becomes one again.
     pub(crate) fn abort_failover(&mut self, keys: &mut Keyspace, why: &str) -> Answer<()> {
-        if let Some(next_id) = self.handover().map(|handover| handover.ids.next.clone()) {
+        if let Some(next_id) = self.replication.handover().map(|handover| handover.ids.next.clone()) {
             self.set_role(keys, Role::Master)?;
             // The target may have this id already.
             self.replication.id = next_id;
@@ -157,20 +163,20 @@ impl State {
     /// Ends a failover with the present role. The pause ends too, unless `CLIENT PAUSE` has asked for a longer
     /// one.
     pub(crate) fn end_failover(&mut self) {
-        if self.resync.failover.take().is_none() {
+        if self.replication.resync.failover.take().is_none() {
             return;
         }
         // ORDER: before any write, which a restart as a replica would lose.
         self.update_stored_role();
 
-        let aborting = self.clients.values().filter(|client| client.borrow().is_blocked_in("failover"));
+        let aborting = self.clients.by_id.values().filter(|client| client.borrow().is_blocked_in("failover"));
         for client in aborting.cloned().collect::<Vec<_>>() {
             let reply = if self.is_replica() {
                 Reply::Error("ERR The failover cannot be aborted: the other server is the master now.".into())
             } else {
                 Reply::Ok
             };
-            self.stop_waiting(&client, Some(reply));
+            self.stop_waiting(&client, Unblock::With(reply));
         }
         self.end_pause_if_due();
     }
@@ -186,7 +192,7 @@ impl State {
         self.push_stream(&getack.repeat(2));
 
         let probe = Probe { middle, end: self.replication.offset };
-        if let Some(Failover::WaitingForSync(_, last)) = &mut self.resync.failover {
+        if let Some(Failover::WaitingForSync(_, last)) = &mut self.replication.resync.failover {
             *last = Some(probe);
         }
         probe
@@ -196,14 +202,14 @@ impl State {
 impl Server {
     /// Takes the next step of a failover once it is due.
     pub(crate) fn advance_failover(&mut self) {
-        if self.state.is_role_unwritten() {
+        if self.state.replication.is_role_unwritten() {
             self.state.write_stored_role();
         }
         // A script that began before the pause has yet to commit.
         if self.is_busy() || self.state.is_committing() {
             return;
         }
-        match &self.state.resync.failover {
+        match &self.state.replication.resync.failover {
             Some(Failover::WaitingForSync(_, last)) => {
                 let probe = self.state.probe_replicas(*last);
                 self.hand_over_if_due(probe);
@@ -216,7 +222,9 @@ impl Server {
     }
 
     fn hand_over_if_due(&mut self, probe: Probe) {
-        let Some(Failover::WaitingForSync(options, _)) = &self.state.resync.failover else { return };
+        let Some(Failover::WaitingForSync(options, _)) = &self.state.replication.resync.failover else {
+            return;
+        };
         let is_ready = |replica: &&Replica| {
             replica.stage == Stage::Online
                 && replica.acked >= probe.middle
@@ -237,16 +245,16 @@ impl Server {
     /// Step c.
     fn hand_over(&mut self, target: Address, is_forced: bool) {
         tracing::info!(host = target.0, port = target.1, "this master hands its role over");
-        for client in self.state.clients.values() {
+        for client in self.state.clients.by_id.values() {
             let mut client = client.borrow_mut();
-            client.expects_master |=
+            client.replication.expects_master |=
                 client.is_in_flight() || client.blocked.is_some() || client.queue.is_some();
         }
         if let Err(fail) = self.state.set_role(&mut self.keys, Role::Replica(target)) {
             return self.give_up_failover(&fail.line());
         }
         let handover = Handover::new(self.state.replication.id.clone(), is_forced);
-        self.state.resync.failover = Some(Failover::InProgress(handover));
+        self.state.replication.resync.failover = Some(Failover::InProgress(handover));
 
         // ORDER: before the request, which the link sends only after this returns.
         self.state.store_switched_role(None);

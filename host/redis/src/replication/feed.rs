@@ -13,8 +13,8 @@ use tokio::sync::mpsc::Receiver;
 use super::dump::Piece;
 use super::replicas::Stage;
 use crate::fail::Fail;
+use crate::replication::Replication;
 use crate::server::clients::client::{Client, Close};
-use crate::server::state::State;
 
 /// What a replica's client has beyond that of others.
 #[derive(Debug, Default)]
@@ -36,18 +36,18 @@ impl Feed {
 impl Client {
     /// Sends bytes to a replica, once they are as durable as `appendfsync` promises to clients.
     pub fn push_stream(&mut self, bytes: &[u8]) {
-        if self.feed.is_some() && self.close.is_none() {
-            self.out.extend_from_slice(bytes);
-            self.needs_durable = self.needs_durable.max(self.common.committed.get());
+        if self.replication.feed.is_some() && self.close.is_none() {
+            self.output.buffer.extend_from_slice(bytes);
+            self.output.needs_durable = self.output.needs_durable.max(self.common.committed.get());
         }
     }
 
     fn has_dump(&self) -> bool {
-        self.feed.as_ref().is_some_and(|feed| feed.dump.is_some())
+        self.replication.feed.as_ref().is_some_and(|feed| feed.dump.is_some())
     }
 
     fn poll_dump(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(feed) = &mut self.feed else { return Poll::Ready(()) };
+        let Some(feed) = &mut self.replication.feed else { return Poll::Ready(()) };
         let Some(dump) = &mut feed.dump else { return Poll::Ready(()) };
         let piece =
             ready!(dump.poll_recv(context)).unwrap_or(Piece::End(Err(Fail::of("ERR the dump ended early"))));
@@ -73,48 +73,12 @@ impl Client {
     }
 }
 
-impl State {
-    /// Ready once the replica's client has new output, or is closing. The caller may stop polling at any
-    /// time.
-    pub(crate) fn poll_feed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
-        if client.close.is_some() {
-            return Poll::Ready(());
-        }
-
-        let Some(replica) = self.replication.replicas.get_mut(&client.id) else { return Poll::Pending };
-        replica.drained = Instant::now();
-        match replica.stage {
-            Stage::Dumping | Stage::Sending => {
-                ready!(client.poll_dump(context));
-                replica.stage = if client.has_dump() { Stage::Sending } else { replica.stage_after_dump() };
-                replica.heard = Instant::now();
-                Poll::Ready(())
-            }
-            Stage::Online if replica.cursor < self.replication.offset => {
-                if ready!(self.poll_stream(client, context)).is_none() {
-                    drop_outrun(client);
-                }
-                Poll::Ready(())
-            }
-            // Only now is the last piece sent, however long that took.
-            Stage::Loading if replica.is_rdb_only => {
-                client.end(Close::AfterReplies);
-                Poll::Ready(())
-            }
-            Stage::Greeting | Stage::Loading | Stage::Online => {
-                replica.waker = Some(context.waker().clone());
-                Poll::Pending
-            }
-        }
-    }
-
+impl Replication {
     /// Moves the next piece of the backlog to the replica's output. Returns `None` if the backlog has lost
     /// the bytes at its cursor.
     fn poll_stream(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<Option<()>> {
-        let Some(replica) = self.replication.replicas.get_mut(&client.id) else { return Poll::Ready(None) };
-        if let Some(bytes) =
-            self.replication.backlog.as_ref().and_then(|backlog| backlog.chunk_from(replica.cursor))
-        {
+        let Some(replica) = self.replicas.get_mut(&client.id) else { return Poll::Ready(None) };
+        if let Some(bytes) = self.backlog.as_ref().and_then(|backlog| backlog.chunk_from(replica.cursor)) {
             client.push_stream(bytes);
             replica.cursor += bytes.len() as u64;
             return Poll::Ready(Some(()));
@@ -130,6 +94,40 @@ impl State {
         client.push_stream(&bytes);
         replica.cursor += bytes.len() as u64;
         Poll::Ready(Some(()))
+    }
+
+    /// Ready once the replica's client has new output, or is closing. The caller may stop polling at any
+    /// time.
+    pub(crate) fn poll_feed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
+        if client.close.is_some() {
+            return Poll::Ready(());
+        }
+
+        let Some(replica) = self.replicas.get_mut(&client.id) else { return Poll::Pending };
+        replica.drained = Instant::now();
+        match replica.stage {
+            Stage::Dumping | Stage::Sending => {
+                ready!(client.poll_dump(context));
+                replica.stage = if client.has_dump() { Stage::Sending } else { replica.stage_after_dump() };
+                replica.heard = Instant::now();
+                Poll::Ready(())
+            }
+            Stage::Online if replica.cursor < self.offset => {
+                if ready!(self.poll_stream(client, context)).is_none() {
+                    drop_outrun(client);
+                }
+                Poll::Ready(())
+            }
+            // Only now is the last piece sent, however long that took.
+            Stage::Loading if replica.is_rdb_only => {
+                client.end(Close::AfterReplies);
+                Poll::Ready(())
+            }
+            Stage::Greeting | Stage::Loading | Stage::Online => {
+                replica.waker = Some(context.waker().clone());
+                Poll::Pending
+            }
+        }
     }
 }
 

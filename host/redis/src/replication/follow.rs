@@ -21,9 +21,9 @@ use super::role::UNSTORED_BYTES_MAX;
 pub use super::wire::Wire;
 use super::{LinkState, room};
 use crate::config::SyncPolicy;
-use crate::server::connection::Shared;
-use crate::server::exec::Server;
 use crate::server::net::tls_client::TlsClient;
+use crate::server::state::Server;
+use crate::server::state::Shared;
 
 /// Maximum stream bytes buffered during `CLIENT PAUSE`.
 const PAUSED_BYTES_MAX: usize = 64 << 20;
@@ -74,7 +74,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     // The command at which the stream stopped. INFO shows it until the replica follows again.
     let mut rejected = None::<String>;
     loop {
-        if shared.server.borrow().state.loading.is_some() {
+        if shared.server.borrow().state.persistence.loading.is_some() {
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }
@@ -106,9 +106,9 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             continue;
         }
 
-        let lacks_space = shared.server.borrow().state.resync.lacks_space;
+        let lacks_space = shared.server.borrow().state.replication.resync.lacks_space;
         let logged = match &ended {
-            Ended::Rejected(error, _) => shared.server.borrow().state.loggable(error).to_owned(),
+            Ended::Rejected(error, _) => shared.server.borrow().state.access.loggable(error).to_owned(),
             Ended::Link(error) => error.clone(),
         };
         let wait = {
@@ -217,9 +217,9 @@ pub async fn handshake(
     wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
 
     let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
-    shared.server.borrow_mut().state.health.shard = shard;
+    shared.server.borrow_mut().state.diagnostics.health.shard = shard;
     let has_shrunk = room::has_master_shrunk(shared, &mut wire).await?;
-    shared.server.borrow_mut().state.resync.expects_smaller_copy = has_shrunk;
+    shared.server.borrow_mut().state.replication.resync.expects_smaller_copy = has_shrunk;
 
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
@@ -269,7 +269,7 @@ impl Synced {
     fn poll_offsets(&mut self, server: &mut Server, is_asked: bool) -> (u64, u64) {
         let offset = server.state.replication.offset;
         let seq = server.keys.txn().backend().seq();
-        let Some(sync) = &server.state.sync else { return (offset, self.offset) };
+        let Some(sync) = &server.state.persistence.sync else { return (offset, self.offset) };
         let durable = sync.durable().seq;
         if let Some(PendingSync { offset: until, .. }) = self.next.take_if(|next| next.seq <= durable) {
             self.offset = until;
@@ -325,14 +325,14 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let unapplied = wire.input.get(taken..).unwrap_or_default();
         let bytes = read_ahead.prepare(shared, &master, unapplied).await;
         let is_cut = bytes.len() < unapplied.len();
-        let is_paused = shared.server.borrow().state.pause.is_some();
+        let is_paused = shared.server.borrow().state.clients.pause.is_some();
         let is_stalled = shared.server.borrow().keys.txn_ref().backend().write_pace() != WritePace::Free;
         let mut applied = Applied { taken: 0, is_more: false };
         if !is_paused && !is_stalled && !shared.server.borrow().is_busy() {
             let server = &mut *shared.server.borrow_mut();
             applied = master.apply(server, bytes).map_err(rejected)?;
             applied.is_more |= is_cut;
-            server.state.resync.lacks_space &= applied.taken == 0;
+            server.state.replication.resync.lacks_space &= applied.taken == 0;
             store_position_if_due(server, &mut stored).map_err(rejected)?;
         }
 

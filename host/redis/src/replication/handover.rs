@@ -16,10 +16,10 @@ use super::follow::{Followed, Wire};
 use super::{master, new_id};
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
+use crate::replication::Replication;
 use crate::resp::reply::Reply;
-use crate::server::connection::Shared;
-use crate::server::exec::Server;
-use crate::server::state::State;
+use crate::server::state::Server;
+use crate::server::state::Shared;
 
 /// The reply to `PSYNC ... FAILOVER` of a server that is a master already.
 const IS_MASTER: &str = "ERR PSYNC FAILOVER can't be sent to a master.";
@@ -82,7 +82,7 @@ impl Handover {
     }
 }
 
-impl State {
+impl Replication {
     pub(super) const fn handover(&self) -> Option<&Handover> {
         match &self.resync.failover {
             Some(Failover::InProgress(handover)) => Some(handover),
@@ -113,7 +113,7 @@ impl Server {
     /// Handles a failure of the link to the target. Aborts the failover, unless the target may have taken
     /// over.
     pub(super) fn note_failed_handover(&mut self, error: &str) {
-        if self.state.handover().is_some() && !self.state.is_switch_in_doubt() {
+        if self.state.replication.handover().is_some() && !self.state.replication.is_switch_in_doubt() {
             self.give_up_failover(error);
         }
     }
@@ -122,14 +122,16 @@ impl Server {
 /// `FAILOVER ABORT` in doubt. The client waits for the outcome, and the abort goes on if that wait times out.
 pub(super) fn abort_in_doubt(call: &mut Call<'_>) -> Reply {
     let state = &mut *call.state;
-    if state.handover().is_some_and(|handover| !handover.is_aborting()) {
-        state.enter_phase(Phase::Aborting);
+    if state.replication.handover().is_some_and(|handover| !handover.is_aborting()) {
+        state.replication.enter_phase(Phase::Aborting);
         // Both connections start anew: ours learns whether the target is a master, and its own gets the next id.
-        state.end_link();
+        state.replication.end_link();
         let target = state.config.replicated.master.as_ref();
-        let links =
-            state.replicas().filter(|(_, replica)| target.is_some_and(|target| replica.is_at(target)));
-        for client in links.filter_map(|(id, _)| state.clients.get(id)) {
+        let links = state
+            .replication
+            .replicas()
+            .filter(|(_, replica)| target.is_some_and(|target| replica.is_at(target)));
+        for client in links.filter_map(|(id, _)| state.clients.by_id.get(id)) {
             client.borrow_mut().drop_now();
         }
     }
@@ -138,7 +140,7 @@ pub(super) fn abort_in_doubt(call: &mut Call<'_>) -> Reply {
 
 /// The former master's answer to `PSYNC` or `SYNC`. Returns `None` if it goes on as a master.
 pub(super) fn answer_sync(call: &mut Call<'_>) -> Answer<Option<Reply>> {
-    let Some(handover) = call.state.handover() else { return Ok(None) };
+    let Some(handover) = call.state.replication.handover() else { return Ok(None) };
     let client = call.client.borrow().id;
     let replica = call.state.replication.replicas.get(&client).ok_or(FAILING_OVER)?;
     let target = call.state.config.replicated.master.as_ref().ok_or(FAILING_OVER)?;
@@ -171,7 +173,7 @@ pub(super) fn answer_sync(call: &mut Call<'_>) -> Answer<Option<Reply>> {
         }
     };
     if is_aborting {
-        call.state.enter_phase(Phase::Offered(client));
+        call.state.replication.enter_phase(Phase::Offered(client));
     }
     Ok(Some(reply))
 }
@@ -180,7 +182,7 @@ pub(super) fn answer_sync(call: &mut Call<'_>) -> Answer<Option<Reply>> {
 pub(super) fn take_over(call: &mut Call<'_>, id: &[u8]) -> Answer<()> {
     let state = &mut *call.state;
     if !state.is_replica() {
-        let is_repeated = state.has_taken_over_from(id);
+        let is_repeated = state.replication.has_taken_over_from(id);
         return if is_repeated { Ok(()) } else { Err(Fail::of(IS_MASTER)) };
     }
     if id != state.replication.id.as_bytes() || !state.has_whole_copy() {
@@ -209,7 +211,7 @@ enum Verdict {
 /// Sends `PSYNC id from`, and returns the reply. During a handover, it also asks the target to take over, and
 /// fails unless that is the master then.
 pub(super) async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str) -> Followed<String> {
-    let Some(handover) = shared.server.borrow().state.handover().cloned() else {
+    let Some(handover) = shared.server.borrow().state.replication.handover().cloned() else {
         return wire.call(&[b"PSYNC", id.as_bytes(), from.as_bytes()]).await;
     };
     // A power failure may have taken the position. No server can continue from -1.
@@ -219,11 +221,11 @@ pub(super) async fn psync(shared: &Shared, wire: &mut Wire, id: &str, from: &str
     let timeout = wire.timeout;
     wire.timeout = timeout.min(REPLY_TIMEOUT);
     if is_first {
-        shared.server.borrow_mut().state.enter_phase(Phase::InDoubt);
+        shared.server.borrow_mut().state.replication.enter_phase(Phase::InDoubt);
     } else {
         check_repeat(shared, wire, &handover, from).await?;
         // An abort may have arrived during that check.
-        let now = shared.server.borrow().state.handover().map(|handover| handover.phase);
+        let now = shared.server.borrow().state.replication.handover().map(|handover| handover.phase);
         if now != Some(handover.phase) {
             return Err("the failover has changed meanwhile".to_owned());
         }
@@ -285,7 +287,7 @@ async fn next_acknowledgement(shared: &Shared) -> Option<u64> {
         tokio::time::sleep(POLL).await;
         let state = &shared.server.borrow().state;
         let target = state.config.replicated.master.as_ref()?;
-        let mut links = state.replicas().map(|(_, replica)| replica);
+        let mut links = state.replication.replicas().map(|(_, replica)| replica);
         if let Some(link) = links.find(|link| link.is_at(target) && link.has_acked && link.heard > since) {
             return Some(link.acked);
         }

@@ -18,7 +18,7 @@ use nokv_core::formats::redis::Followed;
 use super::backlog::CHUNK_BYTES;
 use super::retention::UNKNOWN_REPLICAS;
 use crate::rdb::save::create_private;
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 use crate::server::state::State;
 
 const FILE: &str = "replica.backlog";
@@ -66,7 +66,7 @@ async fn read(shared: &Shared, offset: u64) -> Option<Vec<u8>> {
         if let Some(bytes) = state.replication.backlog.as_ref()?.chunk_from(offset) {
             return Some(bytes.to_vec()).filter(|bytes| !bytes.is_empty());
         }
-        state.resync.retention.spill.as_mut()?.read(offset)?
+        state.replication.resync.retention.spill.as_mut()?.read(offset)?
     };
     from_disk.await.ok()
 }
@@ -105,7 +105,7 @@ impl State {
         }
 
         self.return_to(&Followed { offset: start, ..position.clone() });
-        self.resync.retention.expect_back(UNKNOWN_REPLICAS.to_owned(), start);
+        self.replication.resync.retention.expect_back(UNKNOWN_REPLICAS.to_owned(), start);
         let mut checksum = 0;
         let mut chunk = Vec::new();
         while self.replication.offset < end {

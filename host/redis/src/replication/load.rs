@@ -31,9 +31,10 @@ use crate::rdb::save::sync_dir;
 use crate::rdb::start::{check_file, fill_at, fill_from_aof, give_up, open};
 use crate::rdb::unread::Found;
 use crate::scripts::libraries::Libraries;
-use crate::server::connection::Shared;
-use crate::server::exec::{Server, now_ms};
+use crate::server::clock::now_ms;
 use crate::server::memory::eviction;
+use crate::server::state::Server;
+use crate::server::state::Shared;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 
@@ -99,12 +100,12 @@ pub(super) async fn fill_from(
 ) -> Result<(), String> {
     if let Err(error) = keep(arrived, dir.clone()).await {
         // The old data is still whole.
-        shared.server.borrow_mut().state.loading = None;
+        shared.server.borrow_mut().state.persistence.loading = None;
         return Err(not_stored(&dir, &error));
     }
 
     shared.server.borrow_mut().state.drop_replicas();
-    shared.server.borrow_mut().state.reset_backlog(false);
+    shared.server.borrow_mut().state.replication.reset_backlog(false);
     let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Some((id.clone(), offset))).await;
 
     let server = &mut *shared.server.borrow_mut();
@@ -120,7 +121,7 @@ pub(super) async fn fill_from(
         }
     };
 
-    server.state.resync.lacks_space = false;
+    server.state.replication.resync.lacks_space = false;
     server.state.begin_history_at(id, offset, Some(loaded.stream_db));
     if !server.state.is_replica() {
         // `REPLICAOF NO ONE` arrived during the load.
@@ -181,7 +182,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String
 
     // A master's snapshot was checked when it arrived.
     if !is_copy && !aof::is_name(&name) {
-        let progress = shared.server.borrow_mut().state.loading.get_or_insert_default().clone();
+        let progress = shared.server.borrow_mut().state.persistence.loading.get_or_insert_default().clone();
         let file = path.clone();
         let checked = tokio::task::spawn_blocking(move || check_dump(&file, skips, &progress.stop)).await;
         if let Err(error) = checked.unwrap_or_else(|error| Err(error.to_string())) {
@@ -203,7 +204,8 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, dir: PathBuf, name: String
     let is_sound = tokio::task::spawn_blocking(move || check_file(&file).is_ok()).await.unwrap_or(true);
     let has_other_way = if is_copy { is_replica } else { matches!(path.try_exists(), Ok(false)) };
     let server = &mut *shared.server.borrow_mut();
-    let is_stopped = server.state.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
+    let is_stopped =
+        server.state.persistence.loading.as_ref().is_none_or(|loading| loading.stop.load(Ordering::Relaxed));
     if is_stopped || (is_sound && !lacks_space(&fail)) || !has_other_way {
         return server.end_for(ServeError::Load(format!("{}; {way}", fail.line())));
     }
@@ -266,7 +268,7 @@ impl Server {
         self.watch_dump()?;
         // ORDER: report an excess before eviction can start.
         self.state.report_with_size(self.keys.size());
-        self.state.loading = None;
+        self.state.persistence.loading = None;
         Ok(())
     }
 }
@@ -292,7 +294,10 @@ async fn fill_server(
     let request_bytes = shared.server.borrow().state.request_bytes_max();
     let (progress, backend) = {
         let server = &mut *shared.server.borrow_mut();
-        (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
+        (
+            server.state.persistence.loading.get_or_insert_default().clone(),
+            server.keys.txn().backend().clone(),
+        )
     };
 
     let work = move || -> Answer<_> {

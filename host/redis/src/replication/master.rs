@@ -21,8 +21,8 @@ use crate::rdb::Target;
 use crate::rdb::dump::{Source, not_written};
 use crate::resp::reply::Reply;
 use crate::server::clients::client::Client;
-use crate::server::exec::Server;
 use crate::server::remote::Event;
+use crate::server::state::Server;
 use crate::server::state::State;
 
 /// The keepalive interval for a replica that waits for its dump.
@@ -67,8 +67,8 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
         let synced = replica.synced;
         call.state.serve_acked(false, before.0..=acked);
         call.state.serve_acked(true, before.1..=synced);
-        if call.state.resync.failover.is_some() {
-            call.state.note_handover_ack(id);
+        if call.state.replication.resync.failover.is_some() {
+            call.state.replication.note_handover_ack(id);
             call.state.jobs.done.notify_one();
         }
         return Ok(Reply::None);
@@ -132,7 +132,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         let has_stream = matches!(call.args, [_, name, from, ..]
             if parse_integer(from) > Some(1) && continued_offset(call.state, name, from).is_none());
         super::unconfirmed::admit(call, has_stream)?;
-        call.state.resync.lineage.note_replica();
+        call.state.replication.resync.lineage.note_replica();
     }
     if let [_, name, from, ..] = call.args
         && wants_stream
@@ -141,7 +141,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
             let history = call.state.replication.id.clone();
             return Ok(partial_sync(call, id, offset, &history));
         }
-        call.state.resync.syncs.partial_refused += u64::from(*name != b"?");
+        call.state.replication.resync.syncs.partial_refused += u64::from(*name != b"?");
     }
 
     start_dump(call, id, wants_stream)?;
@@ -162,14 +162,15 @@ pub(super) fn continued_offset(state: &State, name: &[u8], from: &[u8]) -> Optio
     let offset = parse_integer(from).and_then(|from| u64::try_from(from).ok())?.checked_sub(1)?;
     let is_known = replication.id.as_bytes() == name
         || replication.before.as_ref().is_some_and(|(id, end)| id.as_bytes() == name && offset <= *end);
-    (is_known && (state.backlog_start()?..=replication.offset).contains(&offset)).then_some(offset)
+    (is_known && (state.replication.backlog_start()?..=replication.offset).contains(&offset))
+        .then_some(offset)
 }
 
 /// Continues the stream of client `id` from `offset`, under the replication id `history`.
 pub(super) fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64, history: &str) -> Reply {
     let state = &mut *call.state;
     let mut client = call.client.borrow_mut();
-    client.feed = Some(Box::default());
+    client.replication.feed = Some(Box::default());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     replica.attach(&client, Stage::Online, offset);
     // The request acknowledges this offset. Otherwise the backlog would drop what it has sent, although a
@@ -178,8 +179,8 @@ pub(super) fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64, history: &
         replica.has_acked = true;
         replica.acked = offset;
     }
-    state.resync.retention.note_return(&replica.name());
-    state.resync.syncs.partial += 1;
+    state.replication.resync.retention.note_return(&replica.name());
+    state.replication.resync.syncs.partial += 1;
     if replica.knows_names {
         Reply::Status(format!("CONTINUE {history}").into())
     } else {
@@ -220,14 +221,15 @@ pub(super) fn start_dump(call: &mut Call<'_>, id: u64, wants_stream: bool) -> An
         dump::start(source, framing, replica.stop_dump.clone()).map_err(|error| not_written(&error))?;
 
     let mut client = call.client.borrow_mut();
-    client.feed = Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
+    client.replication.feed =
+        Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
     replica.attach(&client, Stage::Dumping, state.replication.offset);
-    state.resync.retention.note_return(&replica.name());
-    state.resync.syncs.full += 1;
+    state.replication.resync.retention.note_return(&replica.name());
+    state.replication.resync.syncs.full += 1;
     if wants_stream {
-        state.resync.syncs.note_full(format!("to {}", replica.name()));
+        state.replication.resync.syncs.note_full(format!("to {}", replica.name()));
     }
-    tracing::info!(client = id, peer = client.peer, "a replica gets a dump");
+    tracing::info!(client = id, peer = client.link.peer, "a replica gets a dump");
     Ok(())
 }
 
@@ -246,7 +248,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
 
     let (client, offset) = {
         let client = call.client.borrow();
-        (client.id, client.written_to)
+        (client.id, client.replication.written_to)
     };
     let wanted = Waiting { client, offset, replicas, is_for_sync };
 
@@ -260,19 +262,19 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         return Ok(reply);
     }
 
-    let count = call.state.count_acked(&wanted);
+    let count = call.state.replication.count_acked(&wanted);
     if count >= replicas {
         return Ok(wanted.reply(count));
     }
 
-    if call.state.replicas().next().is_some() && !call.in_exec {
+    if call.state.replication.replicas().next().is_some() && !call.in_exec {
         let mut getack = Vec::new();
         push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
         call.state.push_stream(&getack);
     }
     let reply = call.wait(seconds, wanted.reply(count));
     if call.client.borrow().blocked.is_some() {
-        call.state.add_waiting(&mut call.client.borrow_mut(), wanted);
+        call.state.replication.add_waiting(&mut call.client.borrow_mut(), wanted);
     }
     Ok(reply)
 }
@@ -288,17 +290,18 @@ impl Server {
         state.trim_backlog();
 
         let timeout = Duration::from_secs(state.config.replicated.timeout_seconds);
-        let backlog_start = state.backlog_start().unwrap_or(0);
+        let backlog_start = state.replication.backlog_start().unwrap_or(0);
         for (id, replica) in state.replication.replicas.iter_mut().filter(|(_, replica)| replica.is_one()) {
             replica.lag.update(state.replication.offset, replica.acked);
-            if let Some(client) = state.clients.get(id).filter(|client| client.borrow().close.is_none()) {
+            if let Some(client) = state.clients.by_id.get(id).filter(|client| client.borrow().close.is_none())
+            {
                 watch(replica, &mut client.borrow_mut(), timeout, backlog_start);
             }
         }
 
         // A replica only passes its master's stream on.
         if !state.is_replica() {
-            let has_replicas = state.replicas().any(|(_, replica)| replica.reads_stream());
+            let has_replicas = state.replication.replicas().any(|(_, replica)| replica.reads_stream());
             if has_replicas {
                 ping_if_due(state);
             } else {
@@ -322,7 +325,7 @@ fn watch(replica: &mut Replica, client: &mut Client, timeout: Duration, backlog_
         tracing::warn!(client = client.id, "a sync has made no progress for repl-timeout; it is let go");
         client.drop_now();
     } else if replica.stage == Stage::Dumping && replica.heard.elapsed() >= DUMP_KEEPALIVE {
-        client.out.push(b'\n');
+        client.output.buffer.push(b'\n');
         client.wake.notify_one();
         replica.heard = Instant::now();
         replica.drained = Instant::now();
@@ -347,7 +350,7 @@ fn end_backlog_if_unused(state: &mut State) {
     let seconds = state.config.replicated.backlog_seconds;
     let is_old = state.replication.alone_since.is_some_and(|since| since.elapsed().as_secs() > seconds);
     if seconds != 0 && is_old {
-        state.reset_backlog(false);
+        state.replication.reset_backlog(false);
     }
 }
 

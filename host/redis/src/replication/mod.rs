@@ -72,6 +72,7 @@ use self::replicas::{Replica, Waiting};
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::server::clients::client::Unblock;
 use crate::server::clients::client::{Client, ClientRef};
 use crate::server::state::State;
 
@@ -142,6 +143,8 @@ pub struct Replication {
     pub is_anchored: bool,
     /// Signalled when the configured master changes.
     pub changed: Rc<Notify>,
+    pub(crate) resync: Resync,
+    pub(crate) sentinel: crate::commands::sentinel::Sentinel,
 }
 
 /// What decides between a partial and a full resync, and how often each has happened.
@@ -180,6 +183,8 @@ impl Replication {
             alone_since: None,
             pinged: None,
             link: Link::default(),
+            resync: Resync::default(),
+            sentinel: Default::default(),
             is_anchored: false,
             changed: Rc::new(Notify::new()),
         }
@@ -208,7 +213,9 @@ const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale
 impl State {
     /// Returns whether no role check applies: not loading, not a replica, and no `min-replicas-to-write`.
     pub const fn takes_all(&self) -> bool {
-        self.loading.is_none() && !self.is_replica() && !self.config.replicated.requires_replicas()
+        self.persistence.loading.is_none()
+            && !self.is_replica()
+            && !self.config.replicated.requires_replicas()
     }
 
     /// Returns whether this replica's link is not up and it must not serve stale data.
@@ -221,8 +228,9 @@ impl State {
     /// The error for client writes, if they are refused now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         if self.is_replica() {
-            let is_read_only =
-                self.config.replicated.is_read_only || self.is_gateway() || self.resync.failover.is_some();
+            let is_read_only = self.config.replicated.is_read_only
+                || self.is_gateway()
+                || self.replication.resync.failover.is_some();
             is_read_only.then_some(READ_ONLY)
         } else if self.has_replicas() {
             None
@@ -234,12 +242,16 @@ impl State {
     /// As [`State::denies_writes`], but a write that was meant for the master never becomes a replica's local
     /// write.
     pub(crate) fn denies_writes_of(&self, client: &Client) -> Option<&'static str> {
-        if client.expects_master && self.is_replica() { Some(READ_ONLY) } else { self.denies_writes() }
+        if client.replication.expects_master && self.is_replica() {
+            Some(READ_ONLY)
+        } else {
+            self.denies_writes()
+        }
     }
 
     /// Notes that a pause holds a request of `client` back.
     pub(crate) fn note_postponed(&self, client: &mut Client) {
-        client.expects_master |= !self.is_replica() || self.resync.failover.is_some();
+        client.replication.expects_master |= !self.is_replica() || self.replication.resync.failover.is_some();
     }
 
     /// Checks a command against the loading state, the replica role and `min-replicas-to-write`.
@@ -270,8 +282,8 @@ impl State {
         let needs_master = flags.clone().any(|flags| !flags.has(Flags::STALE));
 
         let why = match self.denies_writes_of(&client) {
-            _ if needs_data && self.loading.is_some() => LOADING,
-            _ if client.is_master => return Ok(()),
+            _ if needs_data && self.persistence.loading.is_some() => LOADING,
+            _ if client.replication.is_master => return Ok(()),
             Some(why) if writes => why,
             _ if needs_master && self.is_stale() => STALE,
             _ => return Ok(()),
@@ -290,7 +302,7 @@ impl State {
     /// # Errors
     /// The replica is stale, or writes are refused.
     pub fn check_role_in_script(&self, client: &Client, command: &Command, has_written: bool) -> Answer<()> {
-        if client.is_master || self.takes_all() {
+        if client.replication.is_master || self.takes_all() {
             return Ok(());
         }
         if !command.flags.has(Flags::STALE) && self.is_stale() {
@@ -306,10 +318,10 @@ impl State {
     pub fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
-        let clients: Vec<_> = self.clients.values().cloned().collect();
+        let clients: Vec<_> = self.clients.by_id.values().cloned().collect();
         let needs_master = |client: &Client| client.blocked.is_some() && !client.is_blocked_in("shutdown");
         for client in clients.iter().filter(|client| needs_master(&client.borrow())) {
-            self.stop_waiting(client, Some(Reply::Error(moved.into())));
+            self.stop_waiting(client, Unblock::With(Reply::Error(moved.into())));
         }
     }
 }

@@ -12,9 +12,10 @@ use nokv_core::read::fetch::{Fetch, ROUNDS_MAX};
 use super::apply::Master;
 use crate::commands::args::{is, parse_integer};
 use crate::resp::request::{Limits, Parser};
-use crate::server::connection::Shared;
-use crate::server::dispatch::Parts;
-use crate::server::exec::{Clock, Server};
+use crate::server::clock::Clock;
+use crate::server::prepare::Parts;
+use crate::server::state::Server;
+use crate::server::state::Shared;
 
 const BATCH_COMMANDS: usize = 128;
 const BATCH_BYTES: usize = 256 << 10;

@@ -28,7 +28,7 @@ use super::temporary::{DUMP, Temporary};
 use crate::rdb::admitted::Admitted;
 use crate::rdb::save::create_private;
 use crate::rdb::start::open;
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 
 /// A stop flag that is never set. Nobody waits for the write of a link that has ended, and that write ends by
 /// itself.
@@ -53,7 +53,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     let file = create_private(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
     let mut out = Admitted::new(BulkFile::new(file), &backend, &dir, &NEVER_STOPPED);
     // On a full disk, only a smaller copy frees space, so it may take what the database has left free.
-    if shared.server.borrow().state.resync.expects_smaller_copy {
+    if shared.server.borrow().state.replication.resync.expects_smaller_copy {
         out.exempt_bytes = backend.space().disk.unwrap_or(0) / 2;
     }
     let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
@@ -79,7 +79,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     wire.meanwhile(script_ends).await?;
 
     // ORDER: set `loading` before the task runs, so that no client or new master connection intervenes.
-    shared.server.borrow_mut().state.loading.get_or_insert_default();
+    shared.server.borrow_mut().state.persistence.loading.get_or_insert_default();
     let filled = tokio::task::spawn_local(fill_from(shared.clone(), dir, arriving, id.to_owned(), offset));
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }
@@ -152,7 +152,7 @@ pub async fn receive<W: Write + Send + 'static>(
     mut out: W,
 ) -> Followed<W> {
     {
-        let syncs = &mut shared.server.borrow_mut().state.resync.syncs;
+        let syncs = &mut shared.server.borrow_mut().state.replication.resync.syncs;
         syncs.note_full("from the master".to_owned());
         syncs.received += 1;
         syncs.received_bytes = 0;
@@ -164,7 +164,8 @@ pub async fn receive<W: Write + Send + 'static>(
     loop {
         let is_complete = end.take(&mut wire.input, &mut unwritten);
         if is_complete || unwritten.len() >= WriteBack::STEP_BYTES {
-            shared.server.borrow_mut().state.resync.syncs.received_bytes += unwritten.len() as u64;
+            shared.server.borrow_mut().state.replication.resync.syncs.received_bytes +=
+                unwritten.len() as u64;
             let written = write_in_background(out, std::mem::take(&mut unwritten)).await;
             out = written.map_err(|error| not_stored(dir, &error))?;
         }

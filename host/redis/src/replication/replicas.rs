@@ -15,8 +15,10 @@ pub use super::feed::Feed;
 use super::report::Lag;
 use super::role::UNSTORED_BYTES_MAX;
 use crate::rdb::Target;
+use crate::replication::Replication;
 use crate::resp::reply::Reply;
 use crate::server::clients::client::Client;
+use crate::server::clients::client::Unblock;
 use crate::server::state::State;
 use crate::store::effects::Said;
 
@@ -107,7 +109,9 @@ impl Replica {
     /// The announced host, or else the source of its connection.
     fn host(&self, client: &Client) -> String {
         let host = |at: SocketAddr| at.ip().to_canonical().to_string();
-        self.address.clone().unwrap_or_else(|| client.peer.parse().map_or_else(|_| client.peer.clone(), host))
+        self.address
+            .clone()
+            .unwrap_or_else(|| client.link.peer.parse().map_or_else(|_| client.link.peer.clone(), host))
     }
 
     /// Returns whether the handshake on the connection of `client` gives this address.
@@ -217,6 +221,50 @@ impl Waiting {
     }
 }
 
+impl Replication {
+    /// The replicas that have completed the handshake.
+    pub fn replicas(&self) -> impl Iterator<Item = (&u64, &Replica)> {
+        self.replicas.iter().filter(|(_, replica)| replica.is_one())
+    }
+
+    /// Counts the replicas that have acknowledged the wanted offset.
+    pub(super) fn count_acked(&self, wanted: &Waiting) -> i64 {
+        let has = |replica: &&Replica| {
+            replica.stage == Stage::Online
+                && (if wanted.is_for_sync { replica.synced } else { replica.acked }) >= wanted.offset
+        };
+        self.replicas.values().filter(has).count() as i64
+    }
+
+    /// Registers a client as blocked in `WAIT` or `WAITAOF`.
+    pub(super) fn add_waiting(&mut self, client: &mut Client, wanted: Waiting) {
+        let at = self.waiting.partition_point(|other| other.order() < wanted.order());
+        self.waiting.insert(at, wanted);
+        client.replication.awaited_acks = Some(wanted);
+    }
+
+    /// Ends a client's `WAIT` or `WAITAOF`, if it is in one, and returns the reply.
+    pub(crate) fn take_waiting(&mut self, client: &mut Client) -> Option<Reply> {
+        let wanted = client.replication.awaited_acks.take()?;
+        if let Ok(at) = self.waiting.binary_search_by_key(&wanted.order(), Waiting::order) {
+            self.waiting.remove(at);
+        }
+        Some(wanted.reply(self.count_acked(&wanted)))
+    }
+
+    /// Replicas as INFO and ROLE show them.
+    pub fn replicas_shown(&self) -> Vec<Shown> {
+        let shown = |(_, replica): (&u64, &Replica)| Shown {
+            address: replica.address.clone().unwrap_or_default(),
+            port: replica.port,
+            offset: replica.acked,
+            is_online: replica.stage == Stage::Online,
+            silent_seconds: replica.heard.elapsed().as_secs(),
+        };
+        self.replicas().map(shown).collect()
+    }
+}
+
 impl State {
     /// Returns whether commands must be recorded for replication.
     pub const fn feeds_replicas(&self) -> bool {
@@ -250,11 +298,6 @@ impl State {
         self.push_stream(&out);
     }
 
-    /// The replicas that have completed the handshake.
-    pub fn replicas(&self) -> impl Iterator<Item = (&u64, &Replica)> {
-        self.replication.replicas.iter().filter(|(_, replica)| replica.is_one())
-    }
-
     /// Returns whether `min-replicas-to-write` is satisfied.
     pub fn has_replicas(&self) -> bool {
         let settings = &self.config.replicated;
@@ -271,31 +314,6 @@ impl State {
         self.replication.replicas.values().filter(is_good).count() as u64
     }
 
-    /// Counts the replicas that have acknowledged the wanted offset.
-    pub(super) fn count_acked(&self, wanted: &Waiting) -> i64 {
-        let has = |replica: &&Replica| {
-            replica.stage == Stage::Online
-                && (if wanted.is_for_sync { replica.synced } else { replica.acked }) >= wanted.offset
-        };
-        self.replication.replicas.values().filter(has).count() as i64
-    }
-
-    /// Registers a client as blocked in `WAIT` or `WAITAOF`.
-    pub(super) fn add_waiting(&mut self, client: &mut Client, wanted: Waiting) {
-        let at = self.replication.waiting.partition_point(|other| other.order() < wanted.order());
-        self.replication.waiting.insert(at, wanted);
-        client.awaited_acks = Some(wanted);
-    }
-
-    /// Ends a client's `WAIT` or `WAITAOF`, if it is in one, and returns the reply.
-    pub(crate) fn take_waiting(&mut self, client: &mut Client) -> Option<Reply> {
-        let wanted = client.awaited_acks.take()?;
-        if let Ok(at) = self.replication.waiting.binary_search_by_key(&wanted.order(), Waiting::order) {
-            self.replication.waiting.remove(at);
-        }
-        Some(wanted.reply(self.count_acked(&wanted)))
-    }
-
     /// Unblocks the `WAIT` or `WAITAOF` clients that now have enough acknowledgements. `offsets` is the range
     /// that one replica has just acknowledged.
     pub(super) fn serve_acked(&mut self, is_for_sync: bool, offsets: std::ops::RangeInclusive<u64>) {
@@ -304,10 +322,11 @@ impl State {
         let from = waiting.partition_point(|wanted| wanted.order() < (is_for_sync, first, 0));
         let passed =
             waiting[from..].iter().take_while(|wanted| wanted.order() <= (is_for_sync, last, u64::MAX));
-        let done = passed.filter(|wanted| self.count_acked(wanted) >= wanted.replicas);
-        let clients: Vec<_> = done.filter_map(|wanted| self.clients.get(&wanted.client).cloned()).collect();
+        let done = passed.filter(|wanted| self.replication.count_acked(wanted) >= wanted.replicas);
+        let clients: Vec<_> =
+            done.filter_map(|wanted| self.clients.by_id.get(&wanted.client).cloned()).collect();
         for client in clients {
-            self.stop_waiting(&client, None);
+            self.stop_waiting(&client, Unblock::AsTimeout);
         }
     }
 
@@ -318,12 +337,12 @@ impl State {
             let name = replica.name();
             let is_server = replica.reads_stream() && replica.port != 0;
             // A dead connection may time out after its successor has come.
-            let is_back = self.replicas().any(|(_, other)| other.name() == name);
+            let is_back = self.replication.replicas().any(|(_, other)| other.name() == name);
             // After a failover, it does not come back as a replica.
             let is_master =
                 self.config.replicated.master.as_ref().is_some_and(|master| replica.is_at(master));
             if is_server && replica.stage >= Stage::Loading && !is_back && !is_master {
-                self.resync.retention.expect_back(name, replica.restart_offset());
+                self.replication.resync.retention.expect_back(name, replica.restart_offset());
             }
             if replica.reads_stream() {
                 self.replication.alone_since = Some(Instant::now());
@@ -333,23 +352,15 @@ impl State {
 
     /// Disconnects all replicas, forcing them to resync.
     pub fn drop_replicas(&mut self) {
-        let ids: Vec<u64> =
-            self.replicas().filter(|(_, replica)| replica.reads_stream()).map(|(id, _)| *id).collect();
-        for client in ids.iter().filter_map(|id| self.clients.get(id)) {
+        let ids: Vec<u64> = self
+            .replication
+            .replicas()
+            .filter(|(_, replica)| replica.reads_stream())
+            .map(|(id, _)| *id)
+            .collect();
+        for client in ids.iter().filter_map(|id| self.clients.by_id.get(id)) {
             client.borrow_mut().drop_now();
         }
-    }
-
-    /// Replicas as INFO and ROLE show them.
-    pub fn replicas_shown(&self) -> Vec<Shown> {
-        let shown = |(_, replica): (&u64, &Replica)| Shown {
-            address: replica.address.clone().unwrap_or_default(),
-            port: replica.port,
-            offset: replica.acked,
-            is_online: replica.stage == Stage::Online,
-            silent_seconds: replica.heard.elapsed().as_secs(),
-        };
-        self.replicas().map(shown).collect()
     }
 }
 

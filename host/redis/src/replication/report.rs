@@ -8,6 +8,7 @@ use nokv_net::conditions::{Condition, Severity};
 
 use super::LinkState;
 use super::replicas::Replica;
+use crate::replication::Replication;
 use crate::server::state::State;
 
 /// A replica that is further behind is worth a warning.
@@ -65,21 +66,9 @@ impl Lag {
     }
 }
 
-impl State {
+impl Replication {
     fn following_replicas(&self) -> impl Iterator<Item = &Replica> {
-        self.replication.replicas.values().filter(|replica| replica.has_acked)
-    }
-
-    pub(crate) fn replication_metrics(&self) -> RedisReplication {
-        let lag_bytes = |replica: &Replica| self.replication.offset.saturating_sub(replica.acked);
-        RedisReplication {
-            is_link_down: self.is_replica() && self.replication.link.state != LinkState::Up,
-            replicas: self.following_replicas().count() as u64,
-            lag_bytes: self.following_replicas().map(lag_bytes).max().unwrap_or(0),
-            lag_seconds: self.following_replicas().map(|replica| replica.lag.seconds()).max().unwrap_or(0),
-            full_syncs: self.resync.syncs.full + self.resync.syncs.received,
-            backlog_disk_bytes: self.resync.retention.disk_bytes(),
-        }
+        self.replicas.values().filter(|replica| replica.has_acked)
     }
 
     pub(crate) fn link_conditions(&self) -> impl Iterator<Item = Condition> {
@@ -102,5 +91,24 @@ impl State {
             warning("full_syncs", cause, "see the logs of both servers, and check their free disk space")
         });
         [lag, link, syncs].into_iter().flatten()
+    }
+}
+
+impl State {
+    pub(crate) fn replication_metrics(&self) -> RedisReplication {
+        let lag_bytes = |replica: &Replica| self.replication.offset.saturating_sub(replica.acked);
+        RedisReplication {
+            is_link_down: self.is_replica() && self.replication.link.state != LinkState::Up,
+            replicas: self.replication.following_replicas().count() as u64,
+            lag_bytes: self.replication.following_replicas().map(lag_bytes).max().unwrap_or(0),
+            lag_seconds: self
+                .replication
+                .following_replicas()
+                .map(|replica| replica.lag.seconds())
+                .max()
+                .unwrap_or(0),
+            full_syncs: self.replication.resync.syncs.full + self.replication.resync.syncs.received,
+            backlog_disk_bytes: self.replication.resync.retention.disk_bytes(),
+        }
     }
 }

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use super::backlog::{Backlog, CHUNK_BYTES};
 use super::spill::Spill;
 use crate::config::{REPLICA_OUTPUT, Replicated};
+use crate::replication::Replication;
 use crate::server::state::State;
 use crate::store::backend::Backend;
 
@@ -92,6 +93,42 @@ impl Retention {
     }
 }
 
+impl Replication {
+    /// Begins to record the stream at the present offset, or ends that. Either drops what was recorded.
+    pub(super) fn reset_backlog(&mut self, records: bool) {
+        self.backlog = records.then(|| Backlog::new(self.offset));
+        self.is_anchored = records;
+        if let Some(spill) = &mut self.resync.retention.spill {
+            spill.clear();
+        }
+        self.resync.retention.absent.clear();
+        self.resync.retention.erased_before = 0;
+    }
+
+    /// The lowest offset from which a replica can continue.
+    pub(crate) fn backlog_start(&self) -> Option<u64> {
+        let in_memory = self.backlog.as_ref()?.start();
+        let on_disk = self.resync.retention.spill.as_ref().map(Spill::offsets);
+        Some(on_disk.filter(|offsets| offsets.end == in_memory).map_or(in_memory, |offsets| offsets.start))
+    }
+
+    /// Takes the stream so far off the disk. The result arrives when its files are deleted.
+    pub(crate) fn erase_backlog(&mut self) -> Option<oneshot::Receiver<io::Result<()>>> {
+        self.resync.retention.erased_before = self.offset;
+        self.resync.retention.spill.as_mut().map(Spill::erase)
+    }
+
+    /// The start of what the backlog has and some replica may lack.
+    pub(crate) fn first_unacknowledged_offset(&self) -> Option<u64> {
+        let servers = self.replicas().filter(|(_, replica)| replica.has_acked && replica.port != 0);
+        let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
+        let first = servers.map(|(_, replica)| replica.acked).chain(absent).min()?;
+        // What an erasure has removed from the disk must not return to it.
+        let first = first.max(self.backlog_start()?).max(self.resync.retention.erased_before);
+        Some(first).filter(|first| *first < self.offset)
+    }
+}
+
 impl State {
     /// Adds bytes to the stream.
     pub fn push_stream(&mut self, bytes: &[u8]) {
@@ -106,60 +143,27 @@ impl State {
         }
     }
 
-    /// Begins to record the stream at the present offset, or ends that. Either drops what was recorded.
-    pub(super) fn reset_backlog(&mut self, records: bool) {
-        self.replication.backlog = records.then(|| Backlog::new(self.replication.offset));
-        self.replication.is_anchored = records;
-        if let Some(spill) = &mut self.resync.retention.spill {
-            spill.clear();
-        }
-        self.resync.retention.absent.clear();
-        self.resync.retention.erased_before = 0;
-    }
-
-    /// The lowest offset from which a replica can continue.
-    pub(crate) fn backlog_start(&self) -> Option<u64> {
-        let in_memory = self.replication.backlog.as_ref()?.start();
-        let on_disk = self.resync.retention.spill.as_ref().map(Spill::offsets);
-        Some(on_disk.filter(|offsets| offsets.end == in_memory).map_or(in_memory, |offsets| offsets.start))
-    }
-
-    /// Takes the stream so far off the disk. The result arrives when its files are deleted.
-    pub(crate) fn erase_backlog(&mut self) -> Option<oneshot::Receiver<io::Result<()>>> {
-        self.resync.retention.erased_before = self.replication.offset;
-        self.resync.retention.spill.as_mut().map(Spill::erase)
-    }
-
     /// Stops waiting for the absent replicas that need a full sync, or are better served by one.
     pub(super) fn expire_absent_replicas(&mut self, stored_bytes: impl Fn() -> u64) {
         let seconds = self.config.replicated.backlog_seconds;
-        self.resync
+        self.replication
+            .resync
             .retention
             .absent
             .retain(|_, absent| seconds == 0 || absent.since.elapsed().as_secs() <= seconds);
-        let unknown = self.resync.retention.absent.get(UNKNOWN_REPLICAS);
-        if self.replicas().next().is_some()
+        let unknown = self.replication.resync.retention.absent.get(UNKNOWN_REPLICAS);
+        if self.replication.replicas().next().is_some()
             && unknown.is_some_and(|absent| absent.since.elapsed() > UNKNOWN_WAIT)
         {
-            self.resync.retention.note_return(UNKNOWN_REPLICAS);
+            self.replication.resync.retention.note_return(UNKNOWN_REPLICAS);
         }
-        for absent in self.resync.retention.absent.values_mut() {
+        for absent in self.replication.resync.retention.absent.values_mut() {
             let missed = self.replication.offset.saturating_sub(absent.offset);
             if missed > ABSENT_BYTES_MIN && missed > stored_bytes() {
                 // It is still reported as absent.
                 absent.offset = u64::MAX;
             }
         }
-    }
-
-    /// The start of what the backlog has and some replica may lack.
-    pub(crate) fn first_unacknowledged_offset(&self) -> Option<u64> {
-        let servers = self.replicas().filter(|(_, replica)| replica.has_acked && replica.port != 0);
-        let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
-        let first = servers.map(|(_, replica)| replica.acked).chain(absent).min()?;
-        // What an erasure has removed from the disk must not return to it.
-        let first = first.max(self.backlog_start()?).max(self.resync.retention.erased_before);
-        Some(first).filter(|first| *first < self.replication.offset)
     }
 
     fn first_needed_offset(&self) -> u64 {
@@ -169,14 +173,14 @@ impl State {
         if size != Replicated::default().backlog_bytes {
             return connected.map(|replica| replica.cursor).fold(for_anyone, u64::min);
         }
-        let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
+        let absent = self.replication.resync.retention.absent.values().map(|absent| absent.offset);
         connected.map(|replica| replica.restart_offset()).chain(absent).fold(for_anyone, u64::min)
     }
 
     pub(super) fn trim_backlog(&mut self) {
         self.hold_replicas_to_limits();
         let needed = self.first_needed_offset();
-        if let Some(spill) = &mut self.resync.retention.spill {
+        if let Some(spill) = &mut self.replication.resync.retention.spill {
             spill.drop_before(needed);
         }
         let Some(backlog) = &mut self.replication.backlog else { return };
@@ -189,15 +193,15 @@ impl State {
 
     fn move_backlog_out(&mut self) {
         let Some(backlog) = &mut self.replication.backlog else { return };
-        let bytes_max = match self.resync.retention.spill {
+        let bytes_max = match self.replication.resync.retention.spill {
             Some(_) => memory_bytes_max(),
             None => within_budget(DISKLESS_BYTES).max(self.config.replicated.backlog_bytes),
         };
         while backlog.len() > bytes_max
             && let Some((offset, chunk)) = backlog.pop_chunk()
         {
-            if let Some(spill) = &mut self.resync.retention.spill
-                && offset >= self.resync.retention.erased_before
+            if let Some(spill) = &mut self.replication.resync.retention.spill
+                && offset >= self.replication.resync.retention.erased_before
             {
                 spill.append(offset, chunk);
             }
@@ -206,12 +210,12 @@ impl State {
 
     /// Starts the on-disk part of the backlog. It is tried only once.
     fn start_spill(&mut self) {
-        let Some(backend) = self.resync.retention.backend.take() else { return };
+        let Some(backend) = self.replication.resync.retention.backend.take() else { return };
         if self.config.dir.as_os_str().is_empty() {
             return;
         }
         match self.dir().and_then(|dir| Spill::start(dir, backend)) {
-            Ok(spill) => self.resync.retention.spill = Some(spill),
+            Ok(spill) => self.replication.resync.retention.spill = Some(spill),
             Err(error) => tracing::error!(%error, "the replication backlog is limited to memory"),
         }
     }
@@ -220,11 +224,13 @@ impl State {
     /// limits protect its memory, so they do not apply to the backlog.
     fn hold_replicas_to_limits(&self) {
         let is_limited = self.config.output.replica != REPLICA_OUTPUT;
-        for (id, replica) in self.replicas().filter(|(_, replica)| replica.reads_stream()) {
-            let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else { continue };
+        for (id, replica) in self.replication.replicas().filter(|(_, replica)| replica.reads_stream()) {
+            let Some(mut client) = self.clients.by_id.get(id).map(|client| client.borrow_mut()) else {
+                continue;
+            };
             let unsent = self.replication.offset.saturating_sub(replica.cursor);
             if client.close.is_none()
-                && let Some(feed) = &mut client.feed
+                && let Some(feed) = &mut client.replication.feed
             {
                 feed.limited_bytes =
                     if is_limited { usize::try_from(unsent).unwrap_or(usize::MAX) } else { 0 };

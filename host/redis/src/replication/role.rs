@@ -15,8 +15,10 @@ use super::apply::place;
 use super::{Link, LinkState};
 use crate::ServeError;
 use crate::fail::Answer;
-use crate::server::exec::Server;
+use crate::replication::Replication;
 use crate::server::memory::oom;
+use crate::server::state::Clients;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
@@ -55,6 +57,23 @@ impl Lineage {
     }
 }
 
+impl Replication {
+    /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a
+    /// replica.
+    pub(crate) fn end_link(&mut self) {
+        let link = &mut self.link;
+        link.state = LinkState::Down;
+        link.down_since.get_or_insert_with(Instant::now);
+        self.changed.notify_one();
+    }
+}
+
+impl Clients {
+    fn is_closing(&self, client: u64) -> bool {
+        self.by_id.get(&client).is_none_or(|client| client.borrow().close.is_some())
+    }
+}
+
 impl State {
     /// Changes the role. After an error nothing has changed.
     pub(crate) fn set_role(&mut self, keys: &mut Keyspace, role: Role) -> Answer<()> {
@@ -64,9 +83,9 @@ impl State {
                 position::forget(keys.txn().backend())?;
                 self.config.replicated.master = None;
                 // Otherwise its next link could ask for a full sync, even that of a `FAILOVER`.
-                self.resync.lacks_space = false;
-                if !self.replication.is_anchored || self.resync.lineage.has_local_writes {
-                    self.reset_backlog(false);
+                self.replication.resync.lacks_space = false;
+                if !self.replication.is_anchored || self.replication.resync.lineage.has_local_writes {
+                    self.replication.reset_backlog(false);
                 }
                 self.replication.promoted();
                 self.drop_replicas();
@@ -82,8 +101,11 @@ impl State {
             }
         }
 
-        self.resync.retention.note_new_role(self.feeds_replicas(), self.backlog_start().unwrap_or(0));
-        self.end_link();
+        self.replication
+            .resync
+            .retention
+            .note_new_role(self.feeds_replicas(), self.replication.backlog_start().unwrap_or(0));
+        self.replication.end_link();
         oom::follow_role(&self.config);
         Ok(())
     }
@@ -98,7 +120,7 @@ impl State {
 
     /// Whether the data is all of some master's at one moment, and can go on from there.
     pub(crate) const fn has_whole_copy(&self) -> bool {
-        self.replication.is_anchored && self.loading.is_none()
+        self.replication.is_anchored && self.persistence.loading.is_none()
     }
 
     /// Discards the replication stream after a commit whose commands were too many to record. Every replica
@@ -110,31 +132,22 @@ impl State {
         // `WAIT` must not count a replica that lacks this commit.
         self.replication.offset += 1;
         self.drop_replicas();
-        self.reset_backlog(false);
-    }
-
-    /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a
-    /// replica.
-    pub(crate) fn end_link(&mut self) {
-        let link = &mut self.replication.link;
-        link.state = LinkState::Down;
-        link.down_since.get_or_insert_with(Instant::now);
-        self.replication.changed.notify_one();
+        self.replication.reset_backlog(false);
     }
 
     /// Declares that the data is that of stream `id` at `offset`, and has no known past.
     pub(super) fn begin_history_at(&mut self, id: String, offset: u64, db: Option<u8>) {
-        debug_assert!(self.replicas().all(|(id, replica)| replica.is_rdb_only || self.is_closing(*id)));
+        debug_assert!(
+            self.replication
+                .replicas()
+                .all(|(id, replica)| replica.is_rdb_only || self.clients.is_closing(*id))
+        );
         self.replication.id = id;
         self.replication.offset = offset;
         self.replication.db = db;
         self.replication.before = None;
-        self.resync.lineage = Lineage::default();
-        self.reset_backlog(true);
-    }
-
-    fn is_closing(&self, client: u64) -> bool {
-        self.clients.get(&client).is_none_or(|client| client.borrow().close.is_some())
+        self.replication.resync.lineage = Lineage::default();
+        self.replication.reset_backlog(true);
     }
 
     /// The master continues the stream under `id`.
@@ -154,18 +167,18 @@ impl State {
     pub fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
         let Some(row) = keys.txn().backend().get(Table::System, SYSTEM_MASTER)? else { return Ok(()) };
         // A load replaces the data, and deletes the position.
-        if self.loading.is_some() {
+        if self.persistence.loading.is_some() {
             return Ok(());
         }
         let followed = Followed::decode(&row.value)?;
         self.return_to(&followed);
         self.restore_backlog(&followed);
         // Releases up to 0.7 did not record local writes.
-        self.resync.lineage.has_local_writes =
+        self.replication.resync.lineage.has_local_writes =
             !self.config.replicated.is_read_only || position::has_local_writes(&**keys.txn().backend())?;
         if !self.is_replica() {
             self.set_role(keys, Role::Master)?;
-            self.resync.lineage.start = self
+            self.replication.resync.lineage.start = self
                 .replication
                 .is_anchored
                 .then(|| StartPoint { position: followed, seq: keys.txn().backend().seq() });
@@ -191,7 +204,7 @@ impl Server {
     /// start. Under Sentinel, a former master starts as a master, and only relays messages until it is
     /// demoted.
     pub(super) fn undo_unused_history(&mut self) {
-        if let Some(StartPoint { position, seq }) = self.state.resync.lineage.start.take()
+        if let Some(StartPoint { position, seq }) = self.state.replication.resync.lineage.start.take()
             && seq == self.keys.txn().backend().seq()
         {
             self.state.return_to(&position);
@@ -200,7 +213,7 @@ impl Server {
 
     /// The id and offset that [`Server::store_position`] would store now.
     pub(super) fn position_to_store(&self) -> (String, u64) {
-        match &self.state.resync.lineage.start {
+        match &self.state.replication.resync.lineage.start {
             Some(StartPoint { position, seq }) if *seq == self.keys.txn_ref().backend().seq() => {
                 (String::from_utf8_lossy(&position.history).into_owned(), position.offset)
             }
@@ -213,7 +226,7 @@ impl Server {
         self.undo_unused_history();
         let replication = &self.state.replication;
         if replication.is_anchored
-            && self.state.loading.is_none()
+            && self.state.persistence.loading.is_none()
             // Without a selected database, the stream goes on with a `SELECT`.
             && let Some(place) = place(&replication.id, replication.offset, replication.db.unwrap_or(0))
         {
@@ -226,7 +239,7 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::Role;
-    use crate::server::exec::Server;
+    use crate::server::state::Server;
     use crate::testing::Bench;
 
     #[test]
@@ -234,9 +247,9 @@ mod tests {
         let mut bench = Bench::new();
         let Server { state, keys, .. } = &mut bench.server;
         state.set_role(keys, Role::Replica(("master".to_owned(), 6379))).expect("a role");
-        state.resync.lacks_space = true;
+        state.replication.resync.lacks_space = true;
 
         state.set_role(keys, Role::Master).expect("a role");
-        assert!(!state.resync.lacks_space);
+        assert!(!state.replication.resync.lacks_space);
     }
 }

@@ -13,14 +13,14 @@ use nokv_core::formats::redis::{Kind, SPACES};
 
 use super::follow::{Followed, Wire};
 use crate::rdb::file::Record;
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 
 /// The longest pause between two attempts. Unlike a full sync, one costs the master little.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 
 /// Returns whether a full sync would free the space that this replica lacks.
 pub(super) async fn has_master_shrunk(shared: &Shared, wire: &mut Wire) -> Followed<bool> {
-    if !shared.server.borrow().state.resync.lacks_space {
+    if !shared.server.borrow().state.replication.resync.lacks_space {
         return Ok(false);
     }
     let master_keys = keys_in(&wire.info("keyspace").await?);

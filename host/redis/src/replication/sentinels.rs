@@ -10,6 +10,7 @@ use super::{Replication, is_replicaof};
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::server::clients::client::ClientRef;
+use crate::server::state::Clients;
 use crate::server::state::State;
 
 const ADVICE: &str = "send SENTINEL REMOVE to every Sentinel";
@@ -17,7 +18,7 @@ const ADVICE: &str = "send SENTINEL REMOVE to every Sentinel";
 /// Sentinel names its connections `sentinel-ID-cmd` and `sentinel-ID-pubsub`.
 fn is_sentinel(client: &ClientRef) -> bool {
     let client = client.borrow();
-    client.name.starts_with(b"sentinel-") && client.name.ends_with(b"-cmd")
+    client.profile.name.starts_with(b"sentinel-") && client.profile.name.ends_with(b"-cmd")
 }
 
 /// Where a replica stood before it connected to its master.
@@ -42,13 +43,24 @@ impl Replication {
     }
 }
 
+impl Clients {
+    /// Warns if `client` has promoted this server while a Sentinel manages it.
+    pub(crate) fn warn_of_sentinels(&self, client: &ClientRef) {
+        if !is_sentinel(client) && self.by_id.values().any(is_sentinel) {
+            tracing::warn!(
+                "Sentinel will make this server a replica again, which erases new writes: {ADVICE}"
+            );
+        }
+    }
+}
+
 impl State {
     /// The address for the master's list of replicas. An empty host stands for the source of the connection.
     pub(super) fn announced_address(&self) -> (String, u16) {
         let port = match self.config.replicated.announced_port {
             port @ 1.. => port,
             _ if self.config.tls.port != 0 && self.config.tls.for_replication => self.config.tls.port,
-            _ => self.tcp_port,
+            _ => self.access.tcp_port,
         };
         (self.config.replicated.announced_host.clone(), port)
     }
@@ -62,15 +74,6 @@ impl State {
             return Err(Fail::of("ERR Sentinel cannot make a cluster a replica"));
         }
         Ok(())
-    }
-
-    /// Warns if `client` has promoted this server while a Sentinel manages it.
-    pub(crate) fn warn_of_sentinels(&self, client: &ClientRef) {
-        if !is_sentinel(client) && self.clients.values().any(is_sentinel) {
-            tracing::warn!(
-                "Sentinel will make this server a replica again, which erases new writes: {ADVICE}"
-            );
-        }
     }
 }
 

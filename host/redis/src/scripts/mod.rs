@@ -27,8 +27,6 @@ pub struct Scripts {
     pub replies: Option<Vec<Reply>>,
     /// Set by `DEBUG`: scripts may run `NO_SCRIPT` commands.
     pub may_run_all: bool,
-    /// `maxmemory` is exceeded: the first write of a script without a shebang must not add data.
-    pub lacks_room: bool,
     /// The pseudo-client that runs server commands for scripts.
     client: Option<ClientRef>,
 }
@@ -36,8 +34,8 @@ pub struct Scripts {
 impl Scripts {
     /// The parts that the executor uses.
     pub(crate) const fn lend(&mut self) -> executor::Scripts<'_> {
-        let Self { cache, libraries, may_run_all, lacks_room, .. } = self;
-        executor::Scripts { cache, libraries, may_run_all: *may_run_all, lacks_room: *lacks_room }
+        let Self { cache, libraries, may_run_all, .. } = self;
+        executor::Scripts { cache, libraries, may_run_all: *may_run_all }
     }
 
     /// Compiles and caches a script, and returns its SHA-1.
@@ -63,11 +61,6 @@ impl Scripts {
     /// See [`ScriptCache::stage_flush`].
     pub fn stage_flush(&mut self) {
         self.cache.stage_flush();
-    }
-
-    /// See [`ScriptCache::unstage`].
-    pub fn unstage(&mut self) {
-        self.cache.unstage();
     }
 
     /// See [`ScriptCache::usage`].
@@ -103,18 +96,18 @@ impl Scripts {
 impl State {
     /// The client in whose name a script runs server commands: the caller, but without its connection.
     pub(crate) fn script_client(&mut self, caller: &ClientRef, db: u8, protocol: Protocol) -> ClientRef {
-        let common = &self.common;
+        let common = &self.clients.common;
         let make = || ClientRef::new(Client::new(0, "lua".to_owned(), String::new(), common.clone()).into());
         let client = self.scripts.client.get_or_insert_with(make).clone();
         {
             let caller = caller.borrow();
             let mut client = client.borrow_mut();
             client.user.clone_from(&caller.user);
-            client.name.clone_from(&caller.name);
+            client.profile.name.clone_from(&caller.profile.name);
             client.db = db;
             client.protocol = protocol;
-            client.is_master = caller.is_master;
-            client.out.clear();
+            client.replication.is_master = caller.replication.is_master;
+            client.output.buffer.clear();
         }
         client
     }

@@ -319,7 +319,7 @@ fn functions_are_there_after_a_restart() {
     let client = bench.client.clone();
     let dump = {
         bench.server.request(&client, &[b"FUNCTION", b"DUMP"]);
-        let out = std::mem::take(&mut client.borrow_mut().out);
+        let out = std::mem::take(&mut client.borrow_mut().output.buffer);
         let start = out.iter().position(|byte| *byte == b'\n').expect("a length") + 1;
         out[start..out.len() - 2].to_vec()
     };

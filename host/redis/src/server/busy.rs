@@ -11,30 +11,26 @@ use std::time::Instant;
 
 use nokv_redis_data::unit::Multi;
 
-use super::clients::client::ClientRef;
-use super::dispatch::{Conclusion, Execution, Mode, Outcome, take_multi};
-use super::exec::Server;
-use super::state::State;
+use super::attempt::{Attempt, Pace};
+use super::clients::client::{ClientRef, take_multi};
+use super::state::{Server, State};
 use crate::commands::args::is;
 use crate::commands::{Entry, Flags};
-use crate::executor::{Request, WOULD_BLOCK, borrowed};
+use crate::executor::Request;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::scripts::run::busy_line;
-use crate::server::remote::Event;
 
 /// The command whose script has paused.
 pub struct Busy {
     client: u64,
     /// Its arguments.
     pub args: Vec<Vec<u8>>,
-    entry: &'static Entry,
-    multi: Option<Multi>,
-    db: u8,
-    /// The state of the paused unit; `None` if a scheduler task owns that state and resumes the script
-    /// itself.
-    execution: Option<Execution>,
-    started: Instant,
+    pub(super) entry: &'static Entry,
+    pub(super) multi: Option<Multi>,
+    pub(super) db: u8,
+    pub(super) attempt: Attempt,
+    pub(super) started: Instant,
 }
 
 impl std::fmt::Debug for Busy {
@@ -44,12 +40,12 @@ impl std::fmt::Debug for Busy {
 }
 
 impl Busy {
-    pub fn new(client: &ClientRef, request: Request<'_>, db: u8, execution: Option<Execution>) -> Self {
+    pub fn new(client: &ClientRef, request: Request<'_>, db: u8, attempt: Attempt) -> Self {
         let client = client.borrow().id;
         let args = request.args.iter().map(|arg| arg.to_vec()).collect();
         let entry = request.entry;
         let multi = request.multi.cloned();
-        Self { client, args, entry, multi, db, execution, started: Instant::now() }
+        Self { client, args, entry, multi, db, attempt, started: Instant::now() }
     }
 
     pub fn is_of(&self, client: &ClientRef) -> bool {
@@ -87,7 +83,7 @@ impl Server {
         args: &[&[u8]],
     ) -> Answer<Option<Reply>> {
         let Some((_, is_function, _)) = self.state.slow_script() else { return Ok(None) };
-        if client.borrow().is_master {
+        if client.borrow().replication.is_master {
             return Ok(None);
         }
 
@@ -102,71 +98,29 @@ impl Server {
             });
         }
 
-        let mut execution = self.state.execution(&self.keys, client, false);
+        let mut attempt = Attempt::new(&self.state, client, Pace::Whole);
         let was_paused = self.keys.effects().stream.is_paused;
-        let result = self.state.execute(&mut self.keys, client, &mut execution, false, |executor| {
+        let result = attempt.run(&mut self.state, &mut self.keys, client, |executor| {
             executor.server_command(executor.catalog.at(entry.index), args, false)
         });
         self.keys.effects().stream.is_paused = was_paused;
 
         let spent = self.clock.step();
-        self.state.audit(
-            client,
-            Request::command(entry, args),
-            &mut execution.journal,
-            result.as_ref().err(),
-        );
+        self.state.audit(client, Request::command(entry, args), &mut attempt.journal, result.as_ref().err());
         self.state.note_run(client, entry, args, spent, result.is_err());
         result.map(Some)
     }
 
-    /// Resumes this client's paused script for one time slice.
-    pub fn go_on_with_script(&mut self, client: &ClientRef) {
-        let Some(mut busy) = self.state.busy.take_if(|busy| busy.execution.is_some()) else { return };
-        let Some(mut execution) = busy.execution.take() else { return };
-        let args = borrowed(&busy.args);
-        let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
-        let answer = match self.run_with_retries(client, request, Mode::default(), &mut execution) {
-            Outcome::Replied(answer) => answer,
-            Outcome::Paused => {
-                busy.execution = Some(execution);
-                self.state.busy = Some(busy);
-                return;
-            }
-            Outcome::Wait(_) => Err(WOULD_BLOCK),
-        };
-        self.expire_lazily();
-        self.clock.step();
-        let conclusion = Conclusion::of(&answer, busy.db, busy.started.elapsed());
-        self.conclude(client, request, &mut execution, conclusion, false);
-        let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
-        client.borrow_mut().answer(&reply);
-        self.state.resume_tasks();
-        self.serve_waiting();
-    }
-
-    /// Reloads the function libraries if a transaction changed them but did not commit.
-    pub(super) fn roll_back_functions(&mut self) {
-        let libraries = &mut self.state.scripts.libraries;
-        if libraries.is_changed
-            && let Err(fail) = libraries.restore(self.keys.txn().backend().as_ref())
-        {
-            tracing::warn!(error = %fail.line(), "functions cannot be read");
-        }
-    }
-
     /// Aborts the running script of a disconnected client and discards its changes.
-    pub(super) fn abandon(&mut self, client: &ClientRef) {
+    pub(super) fn abort_script(&mut self, client: &ClientRef) {
         if let Some(scheduler) = self.state.scheduler.as_ref()
             && client.borrow().is_in_flight()
         {
             scheduler.abort_scripts(Some(client.borrow().id));
         }
-        if self.is_busy_for(client) {
-            self.state.busy = None;
+        if let Some(mut busy) = self.state.busy.take_if(|busy| busy.is_of(client)) {
             self.state.scripts.abandon();
-            self.state.scripts.unstage();
-            self.state.notify_remote(Event::Abandoned);
+            busy.attempt.abandon(&mut self.state, client);
             self.begin();
             self.state.resume_tasks();
         }

@@ -13,10 +13,11 @@ use tokio::task::LocalSet;
 use super::access::ports::{NativePort, Ports};
 use super::background::syncer::Syncer;
 use super::clients::client::Close;
-use super::connection::Shared;
+use super::clock::Clock;
+use super::clock::now_ms;
 use super::diagnostics::role_status::SharedStanding;
 use super::diagnostics::saturation::Saturation;
-use super::exec::{Clock, Server, now_ms};
+use super::dispatch::WORKER_STACK_BYTES;
 use super::memory::cache_loan::CacheLoan;
 use super::memory::eviction;
 use super::net::accept::accept;
@@ -28,6 +29,8 @@ use super::net::tls::Tls;
 use super::net::tls_client::TlsClient;
 use super::net::unix_socket::UnixSocket;
 use super::remote;
+use super::state::Server;
+use super::state::Shared;
 use super::state::State;
 use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
@@ -46,8 +49,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// Active expiry: time budget per tick, and keys per transaction.
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
-/// The stack size of a worker. It matches a main thread's, because scripts and JSON paths recurse deeply.
-pub(super) const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long startup waits to discover the other gateways.
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
@@ -72,7 +73,7 @@ fn is_cleaning(state: &State) -> bool {
 }
 
 fn has_commands_in_flight(state: &State) -> bool {
-    state.clients.values().any(|client| client.borrow().is_in_flight())
+    state.clients.by_id.values().any(|client| client.borrow().is_in_flight())
 }
 
 /// Returns whether the server needs a plaintext TCP listener.
@@ -284,29 +285,30 @@ impl Bound {
 
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         if let Some(native) = self.native {
-            state.ports = Ports::beside(native, &state.config).map_err(ServeError::Store)?;
+            state.access.ports = Ports::beside(native, &state.config).map_err(ServeError::Store)?;
         }
 
         state.ledger.request_bytes_min = self.request_bytes;
         state.ledger.loan = self.loan;
-        state.loading = to_load.is_some().then(Arc::default);
-        state.health.backup = self.backup;
-        state.health.standing = self.standing;
+        state.persistence.loading = to_load.is_some().then(Arc::default);
+        state.diagnostics.health.backup = self.backup;
+        state.diagnostics.health.standing = self.standing;
         state.config.log_ignored_settings();
         super::memory::oom::follow_role(&state.config);
         eviction::configure(&mut keys, &state.config, connector.is_some())?;
-        state.sync = Some(syncer.handle());
+        state.persistence.sync = Some(syncer.handle());
         let io_threads = state.config.io_threads - 1;
         let kept = self.descriptors_kept.saturating_add(io_threads * DESCRIPTORS);
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(kept));
-        state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
-        backend.attach(state.shared.clone());
+        state.access.tcp_port =
+            self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
+        backend.attach(state.diagnostics.published.clone());
 
         let configured_master = state.config.replicated.master.clone();
         if !backend.is_shared() {
             remove_leftovers(&state.config.dir, to_load.as_deref());
-            state.resync.retention.backend = Some(backend.clone());
-            state.resume_role(stored_role);
+            state.replication.resync.retention.backend = Some(backend.clone());
+            state.replication.resume_role(stored_role);
             state.recall_master(&mut keys)?;
             self.directory.note_restore(&mut keys)?;
             kept::remove(&state.config.dir);
@@ -324,7 +326,7 @@ impl Bound {
         let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
         let start_worker = |work| drop(tokio::task::spawn_blocking(work));
         let timeout = tokio::time::sleep(BEFORE_SERVING);
-        remote::attach(&shared, connector, start_worker, bound.map(|at| at.ip()), timeout).await?;
+        super::dispatch::attach(&shared, connector, start_worker, bound.map(|at| at.ip()), timeout).await?;
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), load_dir, name));
         }
@@ -340,7 +342,7 @@ impl Bound {
         let measuring = tokio::task::spawn_local(super::diagnostics::pauses::measure(shared.clone()));
 
         let mut accepting = Vec::new();
-        shared.server.borrow_mut().state.listeners.add(self.listeners);
+        shared.server.borrow_mut().state.access.listeners.add(self.listeners);
         serve_fresh(&shared)?;
         for listener in self.encrypted {
             let listening = Listening::new(listener)?;
@@ -382,16 +384,16 @@ impl Bound {
         }
         following.abort();
         // Read this before the replicas are disconnected, which discards their acknowledged offsets.
-        let needed_from = shared.server.borrow().state.first_unacknowledged_offset();
+        let needed_from = shared.server.borrow().state.replication.first_unacknowledged_offset();
         measuring.abort();
-        shared.server.borrow_mut().state.listeners.close();
+        shared.server.borrow_mut().state.access.listeners.close();
         // Publishes that a gateway has no address any more.
         shared.server.borrow_mut().state.notify_remote(super::remote::Event::RequestEnded);
 
         // Only the gateway that has sent a deletion learns of it, and can publish the key's event.
         let in_flight_until = Instant::now() + IN_FLIGHT_TIMEOUT;
         finish_in_flight(&shared, in_flight_until, is_cleaning).await;
-        let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
+        let clients: Vec<_> = shared.server.borrow().state.clients.by_id.values().cloned().collect();
         for client in &clients {
             client.borrow_mut().end(Close::AfterReplies);
         }
@@ -400,7 +402,7 @@ impl Bound {
 
         // Give clients time to read their pending replies.
         let until = Instant::now() + SHUTDOWN_TIMEOUT;
-        while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
+        while Instant::now() < until && !shared.server.borrow().state.clients.by_id.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         drop(shared.threads.take());
@@ -408,8 +410,9 @@ impl Bound {
             kept::save(&shared, from).await;
         }
 
-        let load_runs =
-            |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_gateway();
+        let load_runs = |state: &State| {
+            state.persistence.loading.is_some() && state.failure.is_none() && !state.is_gateway()
+        };
         let is_loading = load_runs(&shared.server.borrow().state);
         shared.server.borrow_mut().stop_threads();
         while load_runs(&shared.server.borrow().state) {
@@ -496,11 +499,11 @@ impl Bound {
 
 /// Spawns accept tasks for newly bound listeners.
 fn serve_fresh(shared: &Rc<Shared>) -> io::Result<()> {
-    let fresh = shared.server.borrow_mut().state.listeners.take_fresh();
+    let fresh = shared.server.borrow_mut().state.access.listeners.take_fresh();
     for listener in fresh {
         let listening = Listening::new(listener)?;
         let task = tokio::task::spawn_local(accept(shared.clone(), listening.clone(), None));
-        shared.server.borrow_mut().state.listeners.serve(listening, task.abort_handle());
+        shared.server.borrow_mut().state.access.listeners.serve(listening, task.abort_handle());
     }
     Ok(())
 }
@@ -544,10 +547,10 @@ impl Server {
 
     /// Samples memory usage only every 16 ticks, because the store has to sum many counters.
     fn sample_memory(&mut self) {
-        self.state.memory_ticks = self.state.memory_ticks.wrapping_add(1);
-        if self.state.memory_ticks % 16 == 1 {
+        self.state.diagnostics.memory_ticks = self.state.diagnostics.memory_ticks.wrapping_add(1);
+        if self.state.diagnostics.memory_ticks % 16 == 1 {
             let store = self.keys.txn().backend().space().memory.unwrap_or(0);
-            self.state.memory.look(store, self.state.clients_bytes as u64);
+            self.state.diagnostics.memory.look(store, self.state.clients.bytes as u64);
         }
     }
 
@@ -559,7 +562,7 @@ impl Server {
 
     /// Runs one batch of expiry and eviction. Returns true if nothing more can be done now.
     pub(super) fn expire_some(&mut self) -> bool {
-        self.state.look_for_watches();
+        self.state.clients.look_for_watches();
         self.renew_watches(Instant::now());
         self.refresh_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
@@ -600,13 +603,13 @@ impl Server {
         if let Some(scheduler) = &self.state.scheduler {
             scheduler.abort_scripts(None);
         }
-        self.state.saver.stop();
-        self.state.eraser.stop();
+        self.state.persistence.saver.stop();
+        self.state.persistence.eraser.stop();
         for replica in self.state.replication.replicas.values() {
             replica.stop();
         }
-        self.state.resync.retention.stop();
-        if let Some(loading) = &self.state.loading {
+        self.state.replication.resync.retention.stop();
+        if let Some(loading) = &self.state.persistence.loading {
             loading.stop.store(true, Ordering::Relaxed);
         }
     }
@@ -625,7 +628,7 @@ impl Server {
             tracing::warn!(%error, "the replication position was not stored: the next start may need a full sync");
         }
         self.keys.close();
-        if self.state.health.backup.is_some() {
+        if self.state.diagnostics.health.backup.is_some() {
             // The backup would not see what a compaction drops from now on.
             self.keys.txn().backend().keep_expired_from(0);
         }

@@ -1,40 +1,57 @@
 //! Sockets, clients, and the connection thread.
 //!
+//! The modules stand in layers, which blank lines separate here. A module uses only its own layer and those
+//! below it. `state` is the exception: it holds the data of all layers.
+//!
 //! ```text
 //! listen        starts the server, runs its periodic tasks, and stops it
 //! simulated     the same for a simulator, which brings streams, tasks and ticks
-//! net/          admits connections; sockets, TLS, and optional I/O threads
-//!   prepare     what those threads run ahead of the connection thread
-//! connection    one client: bytes in, requests to `dispatch`, bytes out
-//!   parsed      its queue of requests
-//!   prefetch    loads the keys of queued requests into the CPU's cache
-//!   pipeline    cheap commands in a row share one commit
-//!   streamed    writes a large reply in steps
-//! dispatch      admits a request, routes its unit to the executor, publishes its effects
-//!   access      whether a request may run
-//! request       a request's waits, its cancellation and its memory
+//!
+//! net/          admits connections; TLS, and optional I/O threads
+//! connection/   one client: bytes in, requests to the routes, bytes out
+//!
+//! dispatch/     admits a request, and routes its unit
+//! pipeline/     cheap commands in a row share one commit
+//! streamed/     writes a large reply in steps
+//! shutdown      waits for replicas, and ends the server
+//!
+//! prepare/      what I/O threads run ahead of the connection thread
+//! prefetch/     loads the keys of queued requests into the CPU's cache
+//! parsed        a connection's queue of requests
+//!
+//! attempt/      begins and ends each run of a unit; publishes its effects, and replies
+//! busy          scripts that run for long
+//!
+//! pending       a unit that has left the connection thread, and what it needs
+//! access/       whether a request may run
+//! request/      a request's waits, its cancellation and its memory
 //! clients/      each client's state: blocked commands, watched keys, subscriptions, tracking
 //! background/   expiry, syncs, erasure and slow jobs
 //! memory/       eviction, and the other memory limits
 //! diagnostics/  counters, latency, health, role and audit records
-//! remote        the interface to a store that other servers share
-//! exec          the server as one value, and blocking entry points
+//! remote/       the interface to a store that other servers share
+//!
+//! state/        the server as one value, and its parts
+//! socket        a client's socket
+//! directory     the directory of dumps
+//! clock         the cached time
 //! ```
 
 pub(crate) mod access;
+pub(crate) mod attempt;
 pub(crate) mod background;
 pub mod busy;
 pub mod clients;
-mod clock;
+pub mod clock;
 pub(crate) mod connection;
 pub mod diagnostics;
 mod directory;
 pub(crate) mod dispatch;
-pub mod exec;
 pub mod listen;
 pub mod memory;
 pub(crate) mod net;
 mod parsed;
+pub(crate) mod pending;
 pub mod pipeline;
 pub(crate) mod prefetch;
 pub(crate) mod prepare;
@@ -42,6 +59,7 @@ pub(crate) mod remote;
 pub(crate) mod request;
 pub(crate) mod shutdown;
 pub mod simulated;
+pub(crate) mod socket;
 pub mod state;
 pub mod streamed;
 

@@ -16,6 +16,7 @@ use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::server::clients::client::Unblock;
 
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 /// The time for a handover that becomes possible only at the end of `shutdown-timeout`.
@@ -66,7 +67,8 @@ impl State {
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
         let saves =
             has("save") || (!has("nosave") && self.stopping.as_ref().is_some_and(|stopping| stopping.saves));
-        let is_alone = self.replicas().next().is_none() && self.resync.failover.is_none();
+        let is_alone =
+            self.replication.replicas().next().is_none() && self.replication.resync.failover.is_none();
         !saves && (has("now") || is_alone || self.slow_script().is_some())
     }
 
@@ -77,7 +79,7 @@ impl State {
 
     fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
         let seconds = self.config.shutdown_seconds;
-        self.pause_writes();
+        self.clients.pause_writes();
         let stopping = self.stopping.get_or_insert_default();
         stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
         stopping.switch_until = stopping.replicas_until.map(|until| until + SWITCH_GRACE);
@@ -106,10 +108,14 @@ impl State {
         }
 
         let is_behind = self.is_committing()
-            || self.replicas_shown().iter().any(|replica| replica.offset < self.replication.offset);
-        let cannot_save = self.loading.is_some() || self.slow_script().is_some();
+            || self
+                .replication
+                .replicas_shown()
+                .iter()
+                .any(|replica| replica.offset < self.replication.offset);
+        let cannot_save = self.persistence.loading.is_some() || self.slow_script().is_some();
         let Some(stopping) = &mut self.stopping else { return };
-        if self.resync.failover.is_some() {
+        if self.replication.resync.failover.is_some() {
             if stopping.switch_until.is_some_and(|until| Instant::now() < until) {
                 return;
             }
@@ -130,12 +136,12 @@ impl State {
             Some("a load or a script is running".to_owned())
         } else {
             if !std::mem::replace(&mut stopping.is_save_scheduled, true) {
-                self.saver.schedule();
+                self.persistence.saver.schedule();
             }
-            if self.saver.is_busy() {
+            if self.persistence.saver.is_busy() {
                 return;
             }
-            self.saver.failure.clone()
+            self.persistence.saver.failure.clone()
         };
 
         if let Some(error) = failure {
@@ -144,7 +150,7 @@ impl State {
             match (stopping.is_forced, stopping.is_signalled) {
                 (true, _) => {}
                 // A failure during a load would mean that the load has ended.
-                (false, true) if self.loading.is_some() => {}
+                (false, true) if self.persistence.loading.is_some() => {}
                 (false, true) => self.failure = Some(crate::ServeError::Store(error)),
                 (false, false) => return self.cancel_shutdown(),
             }
@@ -165,8 +171,8 @@ impl State {
 
     fn answer_shutdown(&mut self, clients: &[u64], reply: fn() -> Reply) {
         for id in clients {
-            if let Some(client) = self.clients.get(id).cloned() {
-                self.stop_waiting(&client, Some(reply()));
+            if let Some(client) = self.clients.by_id.get(id).cloned() {
+                self.stop_waiting(&client, Unblock::With(reply()));
             }
         }
     }

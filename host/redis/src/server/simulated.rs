@@ -14,11 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::background::syncer::SyncHandle;
 use super::clients::client::{Client, ClientRef};
-use super::connection::{Shared, serve_requests};
-use super::exec::{Clock, Server};
+use super::clock::Clock;
+use super::connection::serve_requests;
 use super::listen::ServeError;
-use super::remote::{self, Connector, Later};
-use super::state::{Counters, State};
+use super::remote::{Connector, Later};
+use super::state::{Counters, Server, Shared, State};
 use crate::config::Config;
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
@@ -45,19 +45,19 @@ impl Driven {
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
-        remote::attach(&shared, Some(connector), start_worker, None, timeout).await?;
+        super::dispatch::attach(&shared, Some(connector), start_worker, None, timeout).await?;
         Ok(Self(shared))
     }
 
     /// Serves a client in a task.
     pub fn accept(&self, stream: impl AsyncRead + AsyncWrite + 'static) {
         let state = &mut self.0.server.borrow_mut().state;
-        let id = state.next_client();
-        let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
-        client.user = state.acl.at_start();
+        let id = state.clients.next_client();
+        let mut client = Client::new(id, String::new(), String::new(), state.clients.common.clone());
+        client.user = state.access.acl.at_start();
         let shared = self.0.clone();
         let client = ClientRef::new(client.into());
-        state.clients.insert(id, client.clone());
+        state.clients.by_id.insert(id, client.clone());
         self.0.spawn(async move {
             serve_requests(&shared, &client, stream).await;
             shared.server.borrow_mut().forget(&client);
@@ -82,6 +82,6 @@ impl Driven {
 
     /// The counters since the last call.
     pub fn take_counters(&self) -> Counters {
-        std::mem::take(&mut self.0.server.borrow_mut().state.counters)
+        std::mem::take(&mut self.0.server.borrow_mut().state.diagnostics.counters)
     }
 }

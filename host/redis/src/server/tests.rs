@@ -9,6 +9,7 @@ use nokv_vfs_mem::MemFs;
 use super::clients::client::{ClientRef, Close};
 use crate::config::{OutputLimit, SyncPolicy};
 use crate::resp::reply::Protocol;
+use crate::server::clients::client::Unblock;
 use crate::store::embedded::Embedded;
 use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, replies};
@@ -50,16 +51,16 @@ fn an_element_does_not_go_to_a_client_that_was_killed() {
     bench.run("rpush q x");
     assert_eq!(bench.run("exec"), "[:1 :1]");
     assert_eq!(bench.run("lrange q 0 -1"), "[x]");
-    assert!(bench.server.state.common.waiting.is_empty());
+    assert!(bench.server.state.clients.common.waiting.is_empty());
 }
 
 #[test]
 fn an_element_does_not_go_to_a_client_over_its_limits() {
     let mut bench = Bench::new();
     let limit = OutputLimit { hard: 200, ..OutputLimit::default() };
-    let mut limits = bench.server.state.common.output.get();
+    let mut limits = bench.server.state.clients.common.output.get();
     limits.pubsub = limit;
-    bench.server.state.common.output.set(limits);
+    bench.server.state.clients.common.output.set(limits);
     let slow = bench.connect();
     slow.borrow_mut().protocol = Protocol::V3;
     bench.run_as(&slow, "subscribe c");
@@ -70,13 +71,13 @@ fn an_element_does_not_go_to_a_client_over_its_limits() {
     assert_eq!(bench.run("llen q"), ":1");
 
     let large = waiting(&mut bench, "blpop p 0");
-    large.borrow_mut().query_bytes = 10_000;
+    large.borrow_mut().input.bytes = 10_000;
     bench.server.state.config.clients_bytes_max = 5_000;
     bench.server.state.look_at_clients();
     assert_eq!(large.borrow().close, Some(Close::Now));
     assert_eq!(bench.run("rpush p x"), ":1");
     assert_eq!(bench.run("llen p"), ":1");
-    assert!(bench.server.state.common.waiting.is_empty());
+    assert!(bench.server.state.clients.common.waiting.is_empty());
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn sync_always_delays_all_output_that_reveals_a_write() {
     let monitor = listening(&mut bench, "monitor");
     let waits = waiting(&mut bench, "blpop q 0");
     let clients = [&events, &messages, &monitor, &waits];
-    let needs = |client: &ClientRef| std::mem::take(&mut client.borrow_mut().needs_durable);
+    let needs = |client: &ClientRef| std::mem::take(&mut client.borrow_mut().output.needs_durable);
     let seq = |bench: &mut Bench| bench.server.keys.txn().backend().seq();
     bench.run("set k v");
     assert_eq!(clients.map(needs), [0; 4], "nothing waits without `always`");
@@ -196,7 +197,7 @@ fn client_reply_skip_applies_to_a_delayed_reply() {
     for command in ["client reply skip", "blpop q 5"] {
         assert_eq!(bench.run_as(&client, command), "");
     }
-    assert!(bench.server.state.stop_waiting(&client, None));
+    assert!(bench.server.state.stop_waiting(&client, Unblock::AsTimeout));
     assert_eq!(replies(&client), "");
     bench.run("rpush q y z");
     for command in ["client reply skip", "blpop q 0"] {
@@ -292,7 +293,7 @@ fn watches_subscriptions_and_blocked_commands_count_as_client_memory() {
         assert!((times * LONG..times * LONG + 300).contains(&bytes), "{bytes}: {times} times {LONG}");
         bench.server.state.config.clients_bytes_max = times * LONG - 1;
         if give_back.is_empty() {
-            bench.server.state.stop_waiting(&client, None);
+            bench.server.state.stop_waiting(&client, Unblock::AsTimeout);
             replies(&client);
         } else {
             bench.run_as(&client, give_back);
@@ -303,6 +304,6 @@ fn watches_subscriptions_and_blocked_commands_count_as_client_memory() {
         bench.server.state.look_at_clients();
         assert_eq!(client.borrow().close, Some(Close::Now));
         bench.server.forget(&client);
-        assert_eq!(bench.server.state.clients_bytes, 0);
+        assert_eq!(bench.server.state.clients.bytes, 0);
     }
 }

@@ -186,7 +186,7 @@ fn freed_and_received_bytes_do_not_count_toward_the_budget() {
 #[test]
 fn a_master_has_no_limit() {
     let mut bench = bench();
-    bench.client.borrow_mut().is_master = true;
+    bench.client.borrow_mut().replication.is_master = true;
     assert_eq!(bench.run(&eval("for i = 1, 200 do redis.call('set', i, s) end return 1")), ":1");
 }
 

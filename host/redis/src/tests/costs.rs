@@ -11,7 +11,7 @@ use nokv_vfs_mem::MemFs;
 
 use self::Cost::{Constant, Linear, Nothing};
 use crate::commands::{Flags, Keys, Table};
-use crate::server::exec::now_ms;
+use crate::server::clock::now_ms;
 use crate::testing::{Bench, database_with, keyspace_with};
 
 const SIZES: [u64; 2] = [1000, 10_000];

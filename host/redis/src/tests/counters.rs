@@ -11,7 +11,7 @@ use nokv_db::Options;
 use nokv_testkit::{Rng, TestDb};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use crate::server::exec::now_ms;
+use crate::server::clock::now_ms;
 use crate::store::backend::{Backend, Conditions, Table};
 use crate::store::changes::{Changes, Put};
 use crate::store::check::faults_of;

@@ -47,7 +47,7 @@ fn overwritten_expired_key_counts_once_and_emits_expired_first() {
     assert_eq!(bench.run("DBSIZE"), ":2");
     assert_eq!(events(&listener).matches("expired").count(), 296);
     assert_eq!(bench.run("GET k299"), "w");
-    assert_eq!(bench.server.state.counters.expired, 303);
+    assert_eq!(bench.server.state.diagnostics.counters.expired, 303);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn only_dbsize_waits_for_the_key_count() {
     bench.server.serve_counted();
     assert_eq!(replies(&bench.client), ":1");
     assert_eq!(bench.run("DBSIZE"), ":1");
-    assert!(!bench.server.state.common.waiting.is_for_count());
+    assert!(!bench.server.state.clients.common.waiting.is_for_count());
 }
 
 #[test]

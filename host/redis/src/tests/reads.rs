@@ -66,5 +66,5 @@ fn no_read_writes_on_a_replica() {
 
     assert_eq!(bench.run("EVAL \"return redis.call('PFCOUNT', 'sparse')\" 0"), ":1");
     assert_eq!(seq(&mut bench), before);
-    assert!(!bench.server.state.resync.lineage.has_local_writes);
+    assert!(!bench.server.state.replication.resync.lineage.has_local_writes);
 }

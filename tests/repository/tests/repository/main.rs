@@ -4,6 +4,7 @@
 mod figures;
 mod links;
 mod parity;
+mod redis_server;
 mod sources;
 mod stacks;
 mod unsafe_page;

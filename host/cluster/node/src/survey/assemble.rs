@@ -178,7 +178,7 @@ fn regions(facts: &Facts) -> Vec<RegionView> {
 /// Picks the current descriptors, in key order. Of two that overlap, the one with the higher epoch wins: each
 /// split or merge takes a version above any that its keys had. Version 0 marks a replica without data.
 fn newest<'a>(all: impl Iterator<Item = &'a Region>) -> Vec<&'a Region> {
-    let mut all: Vec<&Region> = all.filter(|region| region.version > 0).collect();
+    let mut all: Vec<&Region> = all.filter(|region| region.is_initialized()).collect();
     all.sort_by_key(|region| Reverse(epoch(region)));
     let mut by_start: BTreeMap<&Bytes, &Region> = BTreeMap::new();
     for region in all {
@@ -267,7 +267,7 @@ fn fill_progress(
 
     let Some(claim) = claim else { return };
     let takes_part =
-        leader.is_followed_by(facts, &claim) && claim.region.version > 0 && !claim.raft.installing;
+        leader.is_followed_by(facts, &claim) && claim.region.is_initialized() && !claim.raft.installing;
     // Compare with the commit index that the survey saw first. Under load, a replica may never reach the
     // latest one.
     let committed = leader.claim.raft.committed;

@@ -207,7 +207,9 @@ impl Group {
         if !is_for_control(command) {
             return Ok(None);
         }
-        let Some(control) = &mut self.duties.control else { return Ok(Some(refused(Why::Busy(2)))) };
+        let Some(control) = &mut self.duties.control else {
+            return Ok(Some(refused(Why::retry_after_ms(2))));
+        };
         if let Command::Ids(ids) = command {
             return Ok(Some(Answer::IdRange(control.ids(ids.count, self.proposals.ops()))));
         }

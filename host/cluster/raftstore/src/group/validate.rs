@@ -50,13 +50,13 @@ impl Group {
         let is_open =
             if is_read { self.raft.serves() && !self.proposals.blocks_reads() } else { self.serves() };
         if leads && !is_open || self.is_overloaded() {
-            return Err(Why::Busy(2));
+            return Err(Why::retry_after_ms(2));
         }
         if request.expires_ms != 0 && self.timestamps.has_passed(request.expires_ms) {
             return Err(Why::Deadline(true));
         }
         if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
-            return Err(Why::Busy(20));
+            return Err(Why::retry_after_ms(20));
         }
 
         let Some(command) = &request.command else {

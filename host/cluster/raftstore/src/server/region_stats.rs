@@ -57,7 +57,7 @@ impl RegionStats {
         }
 
         let before = std::mem::take(&mut self.logged);
-        for group in store.groups().filter(|group| group.region().version > 0) {
+        for group in store.groups().filter(|group| group.region().is_initialized()) {
             let range = group.region();
             let raft = group.raft();
             let region = range.id;

@@ -3,6 +3,7 @@
 
 use nokv_redis::resp::reply::Reply;
 use nokv_redis::server::clients::client::ClientRef;
+use nokv_redis::server::clients::client::Unblock;
 
 use super::Frontend;
 
@@ -22,7 +23,7 @@ impl Frontend {
                     Some(blocked) if Some(blocked.since) == since => blocked.otherwise = reply_of(count),
                     _ => return false,
                 }
-                count < wanted || !task.server().state.stop_waiting(&client, None)
+                count < wanted || !task.server().state.stop_waiting(&client, Unblock::AsTimeout)
             };
             self.router.count_copies(wanted, Box::new(report))
         });

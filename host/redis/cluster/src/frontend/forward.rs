@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
-use nokv_redis::internal::{Pending, Response, Stop, UnitBatch, UnitReport, is_use};
+use nokv_redis::internal::{Attempt, Pace, Pending, Response, Stop, UnitBatch, UnitReport, is_use};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::resp::reply::Reply;
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis_data::budget::MemorySource;
 use nokv_redis_data::unit::{Args, Unit};
 
@@ -123,33 +123,33 @@ impl Frontend {
         spent: Duration,
     ) -> Next {
         let done = report.replies.len().min(count);
-        let mut execution = server.state.execution(&server.keys, client, false);
-        execution.session.hits = report.hits;
-        execution.session.misses = report.misses;
+        let mut attempt = Attempt::new(&server.state, client, Pace::Whole);
+        attempt.session.hits = report.hits;
+        attempt.session.misses = report.misses;
 
         // A leader does not report its changes, so each successful write command counts as one.
         for (name, calls) in report.calls {
             let entry = server.state.table.by_full_name(&name);
             if entry.is_some_and(|entry| entry.flags.has(Flags::WRITE) && !entry.flags.has(Flags::SCRIPT)) {
-                server.state.saver.changes += calls.calls.saturating_sub(calls.failed);
+                server.state.persistence.saver.changes += calls.calls.saturating_sub(calls.failed);
             }
-            execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
+            attempt.journal.calls.extend(entry.map(|entry| (entry, calls)));
         }
 
-        execution.journal.errors = report.errors;
+        attempt.journal.errors = report.errors;
         for (level, text) in report.logs {
-            execution.journal.log(level, text);
+            attempt.journal.log(level, text);
         }
 
-        server.state.counters.at_leaders += done as u64;
-        server.state.counters.expired += report.expired;
+        server.state.diagnostics.counters.at_leaders += done as u64;
+        server.state.diagnostics.counters.expired += report.expired;
         server.keys.counts().expired_fields += report.expired_fields;
         for (space, time) in &report.expiries {
             server.keys.expect_expiry(*space, *time);
         }
 
         if done > 0 {
-            client.borrow_mut().hold_pushes();
+            attempt.keep(&mut server.state, client);
         }
         for notification in &report.notifications {
             server.state.publish_notification(notification);
@@ -158,14 +158,14 @@ impl Frontend {
         let wakes = server.state.has_blocked();
         for (unit, reply) in units.drain(..done).zip(report.replies) {
             if unit.writes() && !unit.is_compound() {
-                server.state.saver.changes += u64::from(!reply.starts_with(b"-"));
+                server.state.persistence.saver.changes += u64::from(!reply.starts_with(b"-"));
                 if wakes {
                     report.written.extend(unit.keys.iter().cloned());
                 }
             }
             self.note_leader(server, client, &unit, region, true);
-            execution.session.selected = if unit.selects { report.selected } else { None };
-            server.respond(client, &unit, &mut execution, Response::Encoded(reply), spent / done as u32);
+            attempt.session.selected = if unit.selects { report.selected } else { None };
+            server.respond(client, &unit, &mut attempt, Response::Encoded(reply), spent / done as u32);
         }
 
         server.state.wake(report.written);
@@ -186,12 +186,12 @@ impl Frontend {
                 Next::Any
             }
             Stop::Blocks(wait) => {
-                server.state.counters.at_leaders += u64::from(!units[0].is_retry);
-                execution.session.wait = Some(wait);
+                server.state.diagnostics.counters.at_leaders += u64::from(!units[0].is_retry);
+                attempt.session.wait = Some(wait);
                 server.respond(
                     client,
                     &units.remove(0),
-                    &mut execution,
+                    &mut attempt,
                     Response::Answer(Ok(Reply::None)),
                     spent,
                 );
@@ -223,7 +223,8 @@ impl Frontend {
         if !has_run {
             return;
         }
-        let used_at = is_use(unit.entry.command, client.borrow().no_touch).then(|| server.clock.unix_ms());
+        let used_at =
+            is_use(unit.entry.command, client.borrow().profile.no_touch).then(|| server.clock.unix_ms());
         for (db, key) in &unit.keys {
             server.keys.used_elsewhere(server.keys.space(*db), key, used_at, unit.flags.has(Flags::WRITE));
         }

@@ -83,7 +83,6 @@ fn execute(
                     }
                     Ok(own) if !own.iter().any(is_unavailable) => *responses = own,
                     Err(fail) if fail.is_of_command() && is_clean && job.units.len() == 1 => {
-                        job.execution.session.selected = None;
                         *responses = vec![Response::Answer(Err(fail))];
                     }
                     _ => unfit.push(at),
@@ -263,7 +262,7 @@ impl Task {
         group: &mut Vec<Waiter>,
         fork: &mut Keyspace,
         gathered: &Gathered,
-        jobs: Vec<Job>,
+        mut jobs: Vec<Job>,
         outcome: Option<(Responses, Result<u64, CommitError>)>,
     ) {
         let server = &mut *self.server();
@@ -286,7 +285,7 @@ impl Task {
             }
 
             for (((member, _), job), _) in
-                group.iter().zip(&jobs).zip(&all).filter(|(_, responses)| responses.is_some())
+                group.iter().zip(&mut jobs).zip(&all).filter(|(_, responses)| responses.is_some())
             {
                 // The scheduler must not take the keys of unrelated clients for keys that are used together.
                 if gathered.is_mixed && !member.is_pipeline {
@@ -294,9 +293,8 @@ impl Task {
                     self.note_commit(used, &member.keys, &Vec::from_iter(&job.units), false);
                 }
                 self.waiters.borrow_mut().note_commit(member.regions.as_ref());
-                let mut client = member.client.borrow_mut();
-                client.routing.clear_deadline();
-                client.hold_pushes();
+                member.client.borrow_mut().routing.clear_deadline();
+                job.attempt.keep(&mut server.state, &member.client);
             }
 
             server.state.publish_effects(fork.effects(), commit, None);
@@ -313,12 +311,9 @@ impl Task {
                     continue;
                 }
                 (Some(responses), Some(committed)) => {
-                    let spent = member.started.elapsed() / job.units.len() as u32;
-                    for (unit, response) in job.units.iter().zip(responses) {
-                        let response =
-                            committed.clone().map_or_else(|fail| Response::Answer(Err(fail)), |_| response);
-                        server.respond(&member.client, unit, &mut job.execution, response, spent);
-                    }
+                    let responses = committed.clone().map(|_| responses);
+                    let spent = member.started.elapsed();
+                    server.respond_all(&member.client, &job.units, &mut job.attempt, responses, spent);
                 }
             }
             release((member, sender));

@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use nokv_core::formats::redis::SPACES;
 use nokv_redis::fail::Answer;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Class;
 
@@ -165,11 +165,11 @@ impl Frontend {
         }
 
         // A signal may have made keys ready too.
-        if !server.state.common.waiting.is_empty() {
+        if !server.state.clients.common.waiting.is_empty() {
             // Blocked clients are served in the order of the first writes.
             let mut seen = BTreeSet::new();
             written.retain(|key| seen.insert(key.clone()));
-            server.state.common.waiting.note_ready(written);
+            server.state.clients.common.waiting.note_ready(written);
             server.refresh_clock();
             server.serve_waiting();
         }
@@ -218,8 +218,9 @@ impl Frontend {
 
         let every_ms =
             if state.remote_status.peers.is_some() { BLOCKED_POLL_MS } else { BLOCKED_POLL_WITHOUT_BUS_MS };
-        if !state.common.waiting.is_empty() && is_due(&self.members.blocked_polled, now_ms, every_ms) {
-            state.common.waiting.note_some_ready(BLOCKED_POLL_KEYS);
+        if !state.clients.common.waiting.is_empty() && is_due(&self.members.blocked_polled, now_ms, every_ms)
+        {
+            state.clients.common.waiting.note_some_ready(BLOCKED_POLL_KEYS);
         }
     }
 }

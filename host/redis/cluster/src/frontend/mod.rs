@@ -38,7 +38,7 @@ use nokv_redis::internal::{
 use nokv_redis::rdb::file::Outcome;
 use nokv_redis::rdb::load::Loaded;
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Listeners;
 use tokio::sync::Semaphore;
@@ -211,7 +211,7 @@ impl Remote for Frontend {
         let task = self.task();
         Box::pin(async move {
             let outcome = task?.run_units(&client, units).await;
-            client.borrow_mut().peer_answers.clear();
+            client.borrow_mut().routing.peer_answers.clear();
             outcome
         })
     }
@@ -273,7 +273,7 @@ impl Remote for Frontend {
                 });
             }
             Event::Order(query) => self.order_peers(query),
-            Event::Abandoned => self.shared.borrow_mut().unstage(state),
+            Event::Unstaged => self.shared.borrow_mut().unstage(state),
             Event::TrackingStarted => self.start_feed(),
             Event::Committed(effects, commit) => {
                 self.note_own_commit(effects, commit);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
 use nokv_redis::resp::reply::Protocol;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis_data::unit::{Audience, Caller, SpaceKey, Unit};
 use tokio::sync::oneshot;
 
@@ -236,7 +236,7 @@ fn expiry_batch<'k>(
 }
 
 fn publish_expired(server: &mut Server, db: u8, keys: &[Vec<u8>], report: &UnitReport) {
-    server.state.counters.expired += report.expired;
+    server.state.diagnostics.counters.expired += report.expired;
     server.keys.counts().expired_fields += report.expired_fields;
     for notification in &report.notifications {
         server.state.publish_notification(notification);

@@ -24,7 +24,7 @@ use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Mode, Pending, Response, borrowed, declared_keys};
 use nokv_redis::scripts::run::Source;
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
 
@@ -60,6 +60,13 @@ pub(super) enum Next {
     Any,
     /// The unit must run in a transaction.
     Transaction,
+}
+
+/// The grace period of a client's first unanswered unit: see [`GRACE_MS`].
+struct Grace {
+    /// Identifies that unit.
+    units_left: usize,
+    until_ms: u64,
 }
 
 enum Route {
@@ -121,8 +128,7 @@ impl Task {
         let mut next = Next::Any;
         // Whether the shared state has all changes from before these units arrived, once that was asked.
         let mut is_current = None;
-        // The number of units left, and when the grace period of the first one ends.
-        let mut grace = (0, 0);
+        let mut grace = Grace { units_left: 0, until_ms: 0 };
         let mut is_full = false;
 
         while !units.is_empty() && client.borrow().close.is_none() {
@@ -150,10 +156,10 @@ impl Task {
             let now_ms = self.router.now_ms();
             let deadline_ms =
                 client.borrow_mut().routing.deadline_or_start(now_ms + self.router.timeout_ms());
-            if grace.0 != units.len() {
-                grace = (units.len(), now_ms + GRACE_MS);
+            if grace.units_left != units.len() {
+                grace = Grace { units_left: units.len(), until_ms: now_ms + GRACE_MS };
             }
-            let deadline_ms = deadline_ms.max(grace.1);
+            let deadline_ms = deadline_ms.max(grace.until_ms);
 
             // Such a script may need no row, and then nothing else would check the version.
             let tries_inline = next == Next::Any && self.is_keyless_script(&units[0]);
@@ -186,10 +192,7 @@ impl Task {
             let route = match admitted {
                 Ok(admitted) => self.route(&mut self.server(), client, &units[..admitted], next),
                 Err(fail) => {
-                    let server = &mut *self.server();
-                    let unit = units.remove(0);
-                    server.state.note_rejected(unit.entry);
-                    server.write_response(client, &unit, Response::Answer(Err(fail)));
+                    self.server().reject(client, &units.remove(0), fail);
                     continue;
                 }
             };
@@ -288,10 +291,9 @@ impl Task {
                 return server.fail(client, &unit, fail);
             }
 
-            client.borrow_mut().hold_pushes();
             let before = self.last_request();
             self.census.borrow_mut().is_exact = is_counted;
-            let ran = server.run_inline(client, unit.request(&args), Mode::default(), false).into_answer();
+            let ran = server.run_inline(client, unit.request(&args), Mode::default()).into_answer();
             self.census.borrow_mut().is_exact = false;
             let Ok(answer) = ran else {
                 return server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK);
@@ -301,8 +303,7 @@ impl Task {
             (answer, Some(self.last_request()).filter(|last| *last != before))
         };
 
-        // What it has changed holds at all gateways before the reply. `is_asking` holds back messages
-        // meanwhile.
+        // What it has changed holds at all gateways before the reply. Its pushes are held back meanwhile.
         if let Some(request) = sent
             && (concerns_peers(unit.entry, &args) || unit.entry.command.name == "tracking")
         {
@@ -395,7 +396,7 @@ impl Frontend {
         let is_script = unit.flags.has(Flags::SCRIPT);
         // A leader reports no single commands, and knows neither `rename-command` nor the replica settings.
         let is_traced =
-            unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
+            unit.is_compound() && (state.clients.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
         let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
 
         if unit.needs_server || unit.needs_transaction {
@@ -451,7 +452,7 @@ impl Frontend {
 
 /// Returns whether a unit writes a declared key that a client of this gateway may cache.
 fn invalidates(state: &State, unit: &Pending) -> bool {
-    unit.writes() && unit.keys.iter().any(|(_, key)| state.tracking.has(key))
+    unit.writes() && unit.keys.iter().any(|(_, key)| state.clients.tracking.has(key))
 }
 
 /// How many of the first units neither register a key for the client's own cache, nor invalidate one.
@@ -461,7 +462,7 @@ fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let Some(tracks) = &client.tracks else { return units.len() };
     let is_broadcast = matches!(tracks.mode, nokv_redis::server::clients::tracking::Mode::Broadcast(_));
     let is_tracked = |unit: &Pending| {
-        let has_prefix = || is_broadcast && unit.keys.iter().any(|(_, key)| state.tracking.has(key));
+        let has_prefix = || is_broadcast && unit.keys.iter().any(|(_, key)| state.clients.tracking.has(key));
         let registers = unit.flags.has(Flags::READ) && (client.tracks_reads() || has_prefix());
         // A script need not declare its keys.
         registers || invalidates(state, unit) || (unit.flags.has(Flags::SCRIPT) && client.uses_tracking())
@@ -490,7 +491,7 @@ pub(crate) fn reads_cluster_state(state: &State, entry: &Entry, args: &[&[u8]]) 
 
 /// Returns whether `maxmemory` applies to a client. What a master has accepted, its replica accepts too.
 fn limits_data(state: &State, client: &ClientRef) -> bool {
-    state.config.eviction.bytes_max != 0 && !client.borrow().is_master && !state.is_replica()
+    state.config.eviction.bytes_max != 0 && !client.borrow().replication.is_master && !state.is_replica()
 }
 
 fn needs_no_transaction(unit: &Pending) -> bool {
@@ -506,9 +507,7 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
     server.refresh_clock();
     let args = borrowed(&unit.unit.args);
     let mode = Mode { is_tentative: true, ..Mode::default() };
-    client.borrow_mut().hold_pushes();
-    let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false).into_answer() else {
-        client.borrow_mut().answer_later();
+    let Ok(answer) = server.run_inline(client, unit.request(&args), mode).into_answer() else {
         return false;
     };
     server.write_response(client, unit, Response::Answer(answer));
@@ -522,7 +521,7 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let is_plain =
         |unit: &Pending| unit.is_compound() && unit.writes() && !unit.ends_batch() && may_join(client, unit);
     // MONITOR shows the commands of a transaction after its first unit.
-    if !is_plain(&units[0]) || !client.borrow().routing.may_share() || server.state.monitors > 0 {
+    if !is_plain(&units[0]) || !client.borrow().routing.may_share() || server.state.clients.monitors > 0 {
         return 1;
     }
     let mut bytes = units[0].bytes;
@@ -539,16 +538,16 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
 /// How many units may share one transaction.
 fn shareable(server: &Server, units: &[Pending]) -> usize {
     let mut bytes = 0;
-    let mut goes_on = true;
+    let mut follows_wake = false;
     let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
         bytes += unit.bytes;
         let is_simple = !unit.is_compound()
             && !unit.ends_batch()
             && !unit.flags.has(Flags::SCANS_KEYS)
             && !unit.flags.has(Flags::KEYLESS);
-        std::mem::replace(&mut goes_on, !wakes_clients(server, unit))
-            && is_simple
-            && bytes <= SHARED_BYTES_MAX
+        let may_share = !follows_wake && is_simple && bytes <= SHARED_BYTES_MAX;
+        follows_wake = wakes_clients(server, unit);
+        may_share
     });
     shareable.count()
 }
@@ -556,6 +555,6 @@ fn shareable(server: &Server, units: &[Pending]) -> usize {
 /// Returns whether a unit writes a key that a client is blocked on. Blocked clients are served right after
 /// the write that wakes them, before the writer's next command.
 pub(super) fn wakes_clients(server: &Server, unit: &Pending) -> bool {
-    let waiting = &server.state.common.waiting;
+    let waiting = &server.state.clients.common.waiting;
     unit.writes() && unit.keys.iter().any(|(db, key)| waiting.is_for(*db, key))
 }

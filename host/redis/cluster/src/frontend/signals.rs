@@ -14,7 +14,7 @@
 //! ```
 //! Numbers are big-endian. A gateway ignores a signal that it cannot decode.
 
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::Frontend;

@@ -136,7 +136,7 @@ impl Frontend {
             let hash = log.note(version, &key);
             // Without the feed, nothing would ever remove the entry.
             if log.is_blind || log.own.insert((version, hash)) {
-                written.push((state.tracking.was_read_before(&key, version), (space, key)));
+                written.push((state.clients.tracking.was_read_before(&key, version), (space, key)));
             }
         }
         state.invalidate_remote_writes(written);
@@ -181,7 +181,7 @@ impl Frontend {
             if !is_announced || self.log().is_none_or(|log| log.is_outdated(key, snapshot)) {
                 state.invalidate_for(id, key);
             } else if let Some(expires_at) = expiries.get(key) {
-                state.invalidate_at(id, key, snapshot, *expires_at);
+                state.clients.invalidate_at(id, key, snapshot, *expires_at);
             }
         }
     }
@@ -192,7 +192,7 @@ impl Frontend {
         for (commit, (space, key)) in changes.keys {
             let hash = log.note(commit, &key);
             if commit > log.flushed && !log.own.contains(&(commit, hash)) {
-                written.push((state.tracking.was_read_before(&key, commit), (space, key)));
+                written.push((state.clients.tracking.was_read_before(&key, commit), (space, key)));
             }
         }
         log.delivered = log.delivered.max(changes.until);
@@ -226,7 +226,7 @@ impl Task {
     async fn follow_changes(&self, after: u64) {
         let mut after = Some(after);
         let mut feed = None;
-        while self.server().state.tracking.is_on() {
+        while self.server().state.clients.tracking.is_on() {
             let began_ms = self.router.now_ms();
             let polled = self.router.within(LAG_MS_MAX, self.poll_changes(&mut feed, after.take())).await;
             if matches!(polled, Some(Ok(()))) {

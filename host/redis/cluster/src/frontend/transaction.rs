@@ -21,20 +21,14 @@ use std::time::Instant;
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::{Answer, Fail};
-use nokv_redis::internal::Job;
-use nokv_redis::internal::{
-    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, execute_all, would_block,
-};
-use nokv_redis::server::busy::Busy;
+use nokv_redis::internal::{CONTENDED, Job, Pending, Ran, Response, borrowed, declared_keys, would_block};
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::clients::watching::Rewatched;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, wakes_clients};
-use super::shared::restore_login;
 use super::waiters::{Member, may_join};
 use super::{Frontend, Task};
 use crate::callers::rows_of;
@@ -45,6 +39,8 @@ const FETCHES_MAX: usize = 4;
 /// A script with server commands runs again after each round of fetching, and may ask for other rows every
 /// time. After this many rounds its reads block.
 const SCRIPT_FETCHES_MAX: usize = 64;
+/// A scan starts over after each page that is fetched for it. After this many rounds its reads block.
+const SCAN_FETCHES_MAX: usize = 16;
 /// How long commands that share a transaction wait for its reads. Then each runs alone, so that an
 /// unavailable region fails only its own commands.
 pub(super) const SHARED_WAIT_MS: u64 = 1000;
@@ -57,7 +53,6 @@ pub(super) const TRIAL_SLICES: u32 = 64;
 struct Ended {
     ran: Ran,
     committed: Result<u64, CommitError>,
-    rewatched: Rewatched,
 }
 
 impl Task {
@@ -180,11 +175,9 @@ impl Task {
                 transaction.use_lease(lease);
             }
 
-            let user = if units[0].needs_server { client.borrow().user.clone() } else { None };
             let mut ended = self.attempt(client, &transaction, units, &keys).await?;
-            // A failed attempt must not leave the client logged in as another user.
             if ended.committed.is_err() || ended.ran.responses.is_err() {
-                restore_login(&self.server().state, client, user.as_ref());
+                ended.ran.attempt.abandon(&mut self.server().state, client);
             } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {
                 self.waiters.borrow_mut().note_commit(regions.as_ref());
             }
@@ -247,7 +240,7 @@ impl Task {
         Ended { ran, committed, .. }: &Ended,
         keys: &[SpaceKey],
     ) -> Vec<(u8, Vec<u8>)> {
-        let watch = ran.units.first().filter(|unit| is_watch(unit));
+        let watch = ran.units.first().filter(|unit| unit.is_watch());
         let hides_writes = client.borrow().tracks.as_ref().is_some_and(|tracks| tracks.no_loop)
             && ran.units.iter().any(Pending::writes);
         if watch.is_none() && !hides_writes {
@@ -293,17 +286,17 @@ impl Task {
         let is_small =
             !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
         let (fork, units) = if is_small || first.needs_server {
-            let (ran, rewatched) = self.run_here(client, transaction, fork, units).await?;
+            let ran = self.run_here(client, transaction, fork, units).await?;
             if client.borrow().lacks_memory() {
-                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+                return Some(Ended { ran, committed: Err(CommitError::Conflict) });
             }
             // A storage error fails only its own command if each runs alone.
             if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
                 client.borrow_mut().routing.isolate(ran.units.len());
-                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+                return Some(Ended { ran, committed: Err(CommitError::Conflict) });
             }
             if !would_block(&ran.responses) {
-                return self.commit(client, transaction, ran, rewatched).await;
+                return self.commit(client, transaction, ran).await;
             }
             (ran.keys, ran.units)
         } else {
@@ -321,7 +314,7 @@ impl Task {
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
             let committed = begin_commit().and_then(|()| commit(&mut ran));
-            Ended { ran, committed, rewatched: Rewatched::new() }
+            Ended { ran, committed }
         };
         let mut ended = worker.run(work).await?;
 
@@ -358,12 +351,10 @@ impl Task {
         client: &ClientRef,
         transaction: &Arc<dyn Transaction>,
         mut keys: Keyspace,
-        units: Vec<Pending>,
-    ) -> Option<(Ran, Rewatched)> {
+        mut units: Vec<Pending>,
+    ) -> Option<Ran> {
         let needs_server = units[0].needs_server;
-        // A scan starts over after each page that is fetched for it. After this many rounds its reads block.
-        const SCAN_FETCHES_MAX: usize = 16;
-
+        let flags = units[0].flags;
         let shows_counts = needs_server
             && units[0].unit.commands().iter().any(|args| {
                 args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"))
@@ -374,87 +365,27 @@ impl Task {
         }
 
         let mut fetches = 0;
-        let mut blocks = false;
-        let user = if needs_server { client.borrow().user.clone() } else { None };
+        let mut is_blocking = false;
         loop {
-            self.host.until_resumed(false).await;
-            let libraries = needs_server.then(|| self.server().state.scripts.libraries.texts());
-            let (mut execution, mut answers) = {
-                let state = &mut self.server().state;
-                restore_login(state, client, user.as_ref());
-                state.scripts.lacks_room = units[0].lacks_room;
-                keys.begin(0);
-                state.prepare(&mut keys);
-                keys.effects().is_watched = true;
-                keys.txn().leave_traces(true);
-                let meter = state.meter(&mut client.borrow_mut());
-                keys.set_budget(state.budget(client, !needs_server).drawing_on(meter));
-                let mut execution = state.execution(&keys, client, false);
-                // On a replica, only the master expires keys.
-                let expired =
-                    if state.is_replica() { Ok(()) } else { delete_expired_watches(&mut keys, &units[0]) };
-                let answers = expired.and_then(|()| {
-                    state.execute(&mut keys, client, &mut execution, !needs_server, |executor| {
-                        execute_all(executor, &units)
-                    })
-                });
-                let answers = answers.and_then(|answers| Ok(keys.check_numbers().map(|()| answers)?));
-                (execution, answers)
-            };
-
-            while self.server().state.scripts.paused.is_some() {
-                let args = borrowed(&units[0].unit.args);
-                self.server()
-                    .state
-                    .busy
-                    .get_or_insert_with(|| Busy::new(client, units[0].request(&args), units[0].db, None));
-                tokio::task::yield_now().await;
-                let state = &mut self.server().state;
-                // The client may have been killed, and its script with it.
-                state.busy.as_ref().filter(|busy| busy.is_of(client))?;
-                answers = state.execute(&mut keys, client, &mut execution, false, |executor| {
-                    execute_all(executor, &units)
-                });
-                if state.scripts.paused.is_none() {
-                    state.busy = None;
-                    self.scheduler.resumed.notify_waiters();
-                }
+            let ran = self.host.run_in_fork(client, keys, units).await?;
+            if !would_block(&ran.responses) || (!needs_server && fetches == FETCHES_MAX) {
+                return Some(ran);
             }
 
-            let rewatched = {
-                let state = &mut self.server().state;
-                // Changed libraries are loaded again once they are committed.
-                if let Some(libraries) = libraries
-                    && state.scripts.libraries.is_changed
-                {
-                    state.scripts.libraries.replace_all(&libraries);
-                }
-                state.scripts.unstage();
-                self.shared.borrow_mut().unstage(state);
-                state.scripts.lacks_room = false;
-                std::mem::take(&mut state.rewatched)
-            };
-
-            if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
-                fetches += 1;
-                let may_fetch = (fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT))
-                    && (fetches <= SCAN_FETCHES_MAX || !units[0].flags.has(Flags::SCANS_KEYS));
-                if let Some(fetch) = transaction.clone().fetch_missing()
-                    && may_fetch
-                {
-                    fetch.await;
-                    continue;
-                }
+            fetches += 1;
+            let may_fetch = (fetches <= SCRIPT_FETCHES_MAX || !flags.has(Flags::SCRIPT))
+                && (fetches <= SCAN_FETCHES_MAX || !flags.has(Flags::SCANS_KEYS));
+            match transaction.clone().fetch_missing() {
+                Some(fetch) if may_fetch => fetch.await,
                 // A server command is in one transaction with work that cannot be fetched ahead, such as a
                 // write ahead of the commit. Only here does the connection thread wait.
-                if needs_server && !std::mem::replace(&mut blocks, true) {
+                _ if needs_server && !is_blocking => {
+                    is_blocking = true;
                     transaction.allow_blocking();
-                    continue;
                 }
+                _ => return Some(ran),
             }
-
-            let responses = answers.map(|all| all.into_iter().map(Response::Answer).collect());
-            return Some((Ran { keys, units, execution, responses }, rewatched));
+            Ran { keys, units, .. } = ran;
         }
     }
 
@@ -464,19 +395,18 @@ impl Task {
         client: &ClientRef,
         transaction: &Arc<dyn Transaction>,
         mut ran: Ran,
-        rewatched: Rewatched,
     ) -> Option<Ended> {
         super::shared::mark_changes(&mut ran.keys);
-        let is_watch = is_watch(&ran.units[0]);
+        let is_watch = ran.units[0].is_watch();
         if ran.keys.txn().changes().is_empty() || (ran.responses.is_err() && !is_watch) {
-            return Some(Ended { committed: commit(&mut ran), ran, rewatched });
+            return Some(Ended { committed: commit(&mut ran), ran });
         }
         transaction.allow_blocking();
         let begin_commit = self.commit_for(client, transaction);
         let work = move || {
             let committed =
                 begin_commit().and_then(|()| if is_watch { ran.keys.commit() } else { commit(&mut ran) });
-            Ended { ran, committed, rewatched }
+            Ended { ran, committed }
         };
         self.scheduler.worker(false).await?.run(work).await
     }
@@ -498,7 +428,7 @@ fn run_on_worker(transaction: &dyn Transaction, mut job: Job, mut keys: Keyspace
         responses = job.execute(&mut keys, Some(TRIAL_SLICES));
     });
     if job.meter.is_refused() || (speculated.is_ok() && !would_block(&responses)) {
-        return Ran { keys, units: job.units, execution: job.execution, responses };
+        return Ran { keys, units: job.units, attempt: job.attempt, responses };
     }
     keys.begin(0);
     job.run(keys)
@@ -520,25 +450,6 @@ pub(super) const fn is_unavailable(response: &Response) -> bool {
     matches!(response, Response::Answer(Err(Fail::Store(_))))
 }
 
-fn is_watch(unit: &Pending) -> bool {
-    unit.entry.command.name == "watch"
-}
-
-/// The error of an attempt of `WATCH` that has only deleted expired keys.
-const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
-
-/// Deletes the expired keys of a `WATCH` first, in a transaction of its own. A key that has expired before
-/// `WATCH` must not count as changed when it is deleted later.
-fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
-    if !is_watch(unit) {
-        return Ok(());
-    }
-    for (db, key) in unit.keys.iter() {
-        keys.expire_key(*db, key)?;
-    }
-    if keys.txn().changes().is_empty() { Ok(()) } else { Err(WATCH_AGAIN) }
-}
-
 impl Frontend {
     /// Publishes and answers the units of a transaction, or returns them for another attempt.
     fn finish_transaction(
@@ -549,54 +460,46 @@ impl Frontend {
         ended: Ended,
         started: Instant,
     ) -> Option<Vec<Pending>> {
-        let Ended { ran: Ran { mut keys, units, mut execution, responses }, committed, rewatched } = ended;
+        let Ended { mut ran, committed } = ended;
         server.refresh_clock();
-        server.keys.absorb(&mut keys);
+        server.keys.absorb(&mut ran.keys);
+        let Some(committed) = ran.settled(committed) else { return Some(ran.units) };
 
-        let has_deleted = is_watch(&units[0]) && !keys.txn().changes().is_empty();
-        let failure = match (committed, responses) {
-            (Err(CommitError::Conflict), _) => return Some(units),
-            (Err(CommitError::Store(error)), _) => commit_failure(&keys, error),
-            // This attempt of `WATCH` has only deleted expired keys. The next one watches them.
-            (Ok(seq), Err(_)) if has_deleted => {
-                server.state.publish_effects(keys.effects(), seq, None);
-                return Some(units);
-            }
-            (Ok(_), Err(fail)) => fail,
-            (Ok(seq), Ok(responses)) => {
+        let has_deleted = ran.units[0].is_watch() && !ran.keys.txn().changes().is_empty();
+        let commit = match (&committed, &ran.responses) {
+            (Ok(commit), Ok(responses)) => {
                 if !responses.iter().any(is_unavailable) {
                     client.borrow_mut().routing.clear_deadline();
                 }
-                client.borrow_mut().hold_pushes();
-                server.state.rewatched = rewatched;
-                server.state.committed(&mut keys, client, seq);
-                let spent = started.elapsed() / units.len() as u32;
-                for (unit, response) in units.iter().zip(responses) {
-                    server.respond(client, unit, &mut execution, response, spent);
-                }
-                if client.borrow().tracks.is_some() {
-                    self.check_cached(&mut server.state, client, &units, seq, &transaction.expiries_read());
-                }
-                server.delete_expired(keys.take_met());
-                return None;
+                Some(*commit)
             }
+            // This attempt of `WATCH` has only deleted expired keys. The next one watches them.
+            (Ok(commit), Err(_)) if has_deleted => {
+                server.state.publish_effects(ran.keys.effects(), *commit, None);
+                return Some(ran.units);
+            }
+            (Err(Fail::Store(Error::OutcomeUnknown(_))), _)
+            | (Ok(_), Err(Fail::Store(Error::OutcomeUnknown(_)))) => None,
+            // One command may have made the shared transaction fail. Alone, only that one does.
+            _ if ran.units.len() > 1 => {
+                client.borrow_mut().routing.isolate(ran.units.len());
+                return Some(ran.units);
+            }
+            _ => None,
         };
 
-        // One command may have made the shared transaction fail. Alone, only that one does.
-        if units.len() > 1 && !matches!(failure, Fail::Store(Error::OutcomeUnknown(_))) {
-            client.borrow_mut().routing.isolate(units.len());
-            return Some(units);
-        }
-
-        execution.session.selected = None;
-        for unit in &units {
-            server.respond(
-                client,
-                unit,
-                &mut execution,
-                Response::Answer(Err(failure.clone())),
-                started.elapsed(),
-            );
+        server.finish_attempt(client, &mut ran, committed, started.elapsed());
+        if let Some(commit) = commit {
+            if client.borrow().tracks.is_some() {
+                self.check_cached(
+                    &mut server.state,
+                    client,
+                    &ran.units,
+                    commit,
+                    &transaction.expiries_read(),
+                );
+            }
+            server.delete_expired(ran.keys.take_met());
         }
         None
     }

@@ -13,7 +13,7 @@ use std::time::Instant;
 use nokv_redis::commands::Flags;
 use nokv_redis::internal::{Pending, Ticket};
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::oneshot;
 

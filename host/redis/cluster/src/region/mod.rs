@@ -15,6 +15,7 @@ use nokv_db::{Error, Result};
 use nokv_proto::attached;
 use nokv_proto::v1::RedisHint;
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, NeedsTransaction, Obstacle};
+use nokv_redis::store::backend::{Admin, Clock, Placement};
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
 };
@@ -235,41 +236,6 @@ impl Backend for Region {
     /// Does nothing: reads always see the newest rows, and the unit continues.
     fn catch_up(&self) {}
 
-    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
-        self.layout.assign_number(number, key)
-    }
-
-    fn fits(&self, row: &[u8]) -> bool {
-        layout::fits(row)
-    }
-
-    fn is_shared(&self) -> bool {
-        true
-    }
-
-    /// True, so that a collection is deleted within its unit. If that exceeds the budget, the unit fails, and
-    /// the gateway deletes the collection in steps.
-    fn has_range_deletes(&self) -> bool {
-        true
-    }
-
-    fn rank_index(&self) -> Option<&dyn RankIndex> {
-        Some(self)
-    }
-
-    fn unix_ms(&self) -> Option<u64> {
-        Some(nokv_client::unix_ms(self.timestamp))
-    }
-
-    fn clock_offset_ms(&self) -> i64 {
-        self.clock_offset_ms
-    }
-
-    fn wall_us(&self) -> Option<u64> {
-        let wall_ms = self.unix_ms()?.saturating_add_signed(self.clock_offset_ms);
-        Some(layout::wall_us(wall_ms, self.timestamp))
-    }
-
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         let stored = self.with(|rows| {
             let one = |key: Bytes| rows.get_owned(key).map_err(|NeedsTransaction| Error::Conflict);
@@ -326,23 +292,64 @@ impl Backend for Region {
             rows.is_unchanged(&key_of(reach(condition.table)?, &condition.key)?, condition.since)
         })
     }
+}
 
-    fn sync(&self) -> Result<u64> {
-        Ok(u64::MAX)
+impl Placement for Region {
+    fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
+        self.layout.assign_number(number, key)
     }
 
-    fn keep_expired_from(&self, _: u64) {}
+    fn fits(&self, row: &[u8]) -> bool {
+        layout::fits(row)
+    }
 
-    fn failure(&self) -> Option<String> {
-        self.state.lock().has_missed.then(|| "the command needs a transaction".to_owned())
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    /// True, so that a collection is deleted within its unit. If that exceeds the budget, the unit fails, and
+    /// the gateway deletes the collection in steps.
+    fn has_range_deletes(&self) -> bool {
+        true
+    }
+
+    fn rank_index(&self) -> Option<&dyn RankIndex> {
+        Some(self)
+    }
+
+    fn batch_limit(&self) -> BatchLimit {
+        layout::BATCH_LIMIT
     }
 
     fn value_bytes_max(&self) -> Option<usize> {
         Some(nokv_client::PAIR_BYTES_MAX)
     }
+}
 
-    fn batch_limit(&self) -> BatchLimit {
-        layout::BATCH_LIMIT
+impl Clock for Region {
+    fn unix_ms(&self) -> Option<u64> {
+        Some(nokv_client::unix_ms(self.timestamp))
+    }
+
+    fn clock_offset_ms(&self) -> i64 {
+        self.clock_offset_ms
+    }
+
+    fn wall_us(&self) -> Option<u64> {
+        let wall_ms = self.unix_ms()?.saturating_add_signed(self.clock_offset_ms);
+        Some(layout::wall_us(wall_ms, self.timestamp))
+    }
+
+    fn keep_expired_from(&self, _: u64) {}
+}
+
+impl Admin for Region {
+    fn sync(&self) -> Result<u64> {
+        Ok(u64::MAX)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.state.lock().has_missed.then(|| "the command needs a transaction".to_owned())
     }
 }
 

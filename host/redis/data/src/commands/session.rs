@@ -66,6 +66,8 @@ pub struct Session {
     pub is_subscribed: bool,
     /// Whether a large reply may be written incrementally, through `rest`.
     pub may_stream: bool,
+    /// `maxmemory` is exceeded: the first write of a script without a shebang must not add data.
+    pub lacks_room: bool,
     /// Reads that found their key.
     pub hits: u64,
     /// Reads that did not find their key.
@@ -94,6 +96,7 @@ impl Session {
             in_script: false,
             is_subscribed: false,
             may_stream: false,
+            lacks_room: false,
             hits: 0,
             misses: 0,
             selected: None,

@@ -16,6 +16,7 @@
 //!    own row.
 
 use nokv_core::formats::Malformed;
+use nokv_core::formats::redis::FieldExpiries;
 use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind};
 
@@ -52,8 +53,8 @@ pub(crate) fn time_of(value: &[u8]) -> Result<u64, Malformed> {
 
 /// A lower bound on the field expiry times of a hash, if it has any.
 pub const fn first(head: &Head) -> Option<u64> {
-    match head.ends {
-        Some((first, _)) if head.has(Head::EXPIRING_FIELDS) => Some(first),
+    match head.field_expiries() {
+        Some(expiries) if head.has(Head::EXPIRING_FIELDS) => Some(expiries.first_ms),
         _ => None,
     }
 }
@@ -98,7 +99,7 @@ pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option
 pub fn shift_head(kind: u8, value: &[u8], shift: impl Fn(u64) -> u64) -> Option<Vec<u8>> {
     let first = first_of(kind, value)?;
     let mut head = Head::decode(value).ok()?;
-    head.ends = head.ends.map(|(_, fields)| (shift(first), fields));
+    head.set_field_expiries(head.field_expiries().map(|old| FieldExpiries { first_ms: shift(first), ..old }));
     let mut value = Vec::new();
     head.encode(&mut value);
     Some(value)

@@ -46,8 +46,6 @@ pub struct Scripts<'s> {
     pub libraries: &'s mut Libraries,
     /// Set by `DEBUG`: scripts may run `NO_SCRIPT` commands.
     pub may_run_all: bool,
-    /// `maxmemory` is exceeded: the first write of a script without a shebang must not add data.
-    pub lacks_room: bool,
 }
 
 /// Where the connection thread keeps a paused script.

@@ -137,7 +137,7 @@ impl Executor<'_> {
         let lua = if is_function { scripts.libraries.take() } else { scripts.cache.take() };
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
         scripts.cache.bytes_before = lua.heap.bytes_used();
-        let lacks_room = flags.are_unsaid() && scripts.lacks_room;
+        let lacks_room = flags.are_unsaid() && self.session.lacks_room;
 
         // Raise the budget by the size of the arguments. `EXEC` has already done so for all its commands.
         if !in_exec {

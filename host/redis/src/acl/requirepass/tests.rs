@@ -49,7 +49,7 @@ impl Site {
             read("requirepass old", &mut config).expect("a flag");
         }
         let mut bench = Bench::new();
-        bench.server.state.acl = Acl::new(&config)?;
+        bench.server.state.access.acl = Acl::new(&config)?;
         bench.server.state.config = config;
         Ok(bench)
     }
@@ -62,7 +62,8 @@ impl Site {
 
 /// The passwords that the default user takes.
 fn logins(bench: &Bench) -> Vec<&'static str> {
-    let works = |password: &&str| bench.server.state.acl.log_in(b"default", password.as_bytes()).is_some();
+    let works =
+        |password: &&str| bench.server.state.access.acl.log_in(b"default", password.as_bytes()).is_some();
     ["old", "new", "any"].into_iter().filter(works).collect()
 }
 
@@ -93,7 +94,7 @@ fn the_password_is_in_force_or_the_start_fails() {
 fn the_default_user_keeps_the_rights_of_its_line() {
     let site = Site::new(Line::Conf, "user default on nopass ~a* +get", false);
     let bench = site.start().expect("a start");
-    let line = bench.server.state.acl.get("default").expect("a user").line();
+    let line = bench.server.state.access.acl.get("default").expect("a user").line();
     assert!(line.ends_with(b" ~a* resetchannels -@all +get"), "{}", line.escape_ascii());
 }
 

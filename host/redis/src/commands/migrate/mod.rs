@@ -11,8 +11,8 @@ use self::connections::{Connections, Line, Target};
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, dump};
 use crate::replication::replicas::push_command;
-use crate::server::exec::Server;
 use crate::server::net::tls_client::TlsClient;
+use crate::server::state::Server;
 use crate::store::backend::{Table, Unchanged};
 use crate::store::effects::Class;
 
@@ -265,7 +265,7 @@ impl Server {
     /// meanwhile.
     fn drop_migrated(&mut self, db: u8, space: u8, keys: Vec<Vec<u8>>, since: u64) -> Answer<Vec<Vec<u8>>> {
         // The server became a replica or began loading meanwhile, so it must not delete the keys.
-        if self.state.loading.is_some()
+        if self.state.persistence.loading.is_some()
             || (self.state.is_replica() && self.state.config.replicated.is_read_only)
         {
             return Ok(keys);

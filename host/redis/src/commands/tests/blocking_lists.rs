@@ -1,3 +1,4 @@
+use crate::server::clients::client::Unblock;
 use crate::testing::{Bench, replies};
 
 /// A client that waits.
@@ -20,7 +21,7 @@ fn blocked_clients_are_served_in_arrival_order() {
     bench.run("rpush l c d");
     assert_eq!(replies(&clients[2]), "[l c]");
     assert_eq!(bench.run("lrange l 0 -1"), "[d]");
-    assert!(bench.server.state.common.waiting.is_empty());
+    assert!(bench.server.state.clients.common.waiting.is_empty());
 }
 
 #[test]
@@ -117,11 +118,11 @@ fn client_that_leaves_or_stops_waiting_is_not_served() {
     let tired = waiting(&mut bench, "blmove l m left left 5");
     let last = waiting(&mut bench, "blpop l 0");
     bench.server.forget(&gone);
-    assert!(bench.server.state.stop_waiting(&tired, None));
+    assert!(bench.server.state.stop_waiting(&tired, Unblock::AsTimeout));
     assert_eq!(replies(&tired), "nil");
     bench.run("rpush l a");
     assert_eq!(replies(&last), "[l a]");
-    assert!(bench.server.state.common.waiting.is_empty());
+    assert!(bench.server.state.clients.common.waiting.is_empty());
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn a_dump_makes_the_same_filter() {
     loop {
         let mut call = |args: &[&[u8]]| {
             bench.server.request(&client, args);
-            std::mem::take(&mut client.borrow_mut().out)
+            std::mem::take(&mut client.borrow_mut().output.buffer)
         };
         // `*2 :next $len data`
         let reply = call(&[b"BF.SCANDUMP", b"f", &iterator]);

@@ -8,6 +8,7 @@ use nokv_core::formats::redis::value::StoredValue;
 use nokv_vfs_mem::MemFs;
 
 use super::stale_rows::{optimized, rdb_file, rows};
+use crate::store::backend::{Admin, Clock, Placement};
 use crate::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
 use crate::store::changes::Changes;
 use crate::store::keyspace::Keyspace;
@@ -98,13 +99,19 @@ impl Backend for Counted {
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
         self.inner.is_unchanged(condition)
     }
+}
 
-    fn sync(&self) -> Result<u64> {
-        self.inner.sync()
-    }
+impl Placement for Counted {}
 
+impl Clock for Counted {
     fn keep_expired_from(&self, unix_ms: u64) {
         self.inner.keep_expired_from(unix_ms);
+    }
+}
+
+impl Admin for Counted {
+    fn sync(&self) -> Result<u64> {
+        self.inner.sync()
     }
 
     fn failure(&self) -> Option<String> {

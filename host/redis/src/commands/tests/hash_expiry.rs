@@ -241,7 +241,7 @@ fn all_rdb_types_are_restored_and_dumped_again() {
         assert_eq!(bench.run(&format!("CONFIG SET nokv-rdb-target {target}")), "+OK");
         let client = bench.client.clone();
         bench.server.request(&client, &[b"DUMP", b"h"]);
-        let out = std::mem::take(&mut client.borrow_mut().out);
+        let out = std::mem::take(&mut client.borrow_mut().output.buffer);
         out[5..out.len() - 2].to_vec()
     };
     let packed = [[b"\x17", &listpack[..]].concat(), [b"\x19", &TIME[..], &listpack].concat()];

@@ -73,7 +73,7 @@ fn lookups_count_the_hits_and_misses_of_redis() {
     ] {
         bench.run("CONFIG RESETSTAT");
         bench.run(command);
-        let counters = &bench.server.state.counters;
+        let counters = &bench.server.state.diagnostics.counters;
         assert_eq!((counters.hits, counters.misses), expected, "{command}");
     }
 }

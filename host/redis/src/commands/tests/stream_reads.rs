@@ -66,7 +66,7 @@ fn readers_wait_for_new_entries() {
     );
     assert_eq!(replies(&new), "[[s [[6-0 [a 2]]]]]");
     assert_eq!(replies(&late), "[[s [[8-0 [a 3]]]]]");
-    assert!(bench.server.state.common.waiting.is_empty());
+    assert!(bench.server.state.clients.common.waiting.is_empty());
     bench.script(
         "
         > multi

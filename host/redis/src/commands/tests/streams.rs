@@ -168,7 +168,7 @@ fn streams_are_moved_copied_dumped_and_restored() {
     );
     let client = bench.client.clone();
     bench.server.request(&client, &[b"DUMP", b"again"]);
-    let out = std::mem::take(&mut client.borrow_mut().out);
+    let out = std::mem::take(&mut client.borrow_mut().output.buffer);
     let start = out.iter().position(|byte| *byte == b'\n').expect("a length") + 1;
     bench.server.request(&client, &[b"RESTORE", b"restored", b"0", &out[start..out.len() - 2]]);
     assert_eq!(crate::testing::replies(&client), "+OK");

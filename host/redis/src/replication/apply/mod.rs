@@ -22,8 +22,9 @@ use crate::acl::User;
 use crate::commands::args::is;
 use crate::fail::Fail;
 use crate::server::clients::client::{Client, ClientRef};
-use crate::server::exec::{Clock, Server};
+use crate::server::clock::Clock;
 use crate::server::pipeline::{Apart, Pipeline};
+use crate::server::state::Server;
 use crate::server::state::State;
 
 mod slots;
@@ -78,10 +79,10 @@ struct Uncommitted {
 
 /// Creates the client that runs a master's commands, with `db` selected.
 pub fn master_client(state: &State, db: u8) -> ClientRef {
-    let mut client = Client::new(0, "master".to_owned(), String::new(), state.common.clone());
+    let mut client = Client::new(0, "master".to_owned(), String::new(), state.clients.common.clone());
     client.user = Some(Rc::new(User::everything("master")));
     client.db = db;
-    client.is_master = true;
+    client.replication.is_master = true;
     ClientRef::new(client.into())
 }
 
@@ -206,7 +207,7 @@ impl Master {
         }
 
         // If the commit's outcome is unknown, every reply is that error.
-        let replies = std::mem::take(&mut self.client.borrow_mut().out);
+        let replies = std::mem::take(&mut self.client.borrow_mut().output.buffer);
         if replies.starts_with(b"-") {
             let line = replies.split(|byte| *byte == b'\r').next().unwrap_or_default();
             return Err(String::from_utf8_lossy(line).into_owned());
@@ -265,7 +266,8 @@ impl Master {
                 if fail.is_of_command() { "; if Redis loads these files, migrate by its dump" } else { "" };
             return format!("cannot apply {command}: {}{next}", fail.line());
         }
-        server.state.resync.lacks_space = matches!(fail, Fail::Store(error) if error.is_no_space());
+        server.state.replication.resync.lacks_space =
+            matches!(fail, Fail::Store(error) if error.is_no_space());
         let replication = &mut server.state.replication;
         let is_permanent = match fail {
             Fail::Store(Error::BatchTooLarge { .. }) => true,

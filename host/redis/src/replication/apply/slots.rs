@@ -8,7 +8,7 @@ use nokv_core::formats::redis::SPACES;
 use super::Master;
 use crate::fail::Answer;
 use crate::replication::resharding::Dropped;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::store::backend::Table;
 
 const BATCH_KEYS: usize = 256;

@@ -4,7 +4,7 @@ use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 
 use super::*;
 use crate::replication::replicas::push_command;
-use crate::server::exec::now_ms;
+use crate::server::clock::now_ms;
 use crate::store::backend::Table;
 use crate::testing::{Bench, words};
 
@@ -113,7 +113,7 @@ fn keys_of_a_replicas_own_clients_expire_there() {
     assert_eq!((bench.run("GET own"), bench.run("DBSIZE")), ("1".to_owned(), ":3".to_owned()));
     bench.pass(200);
     assert_eq!((bench.run("DBSIZE"), bench.run("GET own")), (":2".to_owned(), "nil".to_owned()));
-    assert_eq!(bench.server.state.counters.expired, 1);
+    assert_eq!(bench.server.state.diagnostics.counters.expired, 1);
 }
 
 /// What scripts may do on a replica, by what they say of themselves.
@@ -202,9 +202,9 @@ fn a_transient_error_keeps_the_offset_for_a_partial_resync() {
     let (mut bench, mut master) = replica();
     bench.server.state.replication.is_anchored = true;
     let bytes = stream(&["XADD s 1-1 f v"]);
-    bench.server.state.loading = Some(std::sync::Arc::default());
+    bench.server.state.persistence.loading = Some(std::sync::Arc::default());
     let error = master.apply(&mut bench.server, &bytes).err().expect("a refusal");
-    bench.server.state.loading = None;
+    bench.server.state.persistence.loading = None;
     assert!(error.starts_with("cannot apply the master's XADD s after offset 0: LOADING"), "{error}");
     assert!(bench.server.state.replication.is_anchored);
     Master::new(&mut bench.server, 0).apply(&mut bench.server, &bytes).expect("a good stream");
@@ -297,7 +297,7 @@ fn the_limit_of_a_rewritten_trim_is_ignored() {
 fn a_transaction_queued_before_a_load_does_not_run_during_it() {
     let (mut bench, _) = replica();
     bench.script("> MULTI\n+OK\n> GET k\n+QUEUED");
-    bench.server.state.loading = Some(std::sync::Arc::default());
+    bench.server.state.persistence.loading = Some(std::sync::Arc::default());
     let reply = bench.run("EXEC");
     assert!(reply.starts_with("-EXECABORT Transaction discarded because of: LOADING"), "{reply}");
     assert_eq!(bench.run("EXEC"), "-ERR EXEC without MULTI");

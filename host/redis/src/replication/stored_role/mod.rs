@@ -24,6 +24,7 @@ use crate::conf_file::{quoted, replace};
 use crate::config::Config;
 use crate::fail::{Answer, Fail};
 use crate::rdb::save::sync_dir;
+use crate::replication::Replication;
 use crate::resp::request::split_words;
 use crate::server::state::State;
 
@@ -148,7 +149,7 @@ impl Config {
     }
 }
 
-impl State {
+impl Replication {
     /// Takes up what [`StoredRole::recall`] has found.
     pub(crate) fn resume_role(&mut self, stored: StoredRole) {
         let ids = stored.record.as_ref().and_then(|record| record.handover.clone());
@@ -169,25 +170,27 @@ impl State {
     pub(super) fn has_taken_over_from(&self, id: &[u8]) -> bool {
         self.predecessor().is_some_and(|predecessor| predecessor.as_bytes() == id)
     }
+}
 
+impl State {
     /// Stores the present role, which comes from a switch.
     pub(super) fn store_switched_role(&mut self, predecessor: Option<String>) {
         let dir = self.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
         let record = Record {
             directory: dir.as_deref().map(identity).unwrap_or_default(),
-            configured: self.resync.stored_role.configured.clone(),
+            configured: self.replication.resync.stored_role.configured.clone(),
             master: self.config.replicated.master.clone(),
-            handover: self.handover().map(|handover| handover.ids.clone()),
+            handover: self.replication.handover().map(|handover| handover.ids.clone()),
             predecessor,
         };
         let is_needed =
             record.master != record.configured || record.handover.is_some() || record.predecessor.is_some();
         let record = is_needed.then_some(record);
-        if record == self.resync.stored_role.record {
+        if record == self.replication.resync.stored_role.record {
             return;
         }
 
-        self.resync.stored_role.record = record;
+        self.replication.resync.stored_role.record = record;
         self.write_stored_role();
     }
 
@@ -195,7 +198,7 @@ impl State {
     /// over, so a failure is only noted, and each tick tries again.
     pub(super) fn write_stored_role(&mut self) {
         let Some(dir) = self.dir().ok().filter(|dir| !dir.as_os_str().is_empty()) else { return };
-        let stored = &mut self.resync.stored_role;
+        let stored = &mut self.replication.resync.stored_role;
         let written = stored.record.as_ref().map_or_else(|| remove(&dir), |record| write(&dir, record));
         if let Err(error) = &written
             && !stored.is_unwritten
@@ -209,8 +212,8 @@ impl State {
 
     /// Keeps the file up to date after a change of the role, if there is a file.
     pub(crate) fn update_stored_role(&mut self) {
-        if self.resync.stored_role.record.is_some() {
-            let predecessor = self.predecessor().filter(|_| !self.is_replica()).cloned();
+        if self.replication.resync.stored_role.record.is_some() {
+            let predecessor = self.replication.predecessor().filter(|_| !self.is_replica()).cloned();
             self.store_switched_role(predecessor);
         }
     }
@@ -219,8 +222,8 @@ impl State {
     pub(crate) fn note_rewritten_role(&mut self) {
         // A flag wins over the file at the next start too.
         if !self.config.has_role_flag() {
-            self.resync.stored_role.configured.clone_from(&self.config.replicated.master);
-            if self.resync.stored_role.record.is_some() {
+            self.replication.resync.stored_role.configured.clone_from(&self.config.replicated.master);
+            if self.replication.resync.stored_role.record.is_some() {
                 self.store_switched_role(None);
             }
         }

@@ -82,11 +82,11 @@ fn a_role_that_cannot_be_written_is_written_later() {
     state.config.dir.clone_from(&dir);
     state.config.replicated.master = at(1);
     state.store_switched_role(None);
-    assert!(state.resync.stored_role.is_unwritten);
+    assert!(state.replication.resync.stored_role.is_unwritten);
 
     std::fs::create_dir(&dir).expect("a directory");
     bench.server.advance_failover();
-    assert!(!bench.server.state.resync.stored_role.is_unwritten);
+    assert!(!bench.server.state.replication.resync.stored_role.is_unwritten);
     assert_eq!(read(&dir).ok().flatten().map(|record| record.master), Some(at(1)));
 }
 

@@ -4,15 +4,17 @@ use std::time::{Duration, Instant};
 
 use nokv_redis_executor::replication::effects::is_propagated_read;
 
+use super::clients::client::take_multi;
 use super::clients::client::{Client, ClientRef};
+use super::clock::now_ms;
 use super::diagnostics::audit;
-use super::dispatch::take_multi;
-use super::exec::{Server, now_ms};
+use super::state::Server;
 use super::state::State;
 use crate::acl::{Denied, Refusal};
 use crate::commands::{Command, Entry, Flags, clients};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Protocol;
+use crate::server::state::Access;
 
 pub(crate) mod ports;
 
@@ -33,8 +35,9 @@ fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection
     let flags = entry.command.flags;
     let Some(user) = &client.user else {
         // Where no password is set, probes expect an answer to `PING`.
-        let is_free = flags.has(Flags::NO_AUTH) || (client.is_shut_out && command.name == "ping");
-        let fail = Fail::of(if client.is_shut_out { SHUT_OUT } else { "NOAUTH Authentication required." });
+        let is_free = flags.has(Flags::NO_AUTH) || (client.link.is_shut_out && command.name == "ping");
+        let fail =
+            Fail::of(if client.link.is_shut_out { SHUT_OUT } else { "NOAUTH Authentication required." });
         return (!is_free).then_some(Objection::State(fail));
     };
     if client.queue.is_some() && flags.has(Flags::NO_MULTI) && !is_of_multi(command) {
@@ -72,7 +75,7 @@ pub(super) fn is_http_request(args: &[&[u8]]) -> bool {
 impl Server {
     /// Returns whether `CLIENT PAUSE` delays this request. An invalid request is answered at once.
     pub fn is_postponed(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
-        let Some(pause) = &self.state.pause else { return false };
+        let Some(pause) = &self.state.clients.pause else { return false };
         let Ok(entry) = self.state.table.resolve(args) else { return false };
         let client = client.borrow();
         if objection(&client, entry, args).is_some() {
@@ -123,7 +126,7 @@ impl Server {
     ) -> Answer<()> {
         {
             let mut client = client.borrow_mut();
-            client.active = self.clock.last();
+            client.link.active = self.clock.last();
             client.last_command = &entry.full;
         }
 
@@ -153,10 +156,10 @@ impl Server {
         /// Rate limit of the warning, since a web page can retry indefinitely.
         const LOGGED_EVERY: Duration = Duration::from_secs(60);
         let mut client = client.borrow_mut();
-        if self.state.web_page_logged.is_none_or(|last| last.elapsed() >= LOGGED_EVERY) {
-            self.state.web_page_logged = Some(Instant::now());
+        if self.state.access.web_page_logged.is_none_or(|last| last.elapsed() >= LOGGED_EVERY) {
+            self.state.access.web_page_logged = Some(Instant::now());
             tracing::warn!(
-                client = client.peer,
+                client = client.link.peer,
                 "a connection sent POST or Host: as a web page does that tries to send commands; it ends"
             );
         }
@@ -164,14 +167,26 @@ impl Server {
     }
 }
 
+impl Access {
+    /// What the log may say of a failure that can quote keys. A server with passwords shows those only to its
+    /// users.
+    pub fn loggable<'f>(&self, failure: &'f str) -> &'f str {
+        if self.acl.has_passwords() {
+            "it may name a key, so only INFO or the command's reply has it"
+        } else {
+            failure
+        }
+    }
+}
+
 impl State {
     /// Returns whether this gateway's cached ACL rules or replication role would reject the request. Both may
     /// be stale.
     pub(crate) fn lacks_permission(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
-        let by_role = (self.is_replica() || self.loading.is_some()) && {
+        let by_role = (self.is_replica() || self.persistence.loading.is_some()) && {
             let flags = self.flags_of(entry.command, args);
             flags.has(Flags::WRITE)
-                || (!flags.has(Flags::LOADING) && (self.loading.is_some() || self.is_stale()))
+                || (!flags.has(Flags::LOADING) && (self.persistence.loading.is_some() || self.is_stale()))
         };
         by_role || client.borrow().user.as_ref().is_some_and(|user| user.check(entry, args).is_err())
     }
@@ -213,16 +228,6 @@ impl State {
         denied.map_err(|denied| self.refuse(caller, entry, &denied, "lua"))
     }
 
-    /// What the log may say of a failure that can quote keys. A server with passwords shows those only to its
-    /// users.
-    pub fn loggable<'f>(&self, failure: &'f str) -> &'f str {
-        if self.acl.has_passwords() {
-            "it may name a key, so only INFO or the command's reply has it"
-        } else {
-            failure
-        }
-    }
-
     /// Records a denial in the ACL log and the counters, and returns the error for the client.
     fn refuse(&mut self, client: &ClientRef, entry: &Entry, denied: &Denied, context: &'static str) -> Fail {
         let client = client.borrow();
@@ -235,7 +240,7 @@ impl State {
         // Only `ACL LOG` names the key or the channel.
         let reason = format!("NOPERM for the {} ({context})", denied.reason());
         audit::actor(&client).denied(&entry.full, &reason);
-        self.counters.acl_denied[match denied {
+        self.diagnostics.counters.acl_denied[match denied {
             Denied::Command => 0,
             Denied::Key(_) => 1,
             Denied::Channel(_) => 2,
@@ -253,7 +258,7 @@ impl State {
             created_ms: now,
             updated_ms: now,
         };
-        self.acl.note(refusal, self.config.acl_log_kept);
+        self.access.acl.note(refusal, self.config.acl_log_kept);
         Fail::text(denied.line(user, &entry.full))
     }
 }

@@ -123,27 +123,27 @@ impl State {
     /// Whether the port of `client` refuses users without a password, because another port is stricter.
     pub(crate) fn needs_password(&self, client: &Client) -> bool {
         // The permissions of its file guard a Unix socket.
-        if client.is_unix && self.config.unix_socket_mode & 0o002 == 0 {
+        if client.link.is_unix && self.config.unix_socket_mode & 0o002 == 0 {
             return false;
         }
-        match demands(&self.config, false, self.ports.configured()).0 {
+        match demands(&self.config, false, self.access.ports.configured()).0 {
             Login::Nothing => false,
-            Login::PasswordOrCertificate => !client.is_tls || self.config.tls.clients != TlsClients::Yes,
+            Login::PasswordOrCertificate => !client.link.is_tls || self.config.tls.clients != TlsClients::Yes,
             Login::Password => true,
         }
     }
 
     /// Logs a new or reset client in as the default user, if that needs no password on its port.
     pub fn log_in_by_default(&self, client: &mut Client) {
-        let user = self.acl.at_start();
-        client.is_shut_out = user.is_some() && self.needs_password(client);
-        client.user = user.filter(|_| !client.is_shut_out);
+        let user = self.access.acl.at_start();
+        client.link.is_shut_out = user.is_some() && self.needs_password(client);
+        client.user = user.filter(|_| !client.link.is_shut_out);
     }
 
     /// Closes the native port before a command makes `change` to the users, or refuses the command.
     pub(crate) fn admit_change(&mut self, change: &Change<'_>) -> Answer<()> {
-        let Some(native) = &self.ports.native else { return Ok(()) };
-        let mut changed = self.acl.copy_of_users();
+        let Some(native) = &self.access.ports.native else { return Ok(()) };
+        let mut changed = self.access.acl.copy_of_users();
         match change {
             Change::CheckUser(user) => drop(changed.insert(User::clone(user))),
             Change::LoadUsers(file, wrong) => {
@@ -154,9 +154,9 @@ impl State {
         let (_, demand) = demands(&self.config, changed.has_passwords(), Some(native.configured()));
         // The command may still fail, so only the tick lowers the demand. If the port is weaker already, a
         // refusal would only keep an old password in force.
-        if demand != Demand::Nothing && demand != self.ports.asked {
+        if demand != Demand::Nothing && demand != self.access.ports.asked {
             native.meet(demand).map_err(|why| Fail::text(format!("ERR {why}")))?;
-            self.ports.asked = demand;
+            self.access.ports.asked = demand;
         }
         Ok(())
     }
@@ -164,22 +164,24 @@ impl State {
     /// Whether a password would close the native port. An idle gateway must then look for one, because a restore
     /// brings passwords without a word to the gateways.
     pub fn awaits_password(&self) -> bool {
-        self.ports.asked == Demand::Nothing
-            && demands(&self.config, true, self.ports.configured()).1 != Demand::Nothing
+        self.access.ports.asked == Demand::Nothing
+            && demands(&self.config, true, self.access.ports.configured()).1 != Demand::Nothing
     }
 
     /// Follows the users, which other gateways and restores change too.
     pub(crate) fn check_ports(&mut self) {
-        let Some(native) = &self.ports.native else { return };
-        let (_, demand) = demands(&self.config, self.acl.has_passwords(), Some(native.configured()));
-        if demand == self.ports.asked && self.ports.retry_at.is_none_or(|at| Instant::now() < at) {
+        let Some(native) = &self.access.ports.native else { return };
+        let (_, demand) = demands(&self.config, self.access.acl.has_passwords(), Some(native.configured()));
+        if demand == self.access.ports.asked
+            && self.access.ports.retry_at.is_none_or(|at| Instant::now() < at)
+        {
             return;
         }
 
         let failure = native.meet(demand).err();
-        self.ports.asked = demand;
-        self.ports.retry_at = failure.is_some().then(|| Instant::now() + RETRY_INTERVAL);
-        self.ports.reporter.report(failure.map(open_port));
+        self.access.ports.asked = demand;
+        self.access.ports.retry_at = failure.is_some().then(|| Instant::now() + RETRY_INTERVAL);
+        self.access.ports.reporter.report(failure.map(open_port));
     }
 }
 

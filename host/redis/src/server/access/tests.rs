@@ -30,7 +30,7 @@ fn blocked_client_that_loses_permission_gets_no_element() {
         assert_eq!(bench.run("rpush q x"), ":1");
         assert_eq!(replies(&bob), error);
         assert_eq!(bench.run("lrange q 0 -1"), "[x]");
-        assert!(bench.server.state.common.waiting.is_empty());
+        assert!(bench.server.state.clients.common.waiting.is_empty());
     }
 }
 

@@ -11,7 +11,7 @@ use nokv_db::internal::{dumps, remaining_copies};
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 
 /// The thread of an erasure, and the flag that stops it.
 struct ErasureRun {
@@ -63,8 +63,9 @@ impl Eraser {
 /// `nokv cluster erase`.
 pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
     crate::rdb::save::sync(call);
-    let when = if call.in_exec || call.state.eraser.running.is_some() { "scheduled" } else { "started" };
-    call.state.eraser.is_wanted |= !call.keys.is_shared();
+    let when =
+        if call.in_exec || call.state.persistence.eraser.running.is_some() { "scheduled" } else { "started" };
+    call.state.persistence.eraser.is_wanted |= !call.keys.is_shared();
     call.state.jobs.done.notify_one();
     Reply::Status(format!("Background append only file rewriting {when}").into())
 }
@@ -72,7 +73,7 @@ pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
 impl Server {
     /// Completes a finished run, and starts a wanted one.
     pub(crate) fn poll_erasure(&mut self) {
-        let eraser = &mut self.state.eraser;
+        let eraser = &mut self.state.persistence.eraser;
         if let Some(ErasureRun { thread, .. }) = eraser.running.take_if(|run| run.thread.is_finished()) {
             eraser.note_end(thread.join().unwrap_or(Err(Fail::of("ERR the thread ended early"))));
         }
@@ -80,10 +81,10 @@ impl Server {
             && eraser.is_wanted
             && !self.state.excludes_writers()
             && !self.are_writes_stopped()
-            && std::mem::take(&mut self.state.eraser.is_wanted)
+            && std::mem::take(&mut self.state.persistence.eraser.is_wanted)
             && let Err(fail) = self.start_eraser()
         {
-            self.state.eraser.note_end(Err(fail));
+            self.state.persistence.eraser.note_end(Err(fail));
         }
     }
 
@@ -97,7 +98,7 @@ impl Server {
 
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
-        let backlog = self.state.erase_backlog();
+        let backlog = self.state.replication.erase_backlog();
         let dir = self.state.config.dir.to_string_lossy().into_owned();
         let run = move || {
             if let Some(deleted) = backlog {
@@ -127,7 +128,7 @@ impl Server {
 
         let thread = std::thread::Builder::new().name("nokv-redis-erase".to_owned()).spawn(run);
         let thread = thread.map_err(|error| Fail::text(format!("ERR {error}")))?;
-        self.state.eraser.running = Some(ErasureRun { thread, stop });
+        self.state.persistence.eraser.running = Some(ErasureRun { thread, stop });
         Ok(())
     }
 }

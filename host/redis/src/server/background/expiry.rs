@@ -6,7 +6,7 @@ use nokv_redis_data::unit::SpaceKey;
 
 use crate::executor::{WOULD_BLOCK, would_block};
 use crate::fail::Answer;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::store::backend::CommitError;
 use crate::store::keyspace::Keyspace;
 
@@ -34,8 +34,8 @@ impl Server {
     /// Returns whether keys written locally on a replica may be expired now.
     const fn may_expire_own(&self) -> bool {
         self.state.config.active_expire
-            && self.state.pause.is_none()
-            && self.state.loading.is_none()
+            && self.state.clients.pause.is_none()
+            && self.state.persistence.loading.is_none()
             && !self.is_busy()
     }
 
@@ -43,7 +43,10 @@ impl Server {
     pub fn may_expire(&self) -> bool {
         // A gateway that stops leaves the due keys to the others.
         let is_leaving = self.state.shutdown && self.state.is_gateway();
-        self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none() && !is_leaving
+        self.state.clients.pause.is_none()
+            && !self.state.is_replica()
+            && self.state.persistence.loading.is_none()
+            && !is_leaving
     }
 
     /// Returns whether keys may be evicted. A replica's master decides that too.
@@ -122,16 +125,13 @@ impl Server {
         }
     }
 
-    /// Deletes already expired keys before `WATCH`, so that their later deletion does not abort the
-    /// transaction.
+    /// Commits the deletions of [`expire_watched`] in the server's keyspace.
     pub(in crate::server) fn expire_watched(&mut self, db: u8, args: &[&[u8]]) -> Answer<()> {
         if !self.may_expire() || self.state.is_committing() || self.are_writes_stopped() {
             return Ok(());
         }
         self.begin();
-        for key in args.iter().skip(1) {
-            self.keys.expire_key(db, key)?;
-        }
+        expire_watched(&mut self.keys, db, args)?;
         self.commit_deletions().map(drop)
     }
 
@@ -146,4 +146,13 @@ impl Server {
             Err(CommitError::Store(error)) => Err(error.into()),
         }
     }
+}
+
+/// Deletes the expired keys among the arguments of a `WATCH`. The deletions must commit before it runs: a key
+/// that has expired before `WATCH` must not count as changed when it is deleted later.
+pub(in crate::server) fn expire_watched(keys: &mut Keyspace, db: u8, args: &[&[u8]]) -> Answer<()> {
+    for key in &args[1..] {
+        keys.expire_key(db, key)?;
+    }
+    Ok(())
 }

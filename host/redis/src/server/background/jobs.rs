@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::exec::Server;
+use crate::server::clients::client::Unblock;
+use crate::server::state::Server;
 
 /// A job's completion callback. It runs on the connection thread and produces the reply.
 pub type End = Box<dyn FnOnce(&mut Server) -> Answer<Reply> + Send>;
@@ -74,9 +75,9 @@ impl Server {
             let answer =
                 end.map_or(Err(Fail::of("ERR the work of this command ended early")), |end| end(self));
             self.keys.set_blocking(was_blocking);
-            let Some(client) = self.state.clients.get(&id).cloned() else { continue };
+            let Some(client) = self.state.clients.by_id.get(&id).cloned() else { continue };
             let reply = answer.unwrap_or_else(|fail| self.failed(&client, &fail));
-            self.state.stop_waiting(&client, Some(reply));
+            self.state.stop_waiting(&client, Unblock::With(reply));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! What the server keeps for each client: its state, and what it waits for, watches or has subscribed to.
 
-pub(crate) mod blocked;
 pub mod client;
 pub mod monitor;
+pub mod parts;
 pub mod pubsub;
 pub mod subscriptions;
 pub mod tracking;

@@ -109,11 +109,14 @@ fn push_escaped(line: &mut String, byte: u8) {
 impl State {
     /// As [`State::feed_monitors`], for a command that ran for `peer` in the database `db`.
     pub(crate) fn show(&self, peer: &str, db: u8, command: &Command, args: &[&[u8]]) {
-        if self.monitors == 0 || command.flags.has(Flags::SKIP_MONITOR) || command.flags.has(Flags::ADMIN) {
+        if self.clients.monitors == 0
+            || command.flags.has(Flags::SKIP_MONITOR)
+            || command.flags.has(Flags::ADMIN)
+        {
             return;
         }
         let line = Reply::Status(line(self.table, peer, db, args).into());
-        for other in self.clients.values().filter(|c| c.borrow().is_monitor) {
+        for other in self.clients.by_id.values().filter(|c| c.borrow().subscribed.is_monitor) {
             self.push(other, &line, Client::push_at_once);
         }
     }

@@ -100,9 +100,9 @@ impl PubSub {
     /// Removes all subscriptions of a client.
     pub fn forget(&mut self, client: &Client) {
         let sides = [
-            (&mut self.channels, &client.channels),
-            (&mut self.patterns, &client.patterns),
-            (&mut self.shard_channels, &client.shard_channels),
+            (&mut self.channels, &client.subscribed.channels),
+            (&mut self.patterns, &client.subscribed.patterns),
+            (&mut self.shard_channels, &client.subscribed.shard_channels),
         ];
         for (listeners, names) in sides {
             for name in names.iter() {

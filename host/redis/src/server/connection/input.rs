@@ -72,7 +72,7 @@ impl Connection<'_> {
                 if read.is_ok() { Flow::Continue } else { self.on_socket_error() }
             }
             Ok(bytes) => {
-                self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
+                self.shared.server.borrow_mut().state.diagnostics.counters.bytes_in += bytes as u64;
                 self.client.borrow_mut().request.note_received(bytes);
                 self.enforce_input_limit()
             }
@@ -118,7 +118,7 @@ impl Connection<'_> {
                 .config
                 .clients_limit()
                 .checked_sub(1)
-                .map_or(usize::MAX, |limit| limit.saturating_sub(state.clients_bytes));
+                .map_or(usize::MAX, |limit| limit.saturating_sub(state.clients.bytes));
             let room = state.reply_room().min(left).min(state.config.query_bytes_max.saturating_sub(queued));
             if client.user.is_some() { (room / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
@@ -165,7 +165,7 @@ impl Connection<'_> {
                 return client.request.memory.upload();
             }
             self.input.reserve_exact(wanted);
-            client.query_free = self.input.capacity() - arrived;
+            client.input.free_bytes = self.input.capacity() - arrived;
             state.note_bytes(&mut client);
         }
 
@@ -193,11 +193,11 @@ impl Connection<'_> {
         let state = &mut self.shared.server.borrow_mut().state;
         {
             let mut client = self.client.borrow_mut();
-            client.query_bytes = self.unread();
-            client.args_bytes = self.parser.taken().min(client.query_bytes);
-            client.query_free = self.input.capacity() + self.queue.memory() - client.query_bytes;
+            client.input.bytes = self.unread();
+            client.input.args_bytes = self.parser.taken().min(client.input.bytes);
+            client.input.free_bytes = self.input.capacity() + self.queue.memory() - client.input.bytes;
             let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
-            if client.query_bytes + queued > state.config.query_bytes_max {
+            if client.input.bytes + queued > state.config.query_bytes_max {
                 tracing::warn!(client = client.id, "a command is too large; its client is let go");
                 return Flow::Close;
             }

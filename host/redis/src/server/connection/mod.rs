@@ -15,7 +15,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Context;
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
@@ -24,19 +24,20 @@ use tokio::sync::{Notify, watch};
 
 use self::input::{read_ahead, read_next};
 pub(super) use self::output::Output;
-use super::background::syncer::{Durable, SyncHandle};
+use super::background::syncer::Durable;
 use super::clients::client::{ClientRef, Close};
-use super::dispatch::Pending;
-use super::exec::Server;
-use super::net::io::{Piped, Threads};
+use super::dispatch::after_ready_tasks;
+use super::net::io::Piped;
 use super::parsed::Requests;
+use super::pending::Pending;
 use super::pipeline::Pipeline;
-use super::prepare::Hints;
-use super::remote::Later;
-use super::request::{Pool, Transfer, WaitEvent};
+use super::prepare::Lookahead;
+use super::request::{Transfer, WaitEvent};
+use super::state::{Server, Shared};
 use super::streamed::UNREAD_BYTES_MAX;
 use crate::resp::reply::{Protocol, Reply};
 use crate::resp::request::Parser;
+use crate::server::clients::client::Unblock;
 use crate::server::remote::Event;
 
 mod input;
@@ -94,38 +95,6 @@ pub(super) async fn close_requested(client: &ClientRef) {
     }
 }
 
-/// The state that all connection tasks share.
-pub struct Shared {
-    pub server: RefCell<Server>,
-    pool: std::sync::Arc<Pool>,
-    sync: SyncHandle,
-    spawner: Box<dyn Fn(Later<()>)>,
-    pub(super) threads: RefCell<Threads>,
-}
-
-impl Shared {
-    pub(super) fn new(server: Server, sync: SyncHandle, spawner: impl Fn(Later<()>) + 'static) -> Rc<Self> {
-        Rc::new(Self {
-            pool: server.state.pool.clone(),
-            server: RefCell::new(server),
-            sync,
-            spawner: Box::new(spawner),
-            threads: RefCell::default(),
-        })
-    }
-
-    /// Whether connections should proceed in phases. On a cluster, dispatch already groups them.
-    fn has_many_local_clients(&self) -> bool {
-        let state = &self.server.borrow().state;
-        state.clients.len() > 1 && !state.is_gateway()
-    }
-
-    /// Runs a task on the server's thread.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        (self.spawner)(Box::pin(task));
-    }
-}
-
 /// Serves a client until either side ends it.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     shared: Rc<Shared>,
@@ -141,7 +110,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 /// As [`serve`], for a stream on an I/O thread.
 pub(super) async fn serve_piped(shared: Rc<Shared>, client: ClientRef, piped: Piped) {
     client.borrow_mut().request.is_piped = true;
-    serve_halves(&shared, &client, &piped, &piped, Some(&piped.hints)).await;
+    serve_halves(&shared, &client, &piped, &piped, Some(&piped.lookahead)).await;
     shared.server.borrow_mut().forget(&client);
 }
 
@@ -160,9 +129,9 @@ async fn serve_halves(
     client: &ClientRef,
     mut reader: impl AsyncRead + Unpin,
     mut writer: impl Output,
-    hints: Option<&RefCell<Hints>>,
+    lookahead: Option<&RefCell<Lookahead>>,
 ) {
-    let mut connection = Connection { hints, ..Connection::new(shared, client) };
+    let mut connection = Connection { lookahead, ..Connection::new(shared, client) };
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     shared.server.borrow().state.resize_pool();
@@ -171,7 +140,7 @@ async fn serve_halves(
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
         let in_phases = !connection.is_at_end && shared.has_many_local_clients();
-        if in_phases && hints.is_none() {
+        if in_phases && lookahead.is_none() {
             after_ready_tasks().await;
         }
         if client.borrow().request.has_waited() && !client.borrow().is_in_flight() {
@@ -182,7 +151,7 @@ async fn serve_halves(
         connection.progress = connection.take_requests();
 
         // An I/O thread forms its own phases, but writers still have to share a sync.
-        if in_phases && (hints.is_none() || client.borrow().needs_durable > 0) {
+        if in_phases && (lookahead.is_none() || client.borrow().output.needs_durable > 0) {
             after_ready_tasks().await;
         }
 
@@ -225,20 +194,6 @@ async fn serve_halves(
     client.borrow_mut().end(Close::Now);
 }
 
-/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of
-/// the sockets.
-pub(super) async fn after_ready_tasks() {
-    let mut has_yielded = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 async fn sleep_until(until: Option<Instant>) {
     match until {
         Some(until) => tokio::time::sleep_until(until.into()).await,
@@ -251,7 +206,7 @@ pub(super) struct Connection<'s> {
     client: &'s ClientRef,
     parser: Parser,
     /// Set if an I/O thread has the socket.
-    pub(super) hints: Option<&'s RefCell<Hints>>,
+    pub(super) lookahead: Option<&'s RefCell<Lookahead>>,
     pub(super) input: Vec<u8>,
     /// The first complete requests of `input`.
     queue: Requests,
@@ -286,7 +241,7 @@ impl<'s> Connection<'s> {
             shared,
             client,
             parser: Parser::default(),
-            hints: None,
+            lookahead: None,
             input: Vec::new(),
             queue: Requests::default(),
             next: 0,
@@ -343,15 +298,15 @@ impl<'s> Connection<'s> {
         let may_read = upload.is_none() && !self.is_at_end;
         client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
 
-        let is_replica = client.borrow().feed.is_some();
+        let is_replica = client.borrow().replication.feed.is_some();
         let feed = |context: &mut Context<'_>| {
-            shared.server.borrow_mut().state.poll_feed(&mut client.borrow_mut(), context)
+            shared.server.borrow_mut().state.replication.poll_feed(&mut client.borrow_mut(), context)
         };
 
         tokio::select! {
             biased;
             () = sleep_until(until) => {
-                shared.server.borrow_mut().state.stop_waiting(client, None);
+                shared.server.borrow_mut().state.stop_waiting(client, Unblock::AsTimeout);
             }
             read = read_next(reader, &mut self.input, &shared.pool), if may_read => {
                 if self.on_read(read) == Flow::Close || self.read_rest_of_batch(reader).await == Flow::Close {
@@ -375,7 +330,11 @@ impl<'s> Connection<'s> {
     /// have run, as they would in Redis. Their replies are dropped.
     fn on_socket_error(&self) -> Flow {
         let client = self.client.borrow();
-        if client.rest.is_none() && client.feed.is_none() { Flow::Continue } else { Flow::Close }
+        if client.output.rest.is_none() && client.replication.feed.is_none() {
+            Flow::Continue
+        } else {
+            Flow::Close
+        }
     }
 
     /// Returns whether pending output is small enough to run more requests, or to stream more of a reply.
@@ -384,7 +343,8 @@ impl<'s> Connection<'s> {
         let bytes = client.waiting_bytes();
         // While memory is short, requests still run if they take more of it than the replies.
         bytes + client.request.memory.spent_bytes <= server.state.allowance()
-            || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
+            || (bytes
+                <= within_budget(if client.output.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
                 && client.reply_bytes() <= server.state.reply_room().max(self.unread()))
     }
 
@@ -402,20 +362,21 @@ impl<'s> Connection<'s> {
                     return Flow::Close;
                 }
                 // Keep the empty buffer for the next reply.
-                if client.out.is_empty() {
+                if client.output.buffer.is_empty() {
                     client.note_drained();
                     return Flow::Continue;
                 }
-                client.sending = client.out.len();
-                client.request.memory.spent_bytes = client.out.capacity() - client.out.len();
-                std::mem::take(&mut client.out)
+                client.output.sending = client.output.buffer.len();
+                client.request.memory.spent_bytes =
+                    client.output.buffer.capacity() - client.output.buffer.len();
+                std::mem::take(&mut client.output.buffer)
             };
 
-            let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
+            let needs = std::mem::take(&mut self.client.borrow_mut().output.needs_durable);
             if needs > durable.borrow().seq && !self.await_durable(needs, durable).await {
                 // The buffer mixes any number of replies and messages, so one error stands for all, and ends
                 // the connection.
-                if self.client.borrow().feed.is_none() {
+                if self.client.borrow().replication.feed.is_none() {
                     self.client.borrow_mut().end(Close::AfterReplies);
                     let mut error = Vec::new();
                     Reply::Error(durable.borrow().failure_line().into()).write(Protocol::V2, &mut error);
@@ -432,15 +393,15 @@ impl<'s> Connection<'s> {
 
             let state = &mut self.shared.server.borrow_mut().state;
             let mut client = self.client.borrow_mut();
-            state.counters.bytes_out += len as u64;
-            client.sending = 0;
+            state.diagnostics.counters.bytes_out += len as u64;
+            client.output.sending = 0;
             client.request.memory.spent_bytes = 0;
             client.request.transfer = Transfer::Idle;
             if is_large {
                 state.note_bytes(&mut client);
-            } else if client.out.is_empty() {
+            } else if client.output.buffer.is_empty() {
                 out.clear();
-                client.out = out;
+                client.output.buffer = out;
             }
         }
     }
@@ -485,11 +446,11 @@ impl<'s> Connection<'s> {
                     let mut client = self.client.borrow_mut();
                     client.request.note_moved(bytes);
                     client.request.memory.spent_bytes += bytes;
-                    client.sending = len - sent;
+                    client.output.sending = len - sent;
                 }
                 // Each tick wakes a connection whose output is pending.
                 () = wake.notified() => {
-                    self.hints.inspect(|hints| hints.borrow_mut().give_up());
+                    self.lookahead.inspect(|lookahead| lookahead.borrow_mut().clear());
                     self.progress = Progress::More;
                 }
                 () = tokio::task::yield_now(), if self.progress == Progress::More && may_run => {

@@ -4,19 +4,22 @@ use std::cell::RefCell;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use nokv_core::engine::CompressedValue;
-use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
+use nokv_core::read::fetch::{Missed, ROUNDS_MAX};
 
 use super::{Connection, Flow, KEPT_BYTES_MAX, Progress, READ_BYTES};
 use crate::commands::Flags;
 use crate::executor::Request;
+use crate::resp::reply::Reply;
 use crate::resp::request::{Limits, ProtocolError};
-use crate::server::dispatch::{Deferral, Deferred};
-use crate::server::exec::{Server, protocol_error};
+use crate::server::clients::client::{ClientRef, Close};
+use crate::server::dispatch::Deferred;
+use crate::server::pending::Deferral;
 use crate::server::pipeline::Apart;
 use crate::server::prefetch::prefetch;
 use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
 use crate::server::request::{Phase, WaitEvent};
+use crate::server::state::Server;
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -55,7 +58,7 @@ enum Commit {
 impl Connection<'_> {
     /// Runs the complete requests in the buffer.
     pub(in crate::server) fn take_requests(&mut self) -> Progress {
-        if std::mem::take(&mut self.client.borrow_mut().is_idle) {
+        if std::mem::take(&mut self.client.borrow_mut().input.is_idle) {
             self.free_input(0);
         }
         let is_in_flight = self.client.borrow().is_in_flight();
@@ -66,7 +69,7 @@ impl Connection<'_> {
 
     fn run_buffered(&mut self) -> Progress {
         let mut server = self.shared.server.borrow_mut();
-        if self.client.borrow().rest.is_some() {
+        if self.client.borrow().output.rest.is_some() {
             server.stream_reply(self.client);
             server.state.shed_clients();
             return Progress::More;
@@ -128,8 +131,8 @@ impl Connection<'_> {
 
         self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken();
-        if let Some(hints) = self.hints {
-            hints.borrow_mut().follow(&server, self.client);
+        if let Some(lookahead) = self.lookahead {
+            lookahead.borrow_mut().update_view(&server, self.client);
             CompressedValue::withdraw_all();
         }
         drop(server);
@@ -179,7 +182,7 @@ impl Connection<'_> {
         if taken > self.input.len() / 2 {
             self.input.drain(..taken);
             self.queue.remove(std::mem::take(&mut self.next), taken);
-            self.hints.inspect(|hints| hints.borrow_mut().advance(taken));
+            self.lookahead.inspect(|lookahead| lookahead.borrow_mut().advance(taken));
             // The next requests are probably as large as these.
             let kept_max =
                 if pool.is_short() { pool.allowance() } else { 2 * taken.clamp(READ_BYTES, KEPT_BYTES_MAX) };
@@ -204,8 +207,8 @@ impl Connection<'_> {
             Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
         };
         let queue = &mut self.queue;
-        let hints = match self.hints {
-            Some(hints) if limits != Limits::STRANGER => Some(hints.borrow()),
+        let lookahead = match self.lookahead {
+            Some(lookahead) if limits != Limits::STRANGER => Some(lookahead.borrow()),
             _ => None,
         };
 
@@ -222,7 +225,7 @@ impl Connection<'_> {
                 break;
             }
             let len_max = limits.bulk_bytes_max.min(self.input.len() - queue.end);
-            match hints.as_ref().and_then(|hints| hints.parsed_at(queue.end)) {
+            match lookahead.as_ref().and_then(|lookahead| lookahead.parsed_at(queue.end)) {
                 Some((others, request)) if request.len <= len_max => {
                     self.parser.clear();
                     queue.adopt(others, request);
@@ -247,7 +250,7 @@ impl Connection<'_> {
                 return Break(Stop::Idle);
             }
             // Units that are only gathered for a cluster take little time.
-            if client.rest.is_some()
+            if client.output.rest.is_some()
                 || done >= REQUESTS_AT_ONCE + self.batch.len()
                 || !self.may_run(server)
                 || client.ends_silent_wait(|| self.queue.list.get(self.next)?.entry)
@@ -268,7 +271,7 @@ impl Connection<'_> {
         }
 
         let Some(request) = self.queue.list.get(self.next) else { return Break(Stop::Idle) };
-        if server.state.pause.is_some()
+        if server.state.clients.pause.is_some()
             && server.is_postponed(self.client, &self.queue.args(request, &self.input))
         {
             server.state.note_postponed(&mut self.client.borrow_mut());
@@ -300,11 +303,11 @@ impl Connection<'_> {
 
         self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
         self.next += 1;
-        let replied = self.client.borrow().out.len();
+        let replied = self.client.borrow().output.buffer.len();
         let deferred = server.try_inline(self.client, request.entry, &args, None, true);
         // A reply that is ready must not overtake those of the units before it.
         if let Some(last) = self.batch.last_mut() {
-            let out = &mut self.client.borrow_mut().out;
+            let out = &mut self.client.borrow_mut().output.buffer;
             last.later_replies.extend(out.drain(replied.min(out.len())..));
         }
 
@@ -324,8 +327,8 @@ impl Connection<'_> {
     fn run_next(&mut self, server: &mut Server) -> ControlFlow<Stop, usize> {
         let request = &self.queue.list[self.next];
         let client = self.client;
-        let mut hints = self.hints.map(RefCell::borrow_mut);
-        let prepared = hints.as_mut().and_then(|hints| hints.seek(request.start));
+        let mut lookahead = self.lookahead.map(RefCell::borrow_mut);
+        let prepared = lookahead.as_mut().and_then(|lookahead| lookahead.seek(request.start));
 
         if self.next >= self.prefetched
             && !matches!(prepared, Some(Prepared::Read(_)))
@@ -371,12 +374,10 @@ impl Connection<'_> {
     fn run_alone(&mut self, server: &mut Server, prepared: Option<&Prepared>) -> ControlFlow<Stop, usize> {
         let request = &self.queue.list[self.next];
         let args = self.queue.args(request, &self.input);
-        // What earlier requests have missed says nothing about this one.
-        Fetch::take_missed();
         let step = match server.try_inline(self.client, request.entry, &args, prepared, true) {
             None => Continue(1),
-            Some(deferred @ Deferred { deferral: Deferral::Slow, .. })
-                if Fetch::take_missed() == Missed::Blocks && self.loads < ROUNDS_MAX =>
+            Some(deferred @ Deferred { deferral: Deferral::Slow, missed: Missed::Blocks, .. })
+                if self.loads < ROUNDS_MAX =>
             {
                 let mut parts = deferred.parts(server.state.table, &args);
                 let mut end = self.next + 1;
@@ -422,4 +423,11 @@ impl Connection<'_> {
         self.next = first;
         server.undo(&mut self.pipeline, self.client);
     }
+}
+
+/// Disconnects a client that has broken the protocol.
+fn protocol_error(client: &ClientRef, what: &str) {
+    let mut client = client.borrow_mut();
+    client.reply(&Reply::Error(format!("ERR Protocol error: {what}").into()));
+    client.end(Close::AfterReplies);
 }

@@ -26,7 +26,7 @@ const ARGS_MAX: usize = 1024;
 
 /// Describes a client for the audit log.
 pub(crate) fn actor(client: &Client) -> Actor {
-    Actor::new(Port::Redis, client.user.as_ref().map(|user| user.name.as_str()), &client.peer)
+    Actor::new(Port::Redis, client.user.as_ref().map(|user| user.name.as_str()), &client.link.peer)
 }
 
 /// Records a refused connection.
@@ -83,7 +83,7 @@ pub(crate) fn describe(client: &ClientRef, entry: &Entry, args: &[&[u8]], db: u8
     }
     let (action, is_complete) = action(entry, args, db)?;
     let client = client.borrow();
-    if client.is_master {
+    if client.replication.is_master {
         return None;
     }
     let user = client.user.as_ref()?.name.clone();
@@ -96,7 +96,7 @@ fn reason<'l>(call: &Audited, line: &'l str) -> &'l str {
 }
 
 fn write(client: &Client, call: &Audited, outcome: Outcome<'_>) {
-    let actor = Actor::new(Port::Redis, Some(&call.user), &client.peer);
+    let actor = Actor::new(Port::Redis, Some(&call.user), &client.link.peer);
     match call.count {
         1 => actor.ran(&call.action, outcome),
         count => actor.ran(&format!("{} ({count} times)", call.action), outcome),

@@ -5,7 +5,7 @@ use nokv_net::conditions::{Condition, Reporter, Severity};
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::replication::LinkState;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::server::state::State;
 
 #[derive(Default)]
@@ -24,12 +24,12 @@ const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: 
 
 impl State {
     fn ignores_backup(&self) -> bool {
-        self.health.backup.is_none() && !self.config.backup.address.is_empty()
+        self.diagnostics.health.backup.is_none() && !self.config.backup.address.is_empty()
     }
 
     /// The lines of `INFO persistence` about the continuous backup.
     pub(crate) fn backup_info(&self) -> String {
-        match self.health.backup.as_ref().and_then(|lines| lines.lock().ok()) {
+        match self.diagnostics.health.backup.as_ref().and_then(|lines| lines.lock().ok()) {
             Some(lines) => lines.clone(),
             None if self.ignores_backup() => {
                 format!("nokv_backup_status:err\r\nnokv_backup_error:{NO_BACKUP}\r\n")
@@ -40,9 +40,9 @@ impl State {
 
     fn replication_condition(&self) -> Option<Condition> {
         // All gateways of a cluster share their role, so no other one would serve.
-        let refuses = (self.loading.is_some() || self.is_stale()) && self.is_standalone();
+        let refuses = (self.persistence.loading.is_some() || self.is_stale()) && self.is_standalone();
         let severity = if refuses { Severity::Unready } else { Severity::Warning };
-        if self.loading.is_some() {
+        if self.persistence.loading.is_some() {
             return Some(Condition::new("loading", severity, "the server is loading a dump", "wait"));
         }
         let Some((host, port)) = &self.config.replicated.master else {
@@ -59,8 +59,8 @@ impl State {
     }
 
     fn shard_condition(&self) -> Option<Condition> {
-        let (host, port) = self.health.shard.as_ref()?;
-        (self.health.shard == self.config.replicated.master).then(|| {
+        let (host, port) = self.diagnostics.health.shard.as_ref()?;
+        (self.diagnostics.health.shard == self.config.replicated.master).then(|| {
             let cause =
                 format!("{host}:{port} is a node of a Redis Cluster: only the keys of its shard arrive");
             Condition::new("one_shard", Severity::Warning, cause, "import a dump of each shard instead")
@@ -72,8 +72,8 @@ impl State {
         let all = [
             self.contact_condition(),
             self.replication_condition(),
-            self.resync.failover.is_some().then(|| {
-                if self.is_switch_in_doubt() {
+            self.replication.resync.failover.is_some().then(|| {
+                if self.replication.is_switch_in_doubt() {
                     let action = "make the replica reachable, or decide by force with REPLICAOF";
                     warning(
                         "failover",
@@ -88,7 +88,7 @@ impl State {
                     )
                 }
             }),
-            self.is_role_unwritten().then(|| {
+            self.replication.is_role_unwritten().then(|| {
                 let action = "free space in dir, or put the role into the configuration";
                 warning(
                     "failover",
@@ -97,18 +97,23 @@ impl State {
                 )
             }),
             self.shard_condition(),
-            self.health.excess.condition(),
+            self.diagnostics.health.excess.condition(),
             self.ignores_backup()
                 .then(|| warning("backup", NO_BACKUP, "use nokv redis, or take checkpoints")),
-            self.saver
+            self.persistence
+                .saver
                 .failure
                 .is_some()
                 .then(|| warning("dump", "the last dump has failed", "see the log, then repeat BGSAVE")),
-            self.eraser
+            self.persistence
+                .eraser
                 .has_failed
                 .then(|| warning("erasure", "the last erasure has failed", "see the log, then repeat it")),
         ];
-        self.health.reporter.report(all.into_iter().flatten().chain(self.link_conditions()));
+        self.diagnostics
+            .health
+            .reporter
+            .report(all.into_iter().flatten().chain(self.replication.link_conditions()));
     }
 }
 

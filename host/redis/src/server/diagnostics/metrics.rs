@@ -14,8 +14,8 @@ use super::counters::{CommandCounters, Counters};
 use super::latency::SlowLog;
 use crate::commands::{Entry, Table};
 use crate::config::Config;
-use crate::server::exec::Server;
 use crate::server::remote::Event;
+use crate::server::state::Server;
 
 /// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
 const TOP_COMMANDS: usize = 8;
@@ -41,7 +41,7 @@ impl CommandsRefresh {
 
 /// Counters as other threads read them.
 #[derive(Debug, Default)]
-pub struct Shared {
+pub struct Published {
     totals: Mutex<RedisSnapshot>,
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
@@ -52,7 +52,7 @@ pub struct Shared {
     pub(in crate::server) replication: Mutex<Option<RedisReplication>>,
 }
 
-impl RedisMetrics for Shared {
+impl RedisMetrics for Published {
     fn counts(&self) -> RedisSnapshot {
         self.totals.lock().clone()
     }
@@ -79,7 +79,7 @@ impl RedisMetrics for Shared {
     }
 }
 
-impl Shared {
+impl Published {
     /// Publishes command statistics and slow commands to other threads.
     pub(in crate::server) fn publish_commands(
         &self,
@@ -140,12 +140,12 @@ impl Shared {
 impl Server {
     /// Publishes counters that are kept anyway. `size` is the data size that counts against `maxmemory`.
     pub(in crate::server) fn publish_keyspace(&mut self, size: Option<u64>) {
-        if self.state.shared.is_scraped.swap(false, Ordering::Relaxed) {
+        if self.state.diagnostics.published.is_scraped.swap(false, Ordering::Relaxed) {
             self.state.notify_remote(Event::Scraped);
         }
         let keys = self.known_key_count();
-        let counters = &self.state.counters;
-        *self.state.shared.keyspace.lock() = Some(RedisKeyspace {
+        let counters = &self.state.diagnostics.counters;
+        *self.state.diagnostics.published.keyspace.lock() = Some(RedisKeyspace {
             keys,
             hits: counters.hits,
             misses: counters.misses,
@@ -185,7 +185,7 @@ mod tests {
         }
         let size = bench.server.limited_size();
         bench.server.publish_keyspace(size);
-        let shown = bench.server.state.shared.keyspace().expect("figures");
+        let shown = bench.server.state.diagnostics.published.keyspace().expect("figures");
         assert_eq!(shown.keys, Some(2));
         assert_eq!(shown.hits, 1);
         assert_eq!(shown.misses, 2);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 
 /// The timer's period while commands arrive. A pause can seem shorter by as much.
 const BUSY_PERIOD: Duration = Duration::from_millis(5);
@@ -21,7 +21,11 @@ pub(in crate::server) async fn measure(shared: Rc<Shared>) {
         sleep_until(due).await;
         let state = &mut shared.server.borrow_mut().state;
         state.watch.longest_pause_ms = state.watch.longest_pause_ms.max(due.elapsed().as_millis() as u64);
-        period = if state.counters.commands == commands { IDLE_PERIOD.min(period * 2) } else { BUSY_PERIOD };
-        commands = state.counters.commands;
+        period = if state.diagnostics.counters.commands == commands {
+            IDLE_PERIOD.min(period * 2)
+        } else {
+            BUSY_PERIOD
+        };
+        commands = state.diagnostics.counters.commands;
     }
 }

@@ -40,7 +40,7 @@ pub type SharedStanding = Arc<Mutex<Standing>>;
 impl State {
     /// Publishes the present standing, with `change`.
     pub(crate) fn publish_standing(&self, change: fn(&mut Standing)) {
-        let Some(shared) = &self.health.standing else { return };
+        let Some(shared) = &self.diagnostics.health.standing else { return };
         let standing = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
         let replication = &self.replication;
         standing.is_replica = self.is_replica();
@@ -79,7 +79,7 @@ mod tests {
     fn a_replica_publishes_its_master_and_what_it_has_yet_to_apply() {
         let mut state = State::new(Config::default()).expect("a state");
         let shared = SharedStanding::default();
-        state.health.standing = Some(shared.clone());
+        state.diagnostics.health.standing = Some(shared.clone());
         let published = |state: &State| {
             state.publish_standing(|_| {});
             shared.lock().expect("no panic").master.clone()

@@ -17,8 +17,8 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::Task;
 use super::scheduler::Turn;
-use crate::server::exec::Server;
 use crate::server::memory::eviction::Evicted;
+use crate::server::state::Server;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 use crate::store::keyspace::Keyspace;
@@ -30,7 +30,7 @@ const DELETED_PER_ADDED: i64 = 2;
 /// After this many cleanups that evict nothing, because they fail or conflict, a writer is let through.
 const EMPTY_CLEANUPS_MAX: usize = 16;
 
-pub(super) struct Backpressure {
+pub(in crate::server) struct Backpressure {
     /// The writers that wait for the store. Only the first one watches it.
     stall_queue: Semaphore,
     /// Whether the first of those writers is waiting for the store's pace.
@@ -77,7 +77,7 @@ impl Backpressure {
     }
 
     /// Records a client's commit.
-    pub(super) fn note_commit(&self, changes: &Changes) {
+    pub(in crate::server) fn note_commit(&self, changes: &Changes) {
         if let Some(credit) = self.expiry_credit.get() {
             self.expiry_credit.set(Some(credit - DELETED_PER_ADDED * added_expiries(changes).max(0)));
         }
@@ -111,12 +111,14 @@ impl Task {
     pub(super) async fn until_evicted(&self) -> Option<bool> {
         let pressure = &self.scheduler.backpressure;
         let _first = pressure.eviction_queue.acquire().await.ok()?;
-        let evicted_before = self.server().state.counters.evicted;
+        let evicted_before = self.server().state.diagnostics.counters.evicted;
         for _ in 0..EMPTY_CLEANUPS_MAX {
             self.until_resumed(true).await;
             let time_limit = self.server().state.config.eviction.patience();
             let result = self.server().evict_to_limit(time_limit);
-            if result != Evicted::Loading || self.server().state.counters.evicted != evicted_before {
+            if result != Evicted::Loading
+                || self.server().state.diagnostics.counters.evicted != evicted_before
+            {
                 return Some(result != Evicted::NoCandidate);
             }
             pressure.cleaned.notified().await;

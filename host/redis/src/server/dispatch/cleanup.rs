@@ -7,7 +7,7 @@ use nokv_redis_data::unit::SpaceKey;
 
 use super::{Scheduler, Task};
 use crate::fail::{Answer, Fail};
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::store::backend::{Backend, CommitError};
 use crate::store::keyspace::Keyspace;
 
@@ -64,7 +64,7 @@ impl Server {
     }
 
     fn warn_of_sweep(&mut self, fail: &Fail) {
-        if self.state.cleanup_log.admit_warning() {
+        if self.state.diagnostics.cleanup_log.admit_warning() {
             tracing::warn!(error = %fail.line(), "cannot delete popped elements; they stay hidden");
         }
     }
@@ -89,7 +89,7 @@ impl Server {
 
     /// Logs a failure to delete expired keys, but not again and again during an outage.
     pub fn warn_of_cleanup(&mut self, fail: &Fail) {
-        if self.state.cleanup_log.admit_warning() {
+        if self.state.diagnostics.cleanup_log.admit_warning() {
             tracing::warn!(error = %fail.line(), "cannot delete expired keys; they stay hidden");
         }
     }
@@ -137,9 +137,8 @@ impl Task {
         let (mut keys, is_active, eviction, excess) = {
             let server = &mut *self.server();
             let mut keys = server.keys.fork_for_cleanup(snapshot, server.clock.unix_ms());
-            server.state.health.swept_collections = keys.leftovers();
-            server.state.prepare(&mut keys);
-            keys.effects().is_watched = true;
+            server.state.diagnostics.health.swept_collections = keys.leftovers();
+            server.state.prepare_fork(&mut keys);
             let eviction = server.state.config.eviction;
             let excess = if evicts { server.excess_bytes() } else { 0 };
             if excess > 0 {
@@ -187,7 +186,7 @@ impl Task {
         });
 
         server.keys.absorb(&mut keys);
-        server.state.health.swept_collections = 0;
+        server.state.diagnostics.health.swept_collections = 0;
         drop(turn);
 
         if evicts {

@@ -14,10 +14,12 @@ use std::sync::Arc;
 use nokv_core::read::fetch::Fetch;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::{Flight, Parts, Scheduler, Work};
+use super::{Flight, Scheduler, Work};
+use crate::server::attempt::{Attempt, Pace};
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
+use crate::server::prepare::Parts;
 use crate::server::request::Pool;
+use crate::server::state::Server;
 
 /// The bounds of the loaded blocks that a client keeps for its retries.
 const KEPT_BYTES_MIN: usize = 32 << 10;
@@ -32,16 +34,15 @@ impl Server {
         let Some(user) = client.borrow().user.clone() else {
             return false;
         };
-        let no_touch = std::mem::replace(&mut client.borrow_mut().no_touch, true);
-        let mut execution = self.state.execution(&self.keys, client, false);
+        let no_touch = std::mem::replace(&mut client.borrow_mut().profile.no_touch, true);
         let is_warm = self.without_blocking(|server| {
             server.begin();
-            server.keys.set_budget(server.state.budget(client, true));
-            server.state.execute(&mut server.keys, client, &mut execution, true, |executor| {
+            let mut attempt = Attempt::begin(&server.state, &mut server.keys, client, Pace::Tentative);
+            attempt.run(&mut server.state, &mut server.keys, client, |executor| {
                 parts.find_misses(executor, Some(&user))
             })
         });
-        client.borrow_mut().no_touch = no_touch;
+        client.borrow_mut().profile.no_touch = no_touch;
         is_warm
     }
 }
@@ -71,7 +72,7 @@ impl Loader {
         }
 
         // The first caller that gets a worker takes along the misses of all that are ready now.
-        crate::server::connection::after_ready_tasks().await;
+        super::after_ready_tasks().await;
         let worker = tokio::select! {
             biased;
             fetch = &mut loaded => return fetch.ok(),

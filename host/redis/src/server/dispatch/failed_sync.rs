@@ -12,7 +12,8 @@ use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::background::syncer::SyncHandle;
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
+use crate::server::memory::eviction::Room;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::backend::{Table, Unchanged};
 
@@ -23,7 +24,8 @@ impl State {
     /// Whether a reply that waits for a sync would wait for ever.
     #[inline]
     pub(in crate::server) fn is_sync_broken(&self) -> bool {
-        self.config.sync == SyncPolicy::Always && self.sync.as_ref().is_some_and(SyncHandle::has_failed)
+        self.config.sync == SyncPolicy::Always
+            && self.persistence.sync.as_ref().is_some_and(SyncHandle::has_failed)
     }
 }
 
@@ -35,17 +37,17 @@ impl Server {
         entry: &'static Entry,
         args: &[&[u8]],
     ) -> Answer<Reply> {
-        let durable = self.state.sync.as_ref().map(SyncHandle::durable).unwrap_or_default();
+        let durable = self.state.persistence.sync.as_ref().map(SyncHandle::durable).unwrap_or_default();
         let db = client.borrow().db;
         if !self.sees_only(durable.seq, db, entry, args)? {
-            super::take_multi(client, entry.command);
-            self.state.note_rejected(entry);
+            crate::server::clients::client::take_multi(client, entry.command);
+            self.state.diagnostics.note_rejected(entry);
             return Err(Fail::text(durable.failure_line()));
         }
-        self.state.common.committed.set(0);
-        self.state.sees_only_durable = true;
-        let answer = self.run(client, entry, args);
-        self.state.sees_only_durable = false;
+        self.state.clients.common.committed.set(0);
+        self.state.persistence.sees_only_durable = true;
+        let answer = self.run(client, entry, args, Room::Enough);
+        self.state.persistence.sees_only_durable = false;
         answer
     }
 

@@ -1,33 +1,22 @@
 //! The inline route: a unit runs and commits on the connection thread, in the server's own keyspace.
 
-use std::time::Duration;
-
 use nokv_core::Error;
-use nokv_redis_data::commands::Session;
-use nokv_redis_data::unit::SpaceKey;
 
-use super::{CONTENDED, Conclusion, TRIES, Ticket};
-use crate::budget::{Budget, MemorySource};
-use crate::commands::adapter::ServerHost;
+use super::{CONTENDED, TRIES, Ticket};
+use crate::budget::MemorySource;
 use crate::commands::{Entry, Flags};
-use crate::executor::{Executor, Journal, Request, Site, would_block};
-use crate::fail::{Answer, Fail};
+use crate::executor::{Request, WOULD_BLOCK, borrowed, would_block};
+use crate::fail::Answer;
 use crate::resp::reply::Reply;
+use crate::server::attempt::{Attempt, Conclusion, Pace, commit_failure, is_large};
 use crate::server::busy::Busy;
-use crate::server::clients::client::{ClientRef, ReplyMode};
-use crate::server::exec::Server;
-use crate::server::state::State;
+use crate::server::clients::client::ClientRef;
+use crate::server::pending::Deferral;
+use crate::server::state::{Server, State};
 use crate::store::backend::CommitError;
-use crate::store::keyspace::Keyspace;
 
 /// Expired keys that are deleted before a command, at most. The rest go between commands.
 const EXPIRE_BEFORE: usize = 16;
-/// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it
-/// reads.
-const TENTATIVE_BYTES: usize = 1 << 20;
-const TENTATIVE_EFFORT: usize = 1 << 20;
-const TENTATIVE_SLICES: u32 = 2;
-const TENTATIVE_ARGS: usize = 2048;
 
 /// How an inline attempt handles work that would stall other clients.
 #[derive(Clone, Copy, Default)]
@@ -39,20 +28,6 @@ pub struct Mode<'m> {
     pub yields: bool,
     /// The unit's ticket for the keys that it owns. A writer with a ticket also holds the commit lock.
     pub ticket: Option<&'m Ticket>,
-}
-
-/// Why a unit did not finish inline.
-pub enum Deferral {
-    /// The unit would wait for the disk or the network, or would run too long.
-    Slow,
-    /// Other units own these keys.
-    Owners(Vec<SpaceKey>),
-    /// It needs the commit lock: another unit holds it, or writers are parked.
-    Turn,
-    /// The pool has no room for its reply.
-    Memory,
-    /// `maxmemory` is exceeded, and the victims are on disk. If nothing can go, a unit that `grows` fails.
-    Eviction { grows: bool },
 }
 
 /// How a unit has left the inline route.
@@ -80,24 +55,10 @@ impl Outcome {
             Self::Wait(deferral) => Err(deferral),
         }
     }
-
-    /// Returns whether the unit has committed, or still may.
-    #[inline]
-    const fn keeps_changes(&self) -> bool {
-        matches!(self, Self::Replied(Ok(_)) | Self::Paused)
-    }
 }
 
 /// An attempt's commit has conflicted with another writer.
 struct Conflict;
-
-/// The session and journal produced by an attempt.
-pub struct Execution {
-    pub session: Session,
-    pub journal: Journal,
-    /// A script has used up the steps of a tentative attempt.
-    is_out_of_steps: bool,
-}
 
 impl Server {
     /// Chooses the mode of a unit's first inline attempt. `Err` if an inline attempt cannot succeed.
@@ -143,112 +104,109 @@ impl Server {
         Ok(Mode { is_tentative, yields: true, ticket: None })
     }
 
-    /// Runs a unit, commits it and publishes its effects. `is_retry`: the client is blocked in it.
-    pub fn run_inline(
-        &mut self,
-        client: &ClientRef,
-        request: Request<'_>,
-        mode: Mode<'_>,
-        is_retry: bool,
-    ) -> Outcome {
-        let db = client.borrow().db;
+    /// Runs a unit, commits it and publishes its effects. The caller writes the reply.
+    pub fn run_inline(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> Outcome {
+        client.borrow_mut().hold_pushes();
         // A database that takes no writes can still be read: expired keys are hidden.
         let _ = self.expire_due(EXPIRE_BEFORE);
 
-        if request.entry.command.name == "watch" {
-            let expire = |server: &mut Self| server.expire_watched(db, request.args);
-            if would_block(&if mode.is_tentative { self.without_blocking(expire) } else { expire(self) }) {
-                return Outcome::Wait(Deferral::Slow);
+        let db = client.borrow().db;
+        if request.entry.command.name == "watch"
+            && would_block(&self.in_mode(mode, |server| server.expire_watched(db, request.args)))
+        {
+            client.borrow_mut().release_pushes();
+            return Outcome::Wait(Deferral::Slow);
+        }
+
+        let mut attempt = self.in_mode(mode, |server| server.begin_attempt(client, mode));
+        let outcome =
+            self.in_mode(mode, |server| server.run_with_retries(client, request, mode, &mut attempt));
+        match &outcome {
+            Outcome::Replied(answer) => {
+                self.expire_lazily();
+                let conclusion = Conclusion::of(answer, db, self.clock.step());
+                self.conclude(client, request, &mut attempt, conclusion);
+            }
+            Outcome::Paused => self.state.busy = Some(Busy::new(client, request, db, attempt)),
+            Outcome::Wait(_) => {
+                attempt.abandon(&mut self.state, client);
+                client.borrow_mut().release_pushes();
             }
         }
+        outcome
+    }
 
-        let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
-        let user = request.multi.map(|_| client.borrow().user.clone());
-        let outcome = if mode.is_tentative {
-            self.without_blocking(|server| server.run_with_retries(client, request, mode, &mut execution))
-        } else {
-            self.run_with_retries(client, request, mode, &mut execution)
-        };
-        if let Some(user) = user
-            && !outcome.keeps_changes()
-        {
-            // Roll back an `AUTH` inside a transaction that did not commit.
-            client.borrow_mut().user = user;
-        }
+    #[inline]
+    fn in_mode<T>(&mut self, mode: Mode<'_>, work: impl FnOnce(&mut Self) -> T) -> T {
+        if mode.is_tentative { self.without_blocking(work) } else { work(self) }
+    }
 
-        let answer = match outcome {
+    /// Resumes this client's paused script for one time slice.
+    pub fn go_on_with_script(&mut self, client: &ClientRef) {
+        let Some(mut busy) = self.state.busy.take() else { return };
+        debug_assert!(busy.is_of(client) && !self.keys.is_shared(), "another task drives this script");
+        let args = borrowed(&busy.args);
+        let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
+        let answer = match self.run_with_retries(client, request, Mode::default(), &mut busy.attempt) {
             Outcome::Replied(answer) => answer,
             Outcome::Paused => {
-                self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
-                return Outcome::Paused;
+                self.state.busy = Some(busy);
+                return;
             }
-            Outcome::Wait(deferral) => return Outcome::Wait(deferral),
+            Outcome::Wait(_) => Err(WOULD_BLOCK),
         };
 
         self.expire_lazily();
-        let spent = self.clock.step();
-        let conclusion = Conclusion::of(&answer, db, spent);
-        self.conclude(client, request, &mut execution, conclusion, is_retry);
-        Outcome::Replied(answer)
+        self.clock.step();
+        let conclusion = Conclusion::of(&answer, busy.db, busy.started.elapsed());
+        self.conclude(client, request, &mut busy.attempt, conclusion);
+        let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
+        client.borrow_mut().answer(&reply);
+        self.state.resume_tasks();
+        self.serve_waiting();
     }
 
-    /// Makes reads inside `work` fail instead of waiting, if the backend can.
-    pub(crate) fn without_blocking<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let was_blocking = self.keys.is_blocking();
-        if self.state.scheduler.is_none() {
-            return work(self);
-        }
-        self.keys.set_blocking(false);
-        let result = work(self);
-        self.keys.set_blocking(was_blocking);
-        result
+    #[inline]
+    fn begin_attempt(&mut self, client: &ClientRef, mode: Mode<'_>) -> Attempt {
+        self.begin();
+        let pace = if mode.is_tentative { Pace::Tentative } else { Pace::Streaming };
+        Attempt::begin(&self.state, &mut self.keys, client, pace)
     }
 
-    /// Runs or resumes a unit, and ends each of its attempts. Retries on commit conflicts up to `TRIES`
-    /// times.
-    pub(in crate::server) fn run_with_retries(
+    /// Runs or resumes `attempt`. After a conflict, begins another in its place, up to `TRIES` times.
+    fn run_with_retries(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
         mode: Mode<'_>,
-        execution: &mut Execution,
+        attempt: &mut Attempt,
     ) -> Outcome {
-        for attempt in 0..TRIES {
-            if attempt > 0 {
-                *execution = self.state.execution(&self.keys, client, !mode.is_tentative);
+        for tries in 0..TRIES {
+            if tries > 0 {
+                attempt.abandon(&mut self.state, client);
+                *attempt = self.begin_attempt(client, mode);
             }
-            if self.state.scripts.paused.is_none() {
-                self.begin();
-                self.keys.set_budget(self.state.budget(client, mode.is_tentative));
-            }
-
-            let result = self.attempt(client, request, mode, execution);
-            if !result.as_ref().is_ok_and(Outcome::keeps_changes) {
-                self.roll_back_functions();
-                execution.session.selected = None;
-            }
-            if let Ok(outcome) = result {
+            if let Ok(outcome) = self.run_and_commit(client, request, mode, attempt) {
                 return outcome;
             }
         }
         Outcome::Replied(Err(CONTENDED))
     }
 
-    /// Runs or resumes a unit in the open transaction, and commits.
     #[inline]
-    fn attempt(
+    fn run_and_commit(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
         mode: Mode<'_>,
-        execution: &mut Execution,
+        attempt: &mut Attempt,
     ) -> Result<Outcome, Conflict> {
-        let result = self.execute(client, request, execution, mode.is_tentative);
+        let result = self.execute(client, request, attempt);
         if mode.is_tentative
             && let Some(script) = script_of(request)
             && let Some(scheduler) = &self.state.scheduler
         {
-            if execution.is_out_of_steps {
+            if attempt.is_out_of_steps() {
                 scheduler.long_scripts.note_ran_out(script);
             } else if result.is_ok() {
                 scheduler.long_scripts.note_finished(script);
@@ -285,8 +243,7 @@ impl Server {
         // Rebuilding a collection that does not fit one batch takes long.
         match if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() } {
             Ok(seq) => {
-                self.state.scripts.libraries.is_changed = false;
-                self.state.committed(&mut self.keys, client, seq);
+                attempt.publish(&mut self.state, &mut self.keys, client, seq);
                 Ok(Outcome::Replied(result))
             }
             Err(CommitError::Conflict) => Err(Conflict),
@@ -330,72 +287,9 @@ impl Server {
         }
         if owned.is_empty() { is_excluded.then_some(Deferral::Turn) } else { Some(Deferral::Owners(owned)) }
     }
-
-    /// Begins a transaction in the server's keyspace.
-    pub(crate) fn begin(&mut self) {
-        debug_assert!(!self.is_busy(), "a script's transaction is open");
-        self.keys.begin(self.clock.unix_ms());
-        self.clock.follow(self.keys.now());
-        self.state.prepare(&mut self.keys);
-    }
 }
 
 impl State {
-    /// Tells a new transaction which effects to record.
-    pub fn prepare(&mut self, keys: &mut Keyspace) {
-        keys.note_own(self.is_replica());
-        keys.txn().leave_traces(self.has_watches);
-        let effects = keys.effects();
-        effects.stream.is_on = self.feeds_replicas();
-        effects.listened = self.listened();
-        effects.is_watched = self.has_blocked() || self.tracking.is_on();
-        if !self.rewatched.is_empty() {
-            self.rewatched.clear();
-        }
-    }
-
-    /// The session and the journal of a new attempt.
-    pub fn execution(&self, keys: &Keyspace, client: &ClientRef, may_stream: bool) -> Execution {
-        let client = client.borrow();
-        let mut session = Session::new(self.data_settings(), client.protocol);
-        session.is_master = client.is_master;
-        session.is_subscribed = client.subscriptions() > 0;
-        // A cluster does not keep the snapshot of a cursor for long.
-        session.may_stream = may_stream && client.reply_mode == ReplyMode::On && !keys.is_shared();
-        let mut journal = Journal::default();
-        journal.is_monitored = self.monitors > 0;
-        journal.slow_from = Some(self.slow_from().unwrap_or(Duration::MAX));
-        Execution { session, journal, is_out_of_steps: false }
-    }
-
-    pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
-        let budget = self.budget_for(&client.borrow());
-        if is_tentative { tentative(budget, self.reply_room()) } else { budget }
-    }
-
-    /// Runs `work` with an executor on the connection thread.
-    pub fn execute<T>(
-        &mut self,
-        keys: &mut Keyspace,
-        client: &ClientRef,
-        Execution { session, journal, is_out_of_steps }: &mut Execution,
-        is_tentative: bool,
-        work: impl FnOnce(&mut Executor<'_>) -> T,
-    ) -> T {
-        let db = session.selected.unwrap_or_else(|| client.borrow().db);
-        let slices_left = is_tentative.then_some(TENTATIVE_SLICES);
-        let catalog = self.table.catalog();
-        let mut host = ServerHost { state: self, client };
-        let site = Site::Server(&mut host);
-        let mut executor = Executor { catalog, keys, session, journal, site, db, slices_left };
-        let result = work(&mut executor);
-        *is_out_of_steps = executor.slices_left == Some(0);
-        if self.scripts.paused.is_some() {
-            keys.effects().stream.is_paused = true;
-        }
-        result
-    }
-
     /// Returns whether a command may report key counts or the replication offset, directly or through a
     /// nested command. Both are stale until a worker's commit is published.
     fn sees_lag(&self, entry: &Entry) -> bool {
@@ -422,27 +316,4 @@ impl State {
 /// The text, SHA-1 or function name of the script that a request runs.
 fn script_of(request: Request<'_>) -> Option<&[u8]> {
     if request.entry.command.flags.has(Flags::SCRIPT) { request.args.get(1).copied() } else { None }
-}
-
-/// Limits an attempt to about a millisecond, and to `room` bytes.
-#[inline]
-pub(in crate::server) fn tentative(budget: Budget, room: usize) -> Budget {
-    budget.tentative(room.min(TENTATIVE_BYTES)).with_effort_max(TENTATIVE_EFFORT)
-}
-
-/// Returns whether a unit with these arguments takes too long for the connection thread.
-pub(in crate::server) fn is_large<'a>(args: impl Iterator<Item = &'a [u8]>) -> bool {
-    let (count, bytes) =
-        args.take(TENTATIVE_ARGS + 1).fold((0, 0), |(count, bytes), arg| (count + 1, bytes + arg.len()));
-    count > TENTATIVE_ARGS || bytes > TENTATIVE_BYTES
-}
-
-/// The error of a unit whose commit failed.
-pub fn commit_failure(keys: &Keyspace, error: Error) -> Fail {
-    match error {
-        Error::BatchTooLarge { limit, .. } if keys.is_shared() => Fail::text(format!(
-            "ERR a value or the changes of this command, or transaction, exceed the cluster's limit of {limit} bytes: nothing was changed"
-        )),
-        error => error.into(),
-    }
 }

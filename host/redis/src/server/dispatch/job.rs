@@ -3,11 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use nokv_redis_data::commands::Session;
 use nokv_redis_data::cursors::Cursors;
 use nokv_redis_data::unit::Caller;
 
-use super::{Execution, Pending, Response};
 use crate::budget::{Budget, MemorySource};
 use crate::commands::Table;
 use crate::executor::{
@@ -15,9 +13,11 @@ use crate::executor::{
 };
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
+use crate::server::attempt::{Attempt, Pace, Ran, Response};
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
+use crate::server::pending::Pending;
 use crate::server::request::Meter;
+use crate::server::state::Server;
 use crate::store::keyspace::Keyspace;
 
 thread_local! {
@@ -29,7 +29,7 @@ thread_local! {
 /// A batch of units, with everything that a worker needs to run them.
 pub struct Job {
     pub units: Vec<Pending>,
-    pub execution: Execution,
+    pub attempt: Attempt,
     budget: Budget,
     pub meter: Arc<Meter>,
     caller: Caller,
@@ -41,16 +41,6 @@ pub struct Job {
     denies_writes: bool,
 }
 
-/// Units that have run and not committed yet.
-pub struct Ran {
-    pub keys: Keyspace,
-    pub units: Vec<Pending>,
-    pub execution: Execution,
-    /// One response per unit. After an error nothing may be committed; [`WOULD_BLOCK`] means that the units
-    /// must run on the connection thread.
-    pub responses: Answer<Vec<Response>>,
-}
-
 impl Server {
     /// Prepares units for a worker. `keys` is their fork.
     pub fn job(
@@ -60,22 +50,18 @@ impl Server {
         units: Vec<Pending>,
         control: Arc<ScriptControl>,
     ) -> Job {
-        self.state.prepare(keys);
-        // Clients may block, track or watch before the job commits.
-        keys.effects().is_watched = true;
-        keys.txn().leave_traces(true);
-
+        let attempt = Attempt::begin_in_fork(&mut self.state, keys, client, Pace::Streaming);
         let meter = self.state.meter(&mut client.borrow_mut());
         let own = client.borrow();
         Job {
-            execution: self.state.execution(keys, client, true),
+            attempt,
             caller: self.caller(client, &units),
             table: self.state.table,
             cursors: self.state.cursors.clone(),
-            is_no_touch: own.no_touch,
+            is_no_touch: own.profile.no_touch,
             tracks_reads: own.tracks_reads(),
             denies_writes: !self.state.takes_all() && self.state.denies_writes_of(&own).is_some(),
-            budget: self.state.budget(client, false).drawing_on(meter.clone()),
+            budget: keys.budget().clone(),
             meter,
             units,
             control,
@@ -86,16 +72,14 @@ impl Server {
 impl Job {
     pub fn run(mut self, mut keys: Keyspace) -> Ran {
         let responses = self.execute(&mut keys, None);
-        Ran { keys, units: self.units, execution: self.execution, responses }
+        Ran { keys, units: self.units, attempt: self.attempt, responses }
     }
 
     /// Runs the units in the open transaction, and forgets any earlier run. Scripts are abandoned after
     /// `slices_max`.
     pub fn execute(&mut self, keys: &mut Keyspace, slices_max: Option<u32>) -> Answer<Vec<Response>> {
-        let Session { settings, protocol, is_master, is_subscribed, may_stream, .. } = self.execution.session;
-        self.execution.session =
-            Session { is_master, is_subscribed, may_stream, ..Session::new(settings, protocol) };
-        self.execution.journal.clear();
+        self.attempt.restart();
+        let protocol = self.attempt.session.protocol;
         keys.set_budget(self.budget.clone());
         let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None, parse_user));
         let answers = self.answer(&mut runtime, keys, slices_max);
@@ -119,7 +103,6 @@ impl Job {
         let catalog = self.table.catalog();
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
-            lacks_room: self.units.iter().any(|unit| unit.lacks_room),
             denies_writes: self.denies_writes,
             user: user.as_deref(),
             cursors: Some(&self.cursors),
@@ -129,7 +112,7 @@ impl Job {
             ..Detached::new(catalog, &self.caller, runtime, &needs_server)
         });
 
-        let Execution { session, journal, .. } = &mut self.execution;
+        let Attempt { session, journal, .. } = &mut self.attempt;
         execute_all(
             &mut Executor { catalog, keys, session, journal, site, db: self.caller.db, slices_left },
             &self.units,

@@ -21,24 +21,24 @@ use nokv_redis_data::unit::SpaceKey;
 
 use super::owners::KEYS_MAX;
 use super::scheduler::Turn;
-use super::{
-    CONTENDED, Deferral, Mode, Outcome, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure,
-};
+use super::{CONTENDED, Mode, Outcome, TRIES, Task, Ticket};
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
+use crate::server::attempt::{Ran, Response};
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
 use crate::server::memory::eviction::{NO_ROOM, NO_ROOM_FOR_ALL};
+use crate::server::pending::{Deferral, Pending};
 use crate::server::request::Phase;
+use crate::server::state::Server;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
 /// A transaction that holds more memory than this commits on a worker, not on the connection thread.
 const INLINE_COMMIT_BYTES: usize = 256 << 10;
 
-/// The state of a unit across its attempts.
-struct Attempts {
+/// What the earlier attempts of a unit have found out about its next one.
+struct Plan {
     /// The keys that the next attempt must own.
     keys: Vec<SpaceKey>,
     /// Hold the commit lock for the whole attempt.
@@ -60,7 +60,7 @@ struct AtSnapshot {
     was_committing: bool,
 }
 
-impl Attempts {
+impl Plan {
     /// Adds `keys` to those that the next attempt owns. With more than `KEYS_MAX`, it runs exclusively.
     fn own<'k>(&mut self, keys: impl Iterator<Item = (u8, &'k [u8])>) {
         self.keys.extend(keys.take(2 * KEYS_MAX).map(|(space, key)| (space, key.to_vec())));
@@ -77,10 +77,8 @@ impl Task {
         if let Deferral::Eviction { grows } = unit.deferral {
             unit.lacks_room = !self.until_evicted().await?;
             if unit.lacks_room && grows {
-                let server = &mut *self.server();
                 let fail = if unit.unit.multi.is_some() { NO_ROOM_FOR_ALL } else { NO_ROOM };
-                server.state.note_rejected(unit.entry);
-                server.write_response(client, &unit, Response::Answer(Err(fail)));
+                self.server().reject(client, &unit, fail);
                 return Some(());
             }
             if unit.bytes > INLINE_COMMIT_BYTES || unit.needs_server {
@@ -90,7 +88,7 @@ impl Task {
 
         let owned = |(space, key): (u8, &[u8])| (space, key.to_vec());
         let keys = unit.space_keys(&self.server().keys).take(KEYS_MAX).map(owned).collect();
-        let mut attempts = Attempts {
+        let mut plan = Plan {
             keys,
             writes: unit.writes(),
             is_exclusive: false,
@@ -99,51 +97,52 @@ impl Task {
             started: Instant::now(),
         };
         if let Deferral::Owners(keys) = &unit.deferral {
-            attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
+            plan.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
 
         for _ in 0..TRIES {
             client.borrow_mut().end_attempt();
-            if attempts.writes {
+            if plan.writes {
                 self.until_admitted().await?;
                 self.until_unpaused(client).await;
             }
 
             self.until_resumed(false).await;
-            if attempts.writes && !unit.is_retry {
-                self.until_served(&attempts.keys).await;
+            if plan.writes && !unit.is_retry {
+                self.until_served(&plan.keys).await;
             }
             if !self.until_attempt_reserved(client).await {
                 return Some(());
             }
 
-            let ticket = self.scheduler.owners.enqueue(&attempts.keys);
+            let ticket = self.scheduler.owners.enqueue(&plan.keys);
             ticket.admit_writers(true);
             // The previous owner may have filled the cache, or built the index that this unit needs.
-            attempts.is_slow &= ticket.is_granted();
+            plan.is_slow &= ticket.is_granted();
             ticket.granted().await;
             if self.ends_cancelled(client) || is_abandoned(client, &unit) {
                 return Some(());
             }
 
-            if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
-                self.warm_cache(&attempts.keys).await?;
+            if unit.needs_server && !plan.is_warm {
+                plan.is_warm = true;
+                self.warm_cache(&plan.keys).await?;
             }
 
-            if !attempts.is_slow || unit.needs_server {
-                match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
+            if !plan.is_slow || unit.needs_server {
+                match self.retry_inline(client, &unit, &ticket, plan.is_exclusive).await {
                     Ok(()) => return Some(()),
-                    Err(Deferral::Slow) => attempts.is_slow = true,
+                    Err(Deferral::Slow) => plan.is_slow = true,
                     Err(Deferral::Turn | Deferral::Memory | Deferral::Eviction { .. }) => continue,
                     Err(Deferral::Owners(keys)) => {
-                        attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
+                        plan.own(keys.iter().map(|(space, key)| (*space, &key[..])));
                         continue;
                     }
                 }
             }
 
             ticket.admit_writers(false);
-            match self.on_worker(client, unit, &ticket, &mut attempts).await? {
+            match self.on_worker(client, unit, &ticket, &mut plan).await? {
                 Continue(again) => unit = again,
                 Break(()) => return Some(()),
             }
@@ -155,7 +154,7 @@ impl Task {
 
     /// Waits until `CLIENT PAUSE` has ended, or the request is cancelled.
     async fn until_unpaused(&self, client: &ClientRef) {
-        while self.server().state.pause.is_some() && !client.borrow().is_cancelled() {
+        while self.server().state.clients.pause.is_some() && !client.borrow().is_cancelled() {
             self.server().state.note_postponed(&mut client.borrow_mut());
             client.borrow_mut().enter(Phase::Paused);
             self.scheduler.resumed.notified().await;
@@ -215,7 +214,7 @@ impl Task {
 
         {
             let mut server = self.server();
-            if (unit.writes() && server.state.pause.is_some()) || client.borrow().check_cancelled() {
+            if (unit.writes() && server.state.clients.pause.is_some()) || client.borrow().check_cancelled() {
                 return Err(Deferral::Turn);
             }
             if let Err(fail) = server.readmit(client, unit) {
@@ -225,17 +224,12 @@ impl Task {
 
             let mode = Mode { is_tentative: !unit.needs_server, yields: !is_exclusive, ticket: Some(ticket) };
             let args = borrowed(&unit.unit.args);
-            server.state.scripts.lacks_room = unit.lacks_room;
-            client.borrow_mut().hold_pushes();
-            match server.run_inline(client, unit.request(&args), mode, unit.is_retry) {
+            match server.run_inline(client, unit.request(&args), mode) {
                 Outcome::Replied(answer) => {
                     server.write_response(client, unit, Response::Answer(answer));
                     return Ok(());
                 }
-                Outcome::Wait(deferral) => {
-                    client.borrow_mut().answer_later();
-                    return Err(deferral);
-                }
+                Outcome::Wait(deferral) => return Err(deferral),
                 Outcome::Paused => {}
             }
         }
@@ -255,15 +249,15 @@ impl Task {
         client: &ClientRef,
         unit: Pending,
         ticket: &Ticket,
-        attempts: &mut Attempts,
+        plan: &mut Plan,
     ) -> Option<ControlFlow<(), Pending>> {
         let scheduler = &self.scheduler;
         // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other
         // writers must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
         let pool_bytes = self.server().state.pool_capacity();
-        let (mut turn, start) = if attempts.is_exclusive {
-            (self.turn_for(attempts.writes).await, None)
+        let (mut turn, start) = if plan.is_exclusive {
+            (self.turn_for(plan.writes).await, None)
         } else {
             (None, scheduler.start(pool_bytes).await)
         };
@@ -275,7 +269,7 @@ impl Task {
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         let (job, fork, at) = {
             let mut server = self.server();
-            let snapshot = server.readmit(client, &unit).and_then(|()| server.fork(attempts.keys.clone()));
+            let snapshot = server.readmit(client, &unit).and_then(|()| server.fork(plan.keys.clone()));
             let mut fork = match snapshot {
                 Ok(fork) => fork,
                 Err(fail) => {
@@ -307,10 +301,10 @@ impl Task {
         if turn.is_none() && (has_changes || !ran.keys.effects().stream.said.is_empty()) {
             turn = self.turn_for(has_changes).await;
         }
-        attempts.writes |= has_changes;
+        plan.writes |= has_changes;
         self.until_resumed(false).await;
 
-        let is_valid = self.server().validate(client, &mut ran, ticket, at, attempts);
+        let is_valid = self.server().validate(client, &mut ran, ticket, at, plan);
         let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
         let committed = match &ran.responses {
             _ if !is_valid => Err(CommitError::Conflict),
@@ -331,36 +325,23 @@ impl Task {
             && !ran.units[0].needs_server
             && !client.borrow().lacks_memory()
         {
-            attempts.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
+            plan.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
         }
 
         let is_large = is_large || ran.units[0].bytes > INLINE_COMMIT_BYTES;
-        let Ran { mut keys, mut units, mut execution, responses } = ran;
-        self.server().keys.absorb(&mut keys);
-        let committed = match committed {
-            Ok(seq) => Some(Ok(seq)),
-            Err(CommitError::Store(error)) => Some(Err(commit_failure(&keys, error))),
-            Err(CommitError::Conflict) => None,
-        };
-
-        let again = match committed {
-            None => Continue(units.pop()?),
+        self.server().keys.absorb(&mut ran.keys);
+        let again = match ran.settled(committed) {
+            None => Continue(ran.units.pop()?),
             Some(committed) => {
-                let server = &mut *self.server();
-                let response = server.publish_locally(client, &mut keys, committed, responses);
-                if matches!(response, Response::Answer(Err(_))) {
-                    execution.session.selected = None;
-                    execution.session.rest = None;
-                }
-                server.respond(client, &units[0], &mut execution, response, attempts.started.elapsed());
+                self.server().finish_attempt(client, &mut ran, committed, plan.started.elapsed());
                 Break(())
             }
         };
 
         drop(turn);
-        self.server().delete_expired(keys.take_met());
+        self.server().delete_expired(ran.keys.take_met());
         if is_large {
-            scheduler.drop_elsewhere((keys, units));
+            scheduler.drop_elsewhere(ran);
         }
         Some(again)
     }
@@ -399,7 +380,7 @@ impl Server {
         ran: &mut Ran,
         ticket: &Ticket,
         at: AtSnapshot,
-        attempts: &mut Attempts,
+        plan: &mut Plan,
     ) -> bool {
         if client.borrow().lacks_memory() {
             return false;
@@ -414,10 +395,10 @@ impl Server {
 
         let keys = &mut ran.keys;
         let state = &self.state;
-        let nested = ran.execution.journal.calls.iter().map(|(spec, _)| spec.flags);
+        let nested = ran.attempt.journal.calls.iter().map(|(spec, _)| spec.flags);
         let scans = nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS));
         if scans && at.was_committing {
-            attempts.is_exclusive = true;
+            plan.is_exclusive = true;
             return false;
         }
 
@@ -432,7 +413,7 @@ impl Server {
             // The keys must be unchanged since they were read if the client tracks them or blocks on them: a
             // write in between would be missed. The same holds if the unit has committed a part of its writes
             // early, because it has then read two snapshots.
-            let is_registered = client.borrow().tracks_reads() || ran.execution.session.wait.is_some();
+            let is_registered = client.borrow().tracks_reads() || ran.attempt.session.wait.is_some();
             let must_be_current = is_registered || keys.txn().backend().seq() != keys.txn().since();
             return !must_be_current
                 || (keys.spaces() == self.keys.spaces() && keys.reads_are_current().unwrap_or(false));
@@ -442,48 +423,18 @@ impl Server {
             && is_stream_complete
             && keys.effects().listened == state.listened()
             && at.was_replica == state.is_replica()
-            && state.pause.is_none()
-            && state.loading.is_none();
-        if !is_same_server || attempts.is_exclusive {
+            && state.clients.pause.is_none()
+            && state.persistence.loading.is_none();
+        if !is_same_server || plan.is_exclusive {
             return is_same_server;
         }
 
         if scans && self.keys.txn().backend().seq() != keys.txn().since() {
-            attempts.is_exclusive = true;
+            plan.is_exclusive = true;
             return false;
         }
         state.scheduler.as_ref().is_none_or(|scheduler| {
             scheduler.owners.owned_by_others(keys.written_keys(), Some(ticket)).is_empty()
         })
-    }
-
-    /// Publishes the effects of a worker's unit, if it has committed, and returns its response.
-    fn publish_locally(
-        &mut self,
-        client: &ClientRef,
-        keys: &mut Keyspace,
-        committed: Answer<u64>,
-        responses: Answer<Vec<Response>>,
-    ) -> Response {
-        match (committed, responses) {
-            (Err(fail), _) => Response::Answer(Err(fail)),
-            (Ok(seq), Err(fail)) => {
-                self.state.wait_until_durable(client, seq);
-                Response::Answer(Err(fail))
-            }
-            (Ok(seq), Ok(mut responses)) => {
-                client.borrow_mut().hold_pushes();
-                self.state.rewatched.clear();
-                self.state.committed(keys, client, seq);
-                responses.remove(0)
-            }
-        }
-    }
-
-    /// Answers a unit that has had no effect with an error.
-    pub fn fail(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
-        let fail = self.state.retryable(fail);
-        let mut execution = self.state.execution(&self.keys, client, false);
-        self.respond(client, unit, &mut execution, Response::Answer(Err(fail)), std::time::Duration::ZERO);
     }
 }

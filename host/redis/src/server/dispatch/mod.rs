@@ -1,17 +1,18 @@
-//! The dispatch chain: admits a request, routes its unit, and publishes the effects after the commit.
+//! Admits a request, and chooses the route of its unit. The routes run it as an [attempt](super::attempt).
 //!
 //! ```text
-//! mod         admission
-//! inline      the route on the connection thread; every embedded unit tries it first
-//! cold        loads the blocks that such an attempt has missed, so that it can be repeated
+//! mod           admission
+//! blocking      entry points for callers that may wait: a master's stream, a log file, tests
+//! inline        the route on the connection thread; every embedded unit tries it first
+//! cold          loads the blocks that such an attempt has missed, so that it can be repeated
 //! long_scripts  the scripts for which it is not worth trying
-//! pending     a unit that could not finish there, and what it needs
-//! scheduler   the task that drives such units; the worker pool
-//! local       their route on an embedded database: a worker at a snapshot, then validation and commit
-//! job         what a worker runs
-//! owners      queues of units per key, so that a slow unit does not starve
-//! publish     effects, statistics and the reply
-//! cleanup     expiry, eviction and garbage in the background
+//! scheduler     the task that drives the units that could not finish there; the worker pool
+//! local         their route on an embedded database: a worker at a snapshot, then validation and commit
+//! job           what a worker runs
+//! fork          what a gateway runs on the connection thread
+//! owners        queues of units per key, so that a slow unit does not starve
+//! blocked       runs the commands of blocked clients again
+//! cleanup       expiry, eviction and garbage in the background
 //! backpressure  parks writers while compaction or expiry is behind
 //! failed_sync   what may still run after a sync has failed
 //! ```
@@ -22,42 +23,40 @@
 //!    effect in order, and `maxclients` bounds every queue here.
 //! 3. Without a scheduler, as under [`Server::request`], every unit runs inline and blocks.
 
+use nokv_core::read::fetch::{Fetch, Missed};
 use nokv_redis_data::unit::Multi;
 
 use super::access::{is_http_request, is_of_multi};
-use super::clients::client::{ClientRef, Close, Queue, ReplyMode};
-use super::exec::Server;
-use super::prepare::Prepared;
-use crate::commands::{Command, Entry, Flags, Table};
+use super::clients::client::{ClientRef, Queue, ReplyMode, take_multi};
+use super::memory::eviction::Room;
+use super::pending::{Deferral, Pending};
+use super::prepare::{Parts, Prepared, parts};
+use super::remote::Event;
+use super::state::Server;
+use crate::commands::{Entry, Flags, Table};
 use crate::executor::{Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::remote::Event;
 
 pub(super) use self::cold::Loader;
-pub use self::inline::{Deferral, Execution, Mode, Outcome, commit_failure};
-pub(super) use self::inline::{is_large, tentative};
-pub use self::job::{Job, Ran, execute_all};
+pub use self::inline::{Mode, Outcome};
+pub use self::job::{Job, execute_all};
 pub use self::owners::Ticket;
-pub use self::parts::Parts;
-pub use self::pending::{Pending, declared_keys};
-pub(super) use self::publish::Conclusion;
-pub use self::publish::Response;
-pub use self::scheduler::Work;
-pub use self::scheduler::{Flight, Scheduler, Task};
+pub use self::scheduler::{Flight, Scheduler, Task, Work};
+pub(super) use self::scheduler::{WORKER_STACK_BYTES, after_ready_tasks, attach};
 
 mod backpressure;
+mod blocked;
+mod blocking;
 mod cleanup;
 mod cold;
 mod failed_sync;
+mod fork;
 mod inline;
 mod job;
 mod local;
 mod long_scripts;
 mod owners;
-mod parts;
-mod pending;
-mod publish;
 mod scheduler;
 
 /// Approximate memory overhead per queued argument.
@@ -66,9 +65,9 @@ const ARG_OVERHEAD: usize = 32;
 pub const TRIES: usize = 100;
 pub const CONTENDED: Fail = Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
 
-/// The result of admission: run the command, perhaps after a wait, or send this reply instead.
+/// The result of admission: run the command, or send this reply instead.
 pub(super) enum Admitted {
-    Run(&'static Entry, Option<Deferral>),
+    Run(&'static Entry, Room),
     Answered(Reply),
 }
 
@@ -77,11 +76,16 @@ pub(super) struct Deferred {
     pub(super) entry: &'static Entry,
     pub(super) multi: Option<Multi>,
     pub(super) deferral: Deferral,
+    /// What its attempt did not find in the caches.
+    pub(super) missed: Missed,
+    lacks_room: bool,
 }
 
 impl Deferred {
     pub(super) fn into_unit(self, server: &mut Server, client: &ClientRef, args: &[&[u8]]) -> Pending {
-        server.defer(client, self.entry, (args, self.multi), self.deferral)
+        let mut unit = server.defer(client, self.entry, (args, self.multi), self.deferral);
+        unit.lacks_room = self.lacks_room;
+        unit
     }
 
     /// Splits the request into small commands, to find the cache misses that its attempt may not have
@@ -130,25 +134,28 @@ impl Server {
             return None;
         }
 
+        // Admission may evict keys, which causes pushes too.
         client.borrow_mut().hold_pushes();
         let answer = match self.check(client, entry, args) {
             Ok(Admitted::Run(entry, _)) if self.state.is_sync_broken() => {
                 self.run_after_failed_sync(client, entry, args)
             }
-            Ok(Admitted::Run(entry, wait)) => {
+            Ok(Admitted::Run(entry, room)) => {
                 let multi = take_multi(client, entry.command);
-                let request = Request { multi: multi.as_ref(), prepared, ..Request::command(entry, args) };
-                let outcome = match wait {
-                    Some(deferral) if may_defer => Outcome::Wait(deferral),
+                let lacks_room = room == Room::Lacking;
+                let request =
+                    Request { multi: multi.as_ref(), prepared, lacks_room, ..Request::command(entry, args) };
+                let (outcome, missed) = Fetch::observe(|| match room {
+                    Room::Evicting { grows } if may_defer => Outcome::Wait(Deferral::Eviction { grows }),
                     _ => self.start(client, request, may_defer),
-                };
+                });
                 match outcome {
                     Outcome::Replied(answer) => answer,
                     // The connection resumes the script, which replies when it ends.
                     Outcome::Paused => return None,
                     Outcome::Wait(deferral) => {
-                        client.borrow_mut().answer_later();
-                        return Some(Deferred { entry, multi, deferral });
+                        client.borrow_mut().release_pushes();
+                        return Some(Deferred { entry, multi, deferral, missed, lacks_room });
                     }
                 }
             }
@@ -176,13 +183,13 @@ impl Server {
         args: &[&[u8]],
     ) -> Answer<Admitted> {
         let entry = entry.map_or_else(|| self.state.table.resolve(args), Ok).inspect_err(|_| {
-            self.state.table.named(args).inspect(|entry| self.state.note_rejected(entry));
+            self.state.table.named(args).inspect(|entry| self.state.diagnostics.note_rejected(entry));
         })?;
 
-        let wait = self
+        let room = self
             .may_run(client, entry, args)
             .and_then(|()| self.admit_data(client, entry.command, args))
-            .inspect_err(|_| self.state.note_rejected(entry))?;
+            .inspect_err(|_| self.state.diagnostics.note_rejected(entry))?;
         if let Some(reply) = self.while_busy(client, entry, args)? {
             return Ok(Admitted::Answered(reply));
         }
@@ -194,13 +201,13 @@ impl Server {
             queue.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
             return Ok(Admitted::Answered(Reply::Status("QUEUED".into())));
         }
-        Ok(Admitted::Run(entry, wait))
+        Ok(Admitted::Run(entry, room))
     }
 
     /// Runs an admitted command inline if it can.
     pub(super) fn start(&mut self, client: &ClientRef, request: Request<'_>, may_defer: bool) -> Outcome {
         match self.first_mode(request, may_defer) {
-            Ok(mode) => self.run_inline(client, request, mode, false),
+            Ok(mode) => self.run_inline(client, request, mode),
             Err(deferral) => Outcome::Wait(deferral),
         }
     }
@@ -216,36 +223,6 @@ impl Server {
         };
         // CLIENT CACHING applies to the earlier unit alone.
         let is_caching = client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked);
-        is_deferred && !is_caching && client.reply_mode == ReplyMode::On
+        is_deferred && !is_caching && client.output.reply_mode == ReplyMode::On
     }
-
-    /// Turns an error into a reply, and counts it.
-    pub(crate) fn failed(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
-        // A command that could not be queued breaks its transaction.
-        if let Some(queue) = &mut client.borrow_mut().queue {
-            queue.is_broken = true;
-        }
-        self.error_reply(client, fail)
-    }
-
-    /// Turns the error of an admitted command into a reply, and counts it. Unlike [`Server::failed`], this
-    /// leaves the client's transaction intact.
-    pub(super) fn error_reply(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
-        let line = fail.line().into_owned();
-        self.state.note_error(&line);
-        // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the
-        // client's next write, so the connection ends with the error.
-        if !self.state.is_standalone() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
-            client.borrow_mut().end(Close::AfterReplies);
-        }
-        Reply::Error(line.into())
-    }
-}
-
-/// Takes the client's transaction and watched keys, if the command is `EXEC`.
-pub(crate) fn take_multi(client: &ClientRef, command: &Command) -> Option<Multi> {
-    let mut client = client.borrow_mut();
-    let queue = client.queue.take_if(|_| command.name == "exec")?;
-    let watches = std::mem::take(&mut client.watched).into_iter().collect();
-    Some(Multi { commands: queue.commands, watches, is_broken: queue.is_broken })
 }

@@ -6,28 +6,31 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
-use super::Pending;
 use super::backpressure::Backpressure;
 use super::cold::Loader;
 use super::long_scripts::LongScripts;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
-use crate::server::clients::client::{ClientRef, Close};
+use crate::fail::Answer;
+use crate::server::clients::client::{Client, ClientRef, Close, Unblock};
 use crate::server::clients::wait_queues::Expected;
-use crate::server::connection::Shared;
-use crate::server::exec::Server;
-use crate::server::remote::{Event, Topology};
+use crate::server::pending::Pending;
+use crate::server::remote::{Connector, Event, Topology};
 use crate::server::request::Phase;
+use crate::server::state::Server;
+use crate::server::state::Shared;
 use crate::server::state::State;
 
 /// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the
 /// cluster, so there are more than cores. When all are taken, units wait in the order of arrival.
 const WORKERS: usize = 128;
+/// The stack size of a worker. It matches a main thread's, because scripts and JSON paths recurse deeply.
+pub(in crate::server) const WORKER_STACK_BYTES: usize = 8 << 20;
 /// The memory assumed for an attempt that is starting, because it is charged for a value only after it has
 /// read it. One attempt may start per this many bytes of the memory pool, but at least [`STARTS_MIN`]. After
 /// [`START`], an attempt counts as slow rather than large, and lets the next one start.
@@ -67,7 +70,7 @@ pub struct Scheduler {
     slow_scripts: Arc<AtomicUsize>,
     /// Keys whose blocked clients a task is serving, and whether they were written again meanwhile.
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
-    pub(super) backpressure: Backpressure,
+    pub(in crate::server) backpressure: Backpressure,
     pub(super) loader: Loader,
     pub(in crate::server) long_scripts: LongScripts,
     pub(crate) is_cleaning: Cell<bool>,
@@ -79,7 +82,7 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Gives a server a scheduler, unless its backend can run units only inline.
-    pub(crate) fn install(shared: &Rc<Shared>, is_gateway: bool, start: impl Fn(Work) + 'static) {
+    pub(in crate::server) fn install(shared: &Rc<Shared>, is_gateway: bool, start: impl Fn(Work) + 'static) {
         let server = &mut *shared.server.borrow_mut();
         let backend = server.keys.txn().backend().clone();
         let has_snapshots = is_gateway || matches!(backend.snapshot(), Ok(Some(_)));
@@ -285,8 +288,8 @@ impl Flight {
         drop(self);
         server.state.release_units(&mut client.borrow_mut());
         let unblocked = client.borrow_mut().unblocked.take();
-        if let Some(instead) = unblocked {
-            server.state.stop_waiting(&client, instead);
+        if let Some(unblock) = unblocked {
+            server.state.stop_waiting(&client, unblock);
         }
         server.state.notify_remote(Event::RequestEnded);
         server.serve_waiting();
@@ -342,6 +345,40 @@ impl Task {
         is_cancelled
     }
 
+    /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the
+    /// request is cancelled, or because it is a blocked command whose time is up.
+    pub async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
+        let is_over = |client: &Client| {
+            let until = client.blocked.as_ref().and_then(|blocked| blocked.until);
+            client.is_cancelled()
+                || client.unblocked.is_some()
+                || until.is_some_and(|until| until <= Instant::now())
+        };
+        self.until_reserved(client, is_over).await;
+        if self.ends_cancelled(client) {
+            return false;
+        }
+        let client = &mut *client.borrow_mut();
+        let is_granted = client.request.memory.is_attempt_granted();
+        if !is_granted {
+            client.unblocked.get_or_insert(Unblock::AsTimeout);
+        }
+        is_granted
+    }
+
+    /// Waits for the memory that the client's next attempt wants, or until it `is_pointless`. The caller must
+    /// hold nothing that another attempt may wait for.
+    pub(crate) async fn until_reserved(&self, client: &ClientRef, is_pointless: fn(&Client) -> bool) {
+        let meter = self.server().state.meter(&mut client.borrow_mut());
+        while !meter.is_granted() && !is_pointless(&client.borrow()) {
+            tokio::select! {
+                biased;
+                () = meter.granted() => {}
+                () = self.scheduler.resumed.notified() => {}
+            }
+        }
+    }
+
     /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has
     /// ended.
     pub async fn until_resumed(&self, writes: bool) {
@@ -349,7 +386,7 @@ impl Task {
             let resumed = self.scheduler.resumed.notified();
             let must_wait = {
                 let server = self.server();
-                server.is_busy() || (writes && server.state.pause.is_some())
+                server.is_busy() || (writes && server.state.clients.pause.is_some())
             };
             if !must_wait {
                 return self.server().refresh_clock();
@@ -376,4 +413,34 @@ impl State {
     pub(crate) fn excludes_writers(&self) -> bool {
         self.scheduler.as_ref().is_some_and(|scheduler| scheduler.excludes_writers())
     }
+}
+
+/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of
+/// the sockets.
+pub(in crate::server) async fn after_ready_tasks() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
+}
+
+/// Gives a new server its scheduler, and attaches it to its backend if that is remote.
+pub(in crate::server) async fn attach(
+    shared: &Rc<Shared>,
+    connector: Option<Box<dyn Connector>>,
+    start_worker: impl Fn(Work) + 'static,
+    bound: Option<std::net::IpAddr>,
+    timeout: impl Future<Output = ()>,
+) -> Answer<()> {
+    Scheduler::install(shared, connector.is_some(), start_worker);
+    if let Some(connector) = connector {
+        connector.attach(shared.clone(), bound, Box::pin(timeout)).await?;
+    }
+    shared.server.borrow().state.report_conditions();
+    Ok(())
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use nokv_net::conditions::{Condition, Severity};
 
 use crate::eviction::Policy;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::server::state::State;
 
 /// A small excess is reported after this many ticks without an eviction. A condition also outlasts its cause
@@ -45,7 +45,7 @@ impl Server {
         if self.state.config.eviction.bytes_max == 0 {
             return None;
         }
-        match (self.state.remote_statistics(), &self.state.loading) {
+        match (self.state.remote_statistics(), &self.state.persistence.loading) {
             (Some(remote), _) => remote.data_bytes,
             (None, Some(loading)) => Some(loading.bytes.load(Ordering::Relaxed)),
             (None, None) => self.keys.size(),
@@ -60,27 +60,30 @@ impl State {
         let limit = self.config.eviction.bytes_max;
         let size = size.unwrap_or(0);
         let evicts = self.config.eviction.policy != Policy::NoEviction;
-        let when = match (self.is_replica(), self.loading.is_some()) {
-            (true, _) => " once this replica is a master",
-            (false, true) => " after the load",
-            (false, false) => "",
+        let postponed = if self.is_replica() {
+            Some(" once this replica is a master")
+        } else {
+            self.persistence.loading.is_some().then_some(" after the load")
         };
 
-        let excess = &mut self.health.excess;
-        let evicted = self.counters.evicted;
+        let excess = &mut self.diagnostics.health.excess;
+        let evicted = self.diagnostics.counters.evicted;
         let is_over = limit != 0 && size > limit;
-        let has_evicted = std::mem::replace(&mut excess.evicted, evicted) < evicted;
+        let has_evicted = excess.evicted < evicted;
+        excess.evicted = evicted;
         excess.stuck_ticks = if is_over && !has_evicted { excess.stuck_ticks.saturating_add(1) } else { 0 };
         excess.ticks_left = excess.ticks_left.saturating_sub(1);
 
-        let is_lasting = !evicts || !when.is_empty() || excess.stuck_ticks >= SETTLE_TICKS;
+        let is_lasting = !evicts || postponed.is_some() || excess.stuck_ticks >= SETTLE_TICKS;
         if is_over && (is_lasting || size - limit > limit / LARGE_PARTS) {
             let effect = if evicts { "keys are evicted" } else { "new data is refused" };
+            let when = postponed.unwrap_or_default();
             excess.cause = format!("{size} bytes of data exceed maxmemory {limit}, so {effect}{when}");
             excess.ticks_left = SETTLE_TICKS;
         }
 
-        if has_evicted && !std::mem::replace(&mut excess.has_logged_eviction, true) {
+        if has_evicted && !excess.has_logged_eviction {
+            excess.has_logged_eviction = true;
             tracing::warn!(maxmemory = limit, "the first keys were evicted");
         }
         self.report_conditions();
@@ -101,13 +104,13 @@ mod tests {
 
     fn cause_after(state: &mut State, ticks: u32, size: u64) -> String {
         (0..ticks).for_each(|_| state.report_with_size(Some(size)));
-        state.health.excess.condition().map(|condition| condition.cause).unwrap_or_default()
+        state.diagnostics.health.excess.condition().map(|condition| condition.cause).unwrap_or_default()
     }
 
     #[test]
     fn any_excess_is_reported_at_once_during_a_load_and_on_a_replica() {
         let mut state = cache();
-        state.loading = Some(Default::default());
+        state.persistence.loading = Some(Default::default());
         assert_eq!(cause_after(&mut state, 1, 1000), "");
         assert!(cause_after(&mut state, 1, 1001).contains("evicted after the load"));
         state.config.replicated.master = Some(("master".to_owned(), 1));
@@ -119,10 +122,10 @@ mod tests {
     fn full_cache_is_reported_only_if_eviction_does_not_keep_up() {
         let mut state = cache();
         for _ in 0..3 {
-            state.counters.evicted += 1;
+            state.diagnostics.counters.evicted += 1;
             assert_eq!(cause_after(&mut state, SETTLE_TICKS, 1001), "");
         }
-        assert!(state.health.excess.has_logged_eviction);
+        assert!(state.diagnostics.health.excess.has_logged_eviction);
         assert_ne!(cause_after(&mut state, 1, 1001), "");
         assert_ne!(cause_after(&mut cache(), 1, 2000), "");
     }

@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 
 use super::io::{Stream, Thread};
 use super::listeners::Listening;
-use super::socket::Socket;
 use super::tls::Tls;
 use crate::config::TlsClients;
 use crate::server::clients::client::{Client, ClientRef, Close};
 use crate::server::connection;
-use crate::server::connection::Shared;
 use crate::server::diagnostics::audit;
+use crate::server::socket::Socket;
+use crate::server::state::Shared;
 use crate::server::state::State;
 
 /// How long accepting pauses after it failed, for example for want of file descriptors.
@@ -29,10 +29,10 @@ impl State {
     /// Checks that `maxclients` and the memory allow another connection, or returns the error reply. Sending
     /// that is best effort: the send buffer is empty, so it should fit.
     pub(in crate::server) fn admit_connection(&mut self) -> Result<(), &'static [u8]> {
-        if self.clients.len() < self.config.clients_max && self.has_memory_for_client() {
+        if self.clients.by_id.len() < self.config.clients_max && self.has_memory_for_client() {
             return Ok(());
         }
-        self.counters.refused += 1;
+        self.diagnostics.counters.refused += 1;
         Err(b"-ERR max number of clients reached\r\n")
     }
 }
@@ -63,7 +63,7 @@ pub(in crate::server) async fn accept(shared: Rc<Shared>, listener: Listening, t
             let is_known = tls.is_some() && state.config.tls.clients == TlsClients::Yes;
             state.admit_connection().err().or_else(|| {
                 state.refusal(peer.ip(), is_known).inspect(|_| {
-                    state.counters.refused += 1;
+                    state.diagnostics.counters.refused += 1;
                     audit::connection_denied(&peer.to_string(), "protected mode");
                 })
             })
@@ -92,16 +92,16 @@ pub(in crate::server) fn start(
     }
 
     let state = &mut shared.server.borrow_mut().state;
-    state.counters.connections += 1;
-    let id = state.next_client();
-    let mut client = Client::new(id, peer, local, state.common.clone());
-    client.fd = socket.number();
-    client.is_tls = tls.is_some();
+    state.diagnostics.counters.connections += 1;
+    let id = state.clients.next_client();
+    let mut client = Client::new(id, peer, local, state.clients.common.clone());
+    client.link.fd = socket.number();
+    client.link.is_tls = tls.is_some();
     state.log_in_by_default(&mut client);
-    client.socket = (tls.is_none() && thread.is_none()).then(|| socket.clone());
+    client.link.socket = (tls.is_none() && thread.is_none()).then(|| socket.clone());
     client.request.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));
-    state.clients.insert(id, client.clone());
+    state.clients.by_id.insert(id, client.clone());
 
     match tls.cloned() {
         None => serve(shared.clone(), client.clone(), socket, thread),
@@ -149,7 +149,7 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, socket: Socket
         }
         Err(error) => {
             let id = client.borrow().id;
-            let from = client.borrow().peer.clone();
+            let from = client.borrow().link.peer.clone();
             // Other kinds are network errors, such as that of a port probe.
             if error.kind() == io::ErrorKind::InvalidData {
                 audit::connection_denied(&from, &format!("TLS handshake failed: {error}"));

@@ -5,7 +5,6 @@ pub(crate) mod bind_error;
 pub mod descriptors;
 pub(super) mod io;
 pub mod listeners;
-pub mod socket;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 pub(super) mod tls;
 #[cfg_attr(not(feature = "tls"), path = "no_tls_client.rs")]

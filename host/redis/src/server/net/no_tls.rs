@@ -2,8 +2,8 @@
 
 use std::io;
 
-use super::socket::Socket;
 use crate::config::TlsConfig;
+use crate::server::socket::Socket;
 
 /// An uninhabited placeholder.
 #[derive(Clone)]

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 
 use crate::config::Config;
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 
 /// An uninhabited placeholder.
 pub(in crate::server) enum UnixSocket {}

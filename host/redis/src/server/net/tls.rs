@@ -15,8 +15,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
-use super::socket::Socket;
 use crate::config::{TlsClients, TlsConfig};
+use crate::server::socket::Socket;
 
 /// A TLS acceptor with reloadable certificates.
 #[derive(Clone)]

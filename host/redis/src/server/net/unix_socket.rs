@@ -13,7 +13,7 @@ use tokio::net::UnixListener;
 use super::accept::{self, ACCEPT_PAUSE};
 use super::bind_error::UnixSocketError;
 use crate::config::Config;
-use crate::server::connection::Shared;
+use crate::server::state::Shared;
 
 /// A listener whose socket file is removed on drop.
 pub(in crate::server) struct UnixSocket {
@@ -80,7 +80,7 @@ impl UnixSocket {
             }
             if let Some(client) = accept::start(&shared, stream.into(), name.clone(), name.clone(), None) {
                 let mut client = client.borrow_mut();
-                client.is_unix = true;
+                client.link.is_unix = true;
                 shared.server.borrow().state.log_in_by_default(&mut client);
             }
         }

@@ -23,11 +23,12 @@ use std::time::Duration;
 use nokv_core::Error;
 use nokv_redis_data::commands::reads::Reads;
 
+use super::attempt::{Attempt, Pace, is_large};
 use super::clients::client::{ClientRef, ReplyMode};
-use super::dispatch::{Mode, is_large};
-use super::exec::Server;
+use super::dispatch::Mode;
 use super::parsed::Requests;
 use super::prepare::Prepared;
+use super::state::Server;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::Request;
 use crate::fail::Fail;
@@ -56,9 +57,8 @@ pub struct Pipeline {
     ran: Vec<(&'static Entry, Duration)>,
     /// Where their replies begin in the client's buffer.
     replies_from: usize,
-    /// The hit and miss counters to restore on rollback.
-    hits_before: u64,
-    misses_before: u64,
+    /// The attempt that they share. Boxed, because most connections never pipeline.
+    attempt: Option<Box<Attempt>>,
 }
 
 impl Pipeline {
@@ -142,7 +142,7 @@ impl Server {
         }
 
         {
-            let out = &mut client.borrow_mut().out;
+            let out = &mut client.borrow_mut().output.buffer;
             out.extend_from_slice(b"+OK\r\n");
             for _ in 0..count {
                 out.extend_from_slice(b"+QUEUED\r\n");
@@ -158,7 +158,7 @@ impl Server {
         self.keys.effects().stream.enter();
         let result = commands().skip(1).take(count).try_for_each(|(entry, args)| {
             self.run_joined(pipeline, client, Request::command(entry, &args), now)?;
-            if client.borrow().out.len() <= replies_to { Ok(()) } else { Err(Apart::Failed) }
+            if client.borrow().output.buffer.len() <= replies_to { Ok(()) } else { Err(Apart::Failed) }
         });
         self.keys.effects().stream.leave();
         result?;
@@ -173,7 +173,7 @@ impl Server {
     #[inline]
     fn extend(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
         let state = &self.state;
-        let mut client = client.borrow_mut();
+        let mut own = client.borrow_mut();
         if self.keys.next_due() <= self.clock.unix_ms() && !self.leaves_expiry_to_others() {
             return false;
         }
@@ -181,38 +181,51 @@ impl Server {
         if !pipeline.is_empty() {
             return pipeline.len() < COMMANDS_MAX
                 && self.keys.txn().changes().bytes() <= BYTES_MAX
-                && client.out.len() <= pipeline.replies_from + REPLY_BYTES_MAX;
+                && own.output.buffer.len() <= pipeline.replies_from + REPLY_BYTES_MAX;
         }
 
         // No plain command changes any of this.
         let is_ordinary = !self.is_busy()
-            && (client.is_master || state.slow_script().is_none())
-            && client.reply_mode == ReplyMode::On
-            && client.queue.is_none()
-            && !client.is_listener()
-            && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
-            && state.pause.is_none()
+            && (own.replication.is_master || state.slow_script().is_none())
+            && own.output.reply_mode == ReplyMode::On
+            && own.queue.is_none()
+            && !own.is_listener()
+            && !own.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
+            && state.clients.pause.is_none()
             && !state.is_sync_broken()
-            && state.monitors == 0
+            && state.clients.monitors == 0
             && state.config.slow_micros != 0;
-        if is_ordinary {
-            client.active = self.clock.last();
-            pipeline.replies_from = client.out.len();
-            pipeline.hits_before = state.counters.hits;
-            pipeline.misses_before = state.counters.misses;
-            if client.is_master { self.begin() } else { self.without_blocking(Self::begin) }
+        if !is_ordinary {
+            return false;
         }
-        is_ordinary
+
+        own.link.active = self.clock.last();
+        pipeline.replies_from = own.output.buffer.len();
+        // The master's stream cannot be deferred.
+        let is_tentative = state.scheduler.is_some() && !own.replication.is_master;
+        drop(own);
+        if is_tentative {
+            self.without_blocking(Self::begin)
+        } else {
+            self.begin()
+        }
+        let pace = if is_tentative { Pace::Tentative } else { Pace::Whole };
+        let attempt = Attempt::begin(&self.state, &mut self.keys, client, pace);
+        match &mut pipeline.attempt {
+            Some(last) => **last = attempt,
+            None => pipeline.attempt = Some(Box::new(attempt)),
+        }
+        true
     }
 
     #[inline]
     fn may_join(&mut self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         let flags = entry.command.flags;
         let is_own_write =
-            || self.state.is_replica() && flags.has(Flags::WRITE) && !client.borrow().is_master;
+            || self.state.is_replica() && flags.has(Flags::WRITE) && !client.borrow().replication.is_master;
         !(is_own_write()
             || is_large(args.iter().copied())
-            || (!self.state.common.waiting.is_empty() && self.may_wake(client, entry, args))
+            || (!self.state.clients.common.waiting.is_empty() && self.may_wake(client, entry, args))
             || (flags.has(Flags::GROWS) && self.is_full())
             || self.objection_to(client, entry, args).is_some())
     }
@@ -225,22 +238,13 @@ impl Server {
         request: Request<'_>,
         now: u64,
     ) -> Result<(), Apart> {
-        // The master's stream cannot be deferred.
-        let is_tentative = self.state.scheduler.is_some() && !client.borrow().is_master;
-        let is_first = pipeline.ran.iter().all(|(entry, _)| !entry.is_plain);
-        let fresh = |server: &Self| server.state.execution(&server.keys, client, false);
-        let mut execution = self.state.joined.take().unwrap_or_else(|| Box::new(fresh(self)));
-        if is_first {
-            *execution = fresh(self);
-            self.keys.set_budget(self.state.budget(client, is_tentative));
-        }
+        let Some(attempt) = pipeline.attempt.as_deref_mut() else { return Err(Apart::Alone) };
+        let is_tentative = attempt.is_tentative();
+        let slow_from = attempt.journal.slow_from;
 
         self.keys.starts_at(now, false);
-        let mut run = |server: &mut Self| server.execute(client, request, &mut execution, is_tentative);
+        let mut run = |server: &mut Self| server.execute(client, request, attempt);
         let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
-        self.state.counters.hits += std::mem::take(&mut execution.session.hits);
-        self.state.counters.misses += std::mem::take(&mut execution.session.misses);
-        let slow_from = self.state.joined.insert(execution).journal.slow_from;
 
         let spent = self.clock.step();
         pipeline.ran.push((request.entry, spent));
@@ -253,15 +257,15 @@ impl Server {
         client.last_command = &request.entry.full;
         client.request.memory.has_written |= request.entry.command.flags.has(Flags::WRITE);
         match request.prepared.and_then(Prepared::take_reply) {
-            Some(encoded) => client.out.extend_from_slice(&encoded),
-            None => reply.write(client.protocol, &mut client.out),
+            Some(encoded) => client.output.buffer.extend_from_slice(&encoded),
+            None => reply.write(client.protocol, &mut client.output.buffer),
         }
         Ok(())
     }
 
     /// Returns whether a command may write a key that a client is blocked on.
     fn may_wake(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
-        let is_awaited = |key: &&[u8]| self.state.common.waiting.is_for(client.borrow().db, key);
+        let is_awaited = |key: &&[u8]| self.state.clients.common.waiting.is_for(client.borrow().db, key);
         entry.command.flags.has(Flags::WRITE)
             && match Reads::of(entry.command.keys, entry.command.flags) {
                 Reads::Key | Reads::Members(_) => args.get(1).is_some_and(is_awaited),
@@ -272,11 +276,11 @@ impl Server {
 
     /// Commits the pipeline. Returns false if nothing was written; call [`Server::undo`] then.
     pub fn commit(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
-        if pipeline.is_empty() {
+        let Some(attempt) = pipeline.attempt.as_deref_mut().filter(|_| !pipeline.ran.is_empty()) else {
             return true;
-        }
+        };
 
-        let mode = Mode { yields: !client.borrow().is_master, ..Mode::default() };
+        let mode = Mode { yields: !client.borrow().replication.is_master, ..Mode::default() };
         if self.has_torn_reads() || self.held_by_others(mode).is_some() {
             return false;
         }
@@ -284,12 +288,16 @@ impl Server {
         let seq = match self.keys.commit_as_is() {
             Ok(seq) => seq,
             Err(CommitError::Store(error @ Error::OutcomeUnknown(_))) => {
+                attempt.count_reads(&mut self.state);
                 self.fail_all(pipeline, client, &error.into());
                 return true;
             }
             Err(_) => return false,
         };
-        self.state.committed(&mut self.keys, client, seq);
+        attempt.publish(&mut self.state, &mut self.keys, client, seq);
+        attempt.count_reads(&mut self.state);
+        // The replies are in the buffer already.
+        client.borrow_mut().release_pushes();
 
         // Attribute the commit time to the last command.
         let waited = self.clock.step();
@@ -308,7 +316,7 @@ impl Server {
 
     /// Replaces every reply of the pipeline with the same error.
     fn fail_all(&mut self, pipeline: &mut Pipeline, client: &ClientRef, fail: &Fail) {
-        client.borrow_mut().out.truncate(pipeline.replies_from);
+        client.borrow_mut().output.buffer.truncate(pipeline.replies_from);
         for (entry, spent) in pipeline.ran.drain(..) {
             let reply = self.failed(client, fail);
             client.borrow_mut().reply(&reply);
@@ -317,11 +325,9 @@ impl Server {
     }
 
     /// Discards the pipeline's commands and replies.
-    pub fn undo(&mut self, pipeline: &mut Pipeline, client: &ClientRef) {
+    pub fn undo(&self, pipeline: &mut Pipeline, client: &ClientRef) {
         pipeline.ran.clear();
-        client.borrow_mut().out.truncate(pipeline.replies_from);
-        self.state.counters.hits = pipeline.hits_before;
-        self.state.counters.misses = pipeline.misses_before;
+        client.borrow_mut().output.buffer.truncate(pipeline.replies_from);
     }
 }
 

@@ -6,11 +6,12 @@ use nokv_db::Options;
 use nokv_vfs_mem::MemFs;
 use proptest::prelude::*;
 
-use super::super::connection::{Connection, Progress, Shared};
+use super::super::connection::{Connection, Progress};
 use super::{Apart, Pipeline};
 use crate::config::SyncPolicy;
 use crate::server::background::syncer::Syncer;
 use crate::server::clients::client::ClientRef;
+use crate::server::state::Shared;
 use crate::store::backend::Table;
 use crate::testing::{Bench, database, database_with, keyspace_with, replies};
 
@@ -56,7 +57,7 @@ impl Pipes {
 }
 
 fn counters(server: &super::Server) -> [u64; 4] {
-    let counters = &server.state.counters;
+    let counters = &server.state.diagnostics.counters;
     [counters.commands, counters.hits, counters.misses, counters.errors]
 }
 
@@ -186,13 +187,13 @@ fn blocked_and_watching_clients_are_notified_between_pipelined_commands() {
     let pipes = Pipes::new();
     let waits = {
         let server = &mut *pipes.shared.server.borrow_mut();
-        let id = server.state.next_client();
-        let common = server.state.common.clone();
+        let id = server.state.clients.next_client();
+        let common = server.state.clients.common.clone();
         let mut client =
             crate::server::clients::client::Client::new(id, String::new(), String::new(), common);
-        client.user = server.state.acl.at_start();
+        client.user = server.state.access.acl.at_start();
         let client = ClientRef::new(client.into());
-        server.state.clients.insert(id, client.clone());
+        server.state.clients.by_id.insert(id, client.clone());
         server.request(&client, &[b"blpop", b"q", b"0"]);
         client
     };

@@ -15,9 +15,9 @@ use super::{Prepared, Read, View};
 use crate::executor::{Request, is_use};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
+use crate::server::attempt::Attempt;
 use crate::server::clients::client::{Client, ClientRef};
-use crate::server::dispatch::Execution;
-use crate::server::exec::Server;
+use crate::server::state::Server;
 use crate::store::effects::Class;
 
 /// The validation rules. A test disables them one at a time, to show that it would notice.
@@ -71,17 +71,15 @@ impl Server {
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
-        execution: &mut Execution,
-        is_tentative: bool,
+        attempt: &mut Attempt,
     ) -> Answer<Reply> {
         if request
             .prepared
-            .is_some_and(|prepared| self.adopt(client, request, prepared, &mut execution.session))
+            .is_some_and(|prepared| self.adopt(client, request, prepared, &mut attempt.session))
         {
             return Ok(Reply::None);
         }
-        self.state
-            .execute(&mut self.keys, client, execution, is_tentative, |executor| executor.execute(request))
+        attempt.run(&mut self.state, &mut self.keys, client, |executor| executor.execute(request))
     }
 
     /// Uses a prepared result if it is still valid. Returns whether the command need not run.
@@ -105,12 +103,12 @@ impl Server {
         let command = request.entry.command;
         read.is_adopted.set(self.is_valid(&client, read, session));
         if !read.is_adopted.get() {
-            self.state.prepared_reads.dropped += 1;
+            self.state.diagnostics.prepared_reads.dropped += 1;
             return false;
         }
 
-        self.state.prepared_reads.used += 1;
-        self.keys.adopt(&read.footprint, is_use(command, client.no_touch));
+        self.state.diagnostics.prepared_reads.used += 1;
+        self.keys.adopt(&read.footprint, is_use(command, client.profile.no_touch));
         session.hits += read.hits;
         session.misses += read.misses;
         if client.tracks_reads() && !Rule::Tracking.is_broken() {

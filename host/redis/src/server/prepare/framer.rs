@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::{Input, Job, View};
 use crate::commands::Table;
 use crate::resp::request::{Limits, Parser};
-use crate::server::net::io::{Charge, Credit};
 use crate::server::parsed::Requests;
+use crate::server::prepare::{Charge, Credit};
 
 /// The largest request that the framer buffers. A larger request runs on a worker anyway.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

@@ -19,16 +19,19 @@ use std::sync::Arc;
 use nokv_core::engine::CompressedValue;
 use nokv_redis_data::unit::Caller;
 
+pub(super) use self::credit::{Charge, Credit};
 pub(super) use self::framer::Framer;
-pub(super) use self::hints::Hints;
+pub(super) use self::lookahead::Lookahead;
+pub use self::parts::Parts;
 pub(super) use self::preparer::{Job, Preparer, Progress};
-use super::net::io::{Charge, Credit};
 use crate::acl::User;
 use crate::store::keyspace::Footprint;
 
 mod adopt;
+mod credit;
 mod framer;
-mod hints;
+mod lookahead;
+pub(super) mod parts;
 mod preparer;
 #[cfg(test)]
 mod tests;

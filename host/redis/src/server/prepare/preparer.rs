@@ -17,9 +17,10 @@ use crate::budget::Budget;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, parse_user};
 use crate::resp::reply::Reply;
-use crate::server::dispatch::{Parts, tentative};
-use crate::server::net::io::Credit;
+use crate::server::attempt::tentative;
 use crate::server::prefetch::prefetch;
+use crate::server::prepare::Credit;
+use crate::server::prepare::Parts;
 use crate::store::backend::{self, Backend};
 use crate::store::keyspace::Keyspace;
 
@@ -170,12 +171,13 @@ impl Preparer {
                 prefetched = prefetch(&batch.requests, bytes, at, &self.keys, db);
             }
 
-            Fetch::take_missed();
-            let result = if writes {
-                self.write(view, entry, args)
-            } else {
-                self.read(view, entry, args, credit.room())
-            };
+            let (result, missed) = Fetch::observe(|| {
+                if writes {
+                    self.write(view, entry, args)
+                } else {
+                    self.read(view, entry, args, credit.room())
+                }
+            });
             if let Some((prepared, bytes)) = result {
                 if !batch.charge.add(credit, bytes + size_of::<Prepared>()) {
                     return Progress::Done;
@@ -185,7 +187,7 @@ impl Preparer {
                 if batch.charge.bytes() > JOB_BYTES_MAX {
                     return Progress::Done;
                 }
-            } else if Fetch::take_missed() == Missed::Blocks {
+            } else if missed == Missed::Blocks {
                 job.missed.push_back(at);
                 if !writes {
                     let mut parts = Parts::new(self.table);

@@ -6,9 +6,10 @@ use super::adopt::Rule;
 use super::*;
 use crate::executor::{Request, borrowed};
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::{Clock, Server};
-use crate::server::net::io::Credit;
+use crate::server::clock::Clock;
 use crate::server::pipeline::{Apart, Pipeline};
+use crate::server::prepare::Credit;
+use crate::server::state::Server;
 use crate::testing::{Bench, assert_sound, words};
 use crate::tests::command_costs::check::{Fixture, Target, cases, definitions};
 
@@ -45,7 +46,7 @@ fn encoded(command: &str) -> Vec<u8> {
 struct Connection {
     client: ClientRef,
     framer: Framer,
-    hints: Hints,
+    lookahead: Lookahead,
     sent: Vec<String>,
 }
 
@@ -62,8 +63,8 @@ impl World {
         let mut bench = Bench::new();
         let listener = bench.listen("EA");
         let connect = |_| {
-            let (framer, hints, sent) = Default::default();
-            Connection { client: bench.connect(), framer, hints, sent }
+            let (framer, lookahead, sent) = Default::default();
+            Connection { client: bench.connect(), framer, lookahead, sent }
         };
         let connections = (0..CLIENTS).map(connect).collect();
         let mut server = Server { clock: Clock::stopped_at(START_MS), ..bench.server };
@@ -79,27 +80,32 @@ impl World {
 
     /// The commands arrive in pieces of `piece_bytes`.
     fn send(&mut self, n: usize, commands: &[String], piece_bytes: usize, prepares: bool) {
-        let Connection { client, framer, hints, sent } = &mut self.connections[n];
-        hints.follow(&self.server, client);
+        let Connection { client, framer, lookahead, sent } = &mut self.connections[n];
+        lookahead.update_view(&self.server, client);
         sent.extend_from_slice(commands);
         for piece in Vec::from_iter(commands.iter().flat_map(|command| encoded(command))).chunks(piece_bytes)
         {
-            let mut job =
-                framer.feed(piece, hints.wanted().filter(|_| prepares), self.preparer.table, &self.credit);
+            let mut job = framer.feed(
+                piece,
+                lookahead.next_view().filter(|_| prepares),
+                self.preparer.table,
+                &self.credit,
+            );
             while self.preparer.step(&mut job, self.server.clock.unix_ms(), &self.credit) != Progress::Done {}
             let mut input = job.finish();
-            hints.take_from(&mut input);
+            lookahead.take_from(&mut input);
             assert!(input.read(usize::MAX) == piece);
         }
     }
 
     /// Runs what a client has sent, as its connection would, and returns its output.
     fn answer(&mut self, n: usize) -> String {
-        let (server, Connection { client, hints, sent, .. }) = (&mut self.server, &mut self.connections[n]);
+        let (server, Connection { client, lookahead, sent, .. }) =
+            (&mut self.server, &mut self.connections[n]);
         let (mut pipeline, mut joined) = (Pipeline::default(), Vec::new());
         let is_alone = sent.len() == 1;
         for command in sent.drain(..) {
-            let (owned, prepared) = (words(&command), hints.seek(0));
+            let (owned, prepared) = (words(&command), lookahead.seek(0));
             let args = borrowed(&owned);
             joined.push(owned.clone());
             let entry = server.state.table.resolve(&args).ok().filter(|entry| entry.is_plain && !is_alone);
@@ -119,7 +125,7 @@ impl World {
                     joined.drain(..).for_each(|args| server.request(client, &borrowed(&args)));
                 }
             }
-            hints.advance(encoded(&command).len());
+            lookahead.advance(encoded(&command).len());
         }
         assert!(server.commit(&mut pipeline, client));
         output(client)
@@ -132,7 +138,7 @@ impl World {
 
     /// What others can see of the commands so far.
     fn effects(&self) -> (String, [u64; 5]) {
-        let counters = &self.server.state.counters;
+        let counters = &self.server.state.diagnostics.counters;
         (
             output(&self.listener),
             [counters.commands, counters.hits, counters.misses, counters.errors, counters.expired],
@@ -141,7 +147,7 @@ impl World {
 }
 
 fn output(client: &ClientRef) -> String {
-    std::mem::take(&mut client.borrow_mut().out).escape_ascii().to_string()
+    std::mem::take(&mut client.borrow_mut().output.buffer).escape_ascii().to_string()
 }
 
 fn draw(rng: &mut Rng) -> String {
@@ -177,7 +183,7 @@ fn compare(seed: u64) -> Result<(), String> {
             }
         }
     }
-    let ReadCounts { used, dropped } = worlds[0].server.state.prepared_reads;
+    let ReadCounts { used, dropped } = worlds[0].server.state.diagnostics.prepared_reads;
     if BROKEN.get().is_none() {
         assert!(used > 50 && dropped > 20, "seed {seed}: {used} used, {dropped} dropped");
         assert_sound(&mut worlds[0].server.keys);
@@ -212,11 +218,11 @@ impl Target for World {
     }
 
     fn run(&mut self, command: &str) {
-        let used = self.server.state.prepared_reads.used;
+        let used = self.server.state.diagnostics.prepared_reads.used;
         self.send(0, &[command.to_owned()], usize::MAX, true);
         self.pass(1500);
         let reply = self.answer(0);
-        if self.server.state.prepared_reads.used > used && !command.contains("RAND") {
+        if self.server.state.diagnostics.prepared_reads.used > used && !command.contains("RAND") {
             assert_eq!(reply, self.ask(command), "{command}");
         }
     }
@@ -240,7 +246,7 @@ fn each_prepared_command_replies_as_it_does_later_without_preparation() {
             fixture.run(case.preparation);
             fixture.run(&case.command);
         }
-        used += fixture.target.server.state.prepared_reads.used;
+        used += fixture.target.server.state.diagnostics.prepared_reads.used;
     }
     assert!(used > 150, "{used}");
 }
@@ -255,7 +261,7 @@ fn preparation_stops_at_the_credit_and_returns_all_of_it() {
     (0..CLIENTS).for_each(|n| world.send(n, &vec!["GET k".to_owned(); 15], usize::MAX, true));
     (0..CLIENTS).for_each(|n| assert_eq!(world.answer(n).matches("$100000").count(), 15));
     assert_eq!(
-        (world.server.state.prepared_reads.used as usize, world.credit.room()),
+        (world.server.state.diagnostics.prepared_reads.used as usize, world.credit.room()),
         (room / value.len(), room)
     );
 }
@@ -269,5 +275,8 @@ fn a_request_inside_a_value_is_not_taken_for_the_next_one() {
     let cut = encoded(&set).len() - inner.len() - 2;
     world.send(0, &[set], cut, true);
     world.send(0, &["GET b".to_owned()], usize::MAX, true);
-    assert_eq!((&world.answer(0)[..], world.server.state.prepared_reads.used), (r"+OK\r\n$1\r\n2\r\n", 1));
+    assert_eq!(
+        (&world.answer(0)[..], world.server.state.diagnostics.prepared_reads.used),
+        (r"+OK\r\n$1\r\n2\r\n", 1)
+    );
 }

@@ -12,8 +12,8 @@ use nokv_net::conditions::{Condition, Severity};
 
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
+use crate::server::clients::client::take_multi;
 use crate::server::clients::client::{ClientRef, Close};
-use crate::server::dispatch::take_multi;
 use crate::server::state::State;
 
 /// After this long without contact, Sentinel clients are sent elsewhere. A gateway normally hears from its
@@ -91,11 +91,14 @@ impl State {
         let silence_ms = self.silence_ms();
         let contact = &mut self.remote_status.contact;
         if contact.tick(silence_ms, self.remote_status.own.is_behind) {
-            contact.leaving =
-                if contact.is_cut_off { self.clients.keys().copied().collect() } else { Default::default() };
+            contact.leaving = if contact.is_cut_off {
+                self.clients.by_id.keys().copied().collect()
+            } else {
+                Default::default()
+            };
         }
         contact.leaving.retain(|id| {
-            let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else {
+            let Some(mut client) = self.clients.by_id.get(id).map(|client| client.borrow_mut()) else {
                 return false;
             };
             let awaits_reply = client.is_in_flight() && client.blocked.is_none();

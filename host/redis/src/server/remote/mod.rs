@@ -15,9 +15,9 @@ use nokv_core::formats::redis::SPACES;
 
 use super::clients::client::ClientRef;
 use super::clients::wait_queues::Key;
-use super::connection::Shared;
-use super::dispatch::{Pending, Scheduler, Work};
-use super::exec::Server;
+use super::pending::Pending;
+use super::state::Server;
+use super::state::Shared;
 use super::state::State;
 use crate::acl::user::hash;
 use crate::acl::{DEFAULT, User};
@@ -71,22 +71,6 @@ pub trait Connector {
         now: u64,
         loaded: &mut Loaded,
     ) -> Outcome<()>;
-}
-
-/// Gives a new server its scheduler, and attaches it to its backend if that is remote.
-pub(super) async fn attach(
-    shared: &Rc<Shared>,
-    connector: Option<Box<dyn Connector>>,
-    start_worker: impl Fn(Work) + 'static,
-    bound: Option<IpAddr>,
-    timeout: impl Future<Output = ()>,
-) -> Answer<()> {
-    Scheduler::install(shared, connector.is_some(), start_worker);
-    if let Some(connector) = connector {
-        connector.attach(shared.clone(), bound, Box::pin(timeout)).await?;
-    }
-    shared.server.borrow().state.report_conditions();
-    Ok(())
 }
 
 /// A remote store with an attached server.
@@ -151,8 +135,8 @@ pub enum Event<'e> {
     Watched(u64),
     /// The metrics were read. The key counts and the data size of [`Statistics`] should be refreshed.
     Scraped,
-    /// A paused script was abandoned, with the changes that it had staged.
-    Abandoned,
+    /// An attempt has ended, so the users and settings that it has staged no longer apply.
+    Unstaged,
     /// A client has turned `CLIENT TRACKING` on.
     TrackingStarted,
     /// A transaction has committed at this timestamp.
@@ -315,21 +299,25 @@ impl Call<'_> {
         match change {
             Change::Begin | Change::CheckUser(_) | Change::SwitchOff(_) | Change::SaveUsers(_) => {}
             Change::PutUser(user) => {
-                let user = state.acl.insert(user);
+                let user = state.access.acl.insert(user);
                 state.retire_replaced_password();
-                state.replace_user(self.client, &user.name, Some(&user));
+                state.clients.replace_user(self.client, &user.name, Some(&user));
             }
             Change::DeleteUser(name) => {
-                if state.acl.remove(name) {
-                    state.replace_user(self.client, name, None);
+                if state.access.acl.remove(name) {
+                    state.clients.replace_user(self.client, name, None);
                 }
             }
             Change::LoadUsers(file, wrong) => {
-                let old = Vec::from_iter(state.acl.all().map(|user| user.name.clone()));
-                state.acl.load(file, state.config.password.as_deref()).map_err(wrong)?;
+                let old = Vec::from_iter(state.access.acl.all().map(|user| user.name.clone()));
+                state.access.acl.load(file, state.config.password.as_deref()).map_err(wrong)?;
                 state.retire_replaced_password();
                 for name in &old {
-                    state.replace_user(self.client, name, state.acl.get(name).cloned().as_ref());
+                    state.clients.replace_user(
+                        self.client,
+                        name,
+                        state.access.acl.get(name).cloned().as_ref(),
+                    );
                 }
             }
             Change::FlushScripts => state.scripts.flush(),
@@ -342,9 +330,9 @@ impl Call<'_> {
 impl State {
     /// `CONFIG GET` must not show a `requirepass` that the default user no longer has.
     fn retire_replaced_password(&mut self) {
-        let Some(user) = self.acl.get(DEFAULT) else { return };
+        let Some(user) = self.access.acl.get(DEFAULT) else { return };
         let outdated = self.config.password.take_if(|old| !user.passwords.contains(&hash(old.as_bytes())));
-        self.acl.outdated_password = outdated.or(self.acl.outdated_password.take());
+        self.access.acl.outdated_password = outdated.or(self.access.acl.outdated_password.take());
     }
 
     #[inline]
@@ -380,7 +368,7 @@ impl State {
 
     /// Returns whether any server may have a blocked client.
     pub fn has_blocked(&self) -> bool {
-        !self.common.waiting.is_empty() || self.remote_status.peers_block()
+        !self.clients.common.waiting.is_empty() || self.remote_status.peers_block()
     }
 
     /// Publishes a message on all servers. Returns the number of local subscribers.
@@ -396,8 +384,8 @@ impl State {
         if self.remote_status.peers_block() {
             self.notify_remote(Event::Written(&keys));
         }
-        if !self.common.waiting.is_empty() {
-            self.common.waiting.note_ready(keys);
+        if !self.clients.common.waiting.is_empty() {
+            self.clients.common.waiting.note_ready(keys);
         }
     }
 
@@ -408,11 +396,11 @@ impl State {
         let own = &mut self.remote_status.own;
         let host = self.remote_status.host.as_deref().unwrap_or(host);
         let host = if announced.host.is_empty() { host } else { &announced.host };
-        let port = if announced.port == 0 { self.tcp_port } else { announced.port };
+        let port = if announced.port == 0 { self.access.tcp_port } else { announced.port };
         let tls_port = if announced.tls_port == 0 { self.config.tls.port } else { announced.tls_port };
         // A gateway that stops withdraws its address, so that its peers send clients elsewhere at once.
         let (port, tls_port) = if self.shutdown { (0, 0) } else { (port, tls_port) };
-        let blocks = own.blocks || !self.common.waiting.is_empty();
+        let blocks = own.blocks || !self.clients.common.waiting.is_empty();
 
         let has_changed = own.run_id != self.run_id
             || (&*own.host, own.port, own.tls_port, own.events, own.blocks)
@@ -466,7 +454,7 @@ mod tests {
     fn a_server_that_stops_withdraws_its_ports() {
         let mut bench = Bench::new();
         let state = &mut bench.server.state;
-        state.tcp_port = 6380;
+        state.access.tcp_port = 6380;
         state.config.announced.tls_port = 6381;
         assert!(state.update_own_peer("host", Class::default()));
         assert_eq!((state.remote_status.own.port, state.remote_status.own.tls_port), (6380, 6381));

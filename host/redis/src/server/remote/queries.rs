@@ -44,7 +44,7 @@ impl Call<'_> {
     /// What the peers have answered to a query of this client's unit.
     pub(crate) fn peer_answers(&self, query: &[&[u8]]) -> Vec<String> {
         let query: Args = query.iter().map(|arg| arg.to_vec()).collect();
-        self.client.borrow().peer_answers.get(&query).cloned().unwrap_or_default()
+        self.client.borrow().routing.peer_answers.get(&query).cloned().unwrap_or_default()
     }
 
     /// Has the peers carry out this `CLIENT` command too. Returns the number of clients that it matched

@@ -3,12 +3,17 @@
 //! 1. Requests that arrived together share one retry deadline. It restarts after each successful request.
 //! 2. After contention, a number of units run in transactions of their own. Then they may share one again.
 
+use std::collections::BTreeMap;
+
 /// A client's retry deadline, and whether its units may share a transaction.
 #[derive(Debug, Default)]
 pub struct Routing {
     deadline_ms: Option<u64>,
     /// How many of the next units must each run in their own transaction.
     isolated_units: usize,
+    /// The other gateways' answers, by query, for the command in flight (such as
+    /// `CLIENT LIST`).
+    pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
 }
 
 impl Routing {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::glob::Matcher;
 use crate::server::clients::client::Client;
+use crate::server::state::Clients;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
@@ -66,7 +67,7 @@ impl Subscribers {
     }
 }
 
-impl State {
+impl Clients {
     /// The subscribers at this server.
     pub fn own_subscribers(&self, topic: Topic) -> &BTreeMap<Vec<u8>, BTreeSet<u64>> {
         static NONE: BTreeMap<Vec<u8>, BTreeSet<u64>> = BTreeMap::new();
@@ -77,25 +78,27 @@ impl State {
             Topic::Waiters => &NONE,
         }
     }
+}
 
+impl State {
     /// The names that have subscribers at any server, each once.
     pub(crate) fn subscribed_names(&self, topic: Topic) -> impl Iterator<Item = &Vec<u8>> {
-        self.own_subscribers(topic).keys().chain(self.names_only_at_peers(topic))
+        self.clients.own_subscribers(topic).keys().chain(self.names_only_at_peers(topic))
     }
 
     /// The number of [`State::subscribed_names`].
     pub(crate) fn subscribed_count(&self, topic: Topic) -> usize {
-        self.own_subscribers(topic).len() + self.names_only_at_peers(topic).count()
+        self.clients.own_subscribers(topic).len() + self.names_only_at_peers(topic).count()
     }
 
     fn names_only_at_peers(&self, topic: Topic) -> impl Iterator<Item = &Vec<u8>> {
-        let own = self.own_subscribers(topic);
+        let own = self.clients.own_subscribers(topic);
         self.remote_status.subscribers.0[topic as usize].keys().filter(move |name| !own.contains_key(*name))
     }
 
     /// The number of subscribers of exactly this name, at all servers.
     pub(crate) fn subscribers_of(&self, topic: Topic, name: &[u8]) -> usize {
-        self.own_subscribers(topic).get(name).map_or(0, BTreeSet::len)
+        self.clients.own_subscribers(topic).get(name).map_or(0, BTreeSet::len)
             + self.remote_status.subscribers.get(topic, name)
     }
 
@@ -108,10 +111,12 @@ impl State {
 
     /// Removes all subscriptions of a client.
     pub(crate) fn forget_subscriptions(&mut self, client: &Client) {
-        self.pubsub.forget(client);
-        for (topic, names) in
-            Topic::ALL.into_iter().zip([&client.channels, &client.patterns, &client.shard_channels])
-        {
+        self.clients.pubsub.forget(client);
+        for (topic, names) in Topic::ALL.into_iter().zip([
+            &client.subscribed.channels,
+            &client.subscribed.patterns,
+            &client.subscribed.shard_channels,
+        ]) {
             for name in names.iter() {
                 self.note_subscription(topic, name);
             }

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use super::{Subscription, Topic};
 use crate::server::clients::client::ClientRef;
 use crate::server::clients::wait_queues::{Class, Key};
-use crate::server::exec::Server;
+use crate::server::state::Clients;
+use crate::server::state::Server;
 use crate::server::state::State;
 
 /// The number of ticks for which a written key is left to a peer's older client.
@@ -43,15 +44,7 @@ fn key_of(name: &[u8]) -> Option<Key> {
     Some((*db, rest.get(..u32::from_be_bytes(*length) as usize)?.to_vec()))
 }
 
-impl State {
-    /// Starts or stops recording which subscriptions and wait queues change.
-    pub fn record_for_peers(&mut self, is_on: bool) {
-        if self.remote_status.unreported.is_some() != is_on {
-            self.remote_status.unreported = is_on.then(BTreeSet::new);
-            *self.common.waiting.new_heads.borrow_mut() = is_on.then(BTreeSet::new);
-        }
-    }
-
+impl Clients {
     /// The wait queues that have changed, or `all`, each with the arrival of its first client; 0 if it is
     /// empty.
     pub fn take_wait_queues(&self, all: bool) -> Vec<(Subscription, u32)> {
@@ -67,13 +60,23 @@ impl State {
             })
             .collect()
     }
+}
+
+impl State {
+    /// Starts or stops recording which subscriptions and wait queues change.
+    pub fn record_for_peers(&mut self, is_on: bool) {
+        if self.remote_status.unreported.is_some() != is_on {
+            self.remote_status.unreported = is_on.then(BTreeSet::new);
+            *self.clients.common.waiting.new_heads.borrow_mut() = is_on.then(BTreeSet::new);
+        }
+    }
 
     /// Handles a peer's report that its wait queue has a new first client or is empty.
     pub fn note_peer_queue(&mut self, name: &[u8]) {
         if let Some(key) = key_of(name)
             && self.remote_status.yielded.remove(&key).is_some()
         {
-            self.common.waiting.note_ready([key]);
+            self.clients.common.waiting.note_ready([key]);
         }
     }
 
@@ -83,7 +86,7 @@ impl State {
         if !self.remote_status.peers_block() {
             return false;
         }
-        let Some((class, since_ms)) = self.common.waiting.arrival_of(client.borrow().id) else {
+        let Some((class, since_ms)) = self.clients.common.waiting.arrival_of(client.borrow().id) else {
             return false;
         };
         let yields = name_of(key, &class).is_some_and(|queue| remote.has_older_waiter(&queue, since_ms));
@@ -104,7 +107,7 @@ impl State {
 impl Server {
     /// Serves the keys whose elements the peers have not taken. Call it at every tick.
     pub(super) fn serve_overdue(&mut self) {
-        let waiting = &self.state.common.waiting;
+        let waiting = &self.state.clients.common.waiting;
         let yielded = &mut self.state.remote_status.yielded;
         if yielded.is_empty() {
             return;

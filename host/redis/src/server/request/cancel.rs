@@ -97,7 +97,7 @@ impl Client {
 
     #[inline]
     fn replies_on(&self) -> bool {
-        self.reply_mode == ReplyMode::On
+        self.output.reply_mode == ReplyMode::On
     }
 
     /// Returns whether `next` is the first request with a reply behind a long wait.

@@ -73,19 +73,22 @@ impl Client {
     /// The memory for which the client can be disconnected. The pool bounds the reply to a write.
     fn evictable_bytes(&self) -> usize {
         let own = &self.request.memory;
-        let is_reading = own.has_written && !self.has_stopped() && !self.is_monitor && self.feed.is_none();
-        let output = if is_reading { self.out.capacity() + self.sending } else { 0 };
+        let is_reading = own.has_written
+            && !self.has_stopped()
+            && !self.subscribed.is_monitor
+            && self.replication.feed.is_none();
+        let output = if is_reading { self.output.buffer.capacity() + self.output.sending } else { 0 };
         self.bytes() - output.saturating_sub(own.pushed_bytes)
     }
 
     /// Frees the empty buffers above `kept_max`. The connection frees the query buffer before it reads again.
     fn free_buffers(&mut self, kept_max: usize) {
-        if self.out.is_empty() && self.out.capacity() > kept_max {
-            self.out = Vec::new();
+        if self.output.buffer.is_empty() && self.output.buffer.capacity() > kept_max {
+            self.output.buffer = Vec::new();
         }
-        if self.query_bytes == 0 && self.query_free > kept_max {
-            self.is_idle = true;
-            self.query_free = 0;
+        if self.input.bytes == 0 && self.input.free_bytes > kept_max {
+            self.input.is_idle = true;
+            self.input.free_bytes = 0;
             self.wake.notify_one();
         }
     }
@@ -98,17 +101,17 @@ impl State {
         // A client that is being dropped must not cause further evictions.
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
         self.ledger.note_growth(bytes.saturating_sub(client.counted));
-        self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);
+        self.clients.bytes = (self.clients.bytes + bytes).saturating_sub(client.counted);
         client.counted = bytes;
         self.charge_buffers(client);
         if let Some(loan) = &mut self.ledger.loan {
-            loan.recall(self.clients_bytes + self.pool.reserved());
+            loan.recall(self.clients.bytes + self.pool.reserved());
         }
     }
 
     /// Releases the buffers of a client that is gone. An attempt that still runs keeps its reservation.
     pub(in crate::server) fn release_buffers(&mut self, client: &mut Client) {
-        self.clients_bytes = self.clients_bytes.saturating_sub(std::mem::take(&mut client.counted));
+        self.clients.bytes = self.clients.bytes.saturating_sub(std::mem::take(&mut client.counted));
         client.request.memory.end_upload();
         self.charge(client, [0; 2]);
     }
@@ -117,13 +120,13 @@ impl State {
     /// clients do use their memory.
     pub(in crate::server) fn has_memory_for_client(&self) -> bool {
         let half = self.config.clients_limit() / 2;
-        let allowances = 2 * ALLOWANCE_BYTES_MIN * self.clients.len();
-        half == 0 || allowances < half.max(self.pool_capacity()) || self.clients_bytes < half
+        let allowances = 2 * ALLOWANCE_BYTES_MIN * self.clients.by_id.len();
+        half == 0 || allowances < half.max(self.pool_capacity()) || self.clients.bytes < half
     }
 
     /// Sends a message to the subscribers on this server; returns their number.
     pub fn deliver(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
-        self.pubsub.publish_by(&self.clients, to, channel, message, |client, reply| {
+        self.clients.pubsub.publish_by(&self.clients.by_id, to, channel, message, |client, reply| {
             self.push(client, reply, Client::push)
         })
     }
@@ -146,13 +149,13 @@ impl State {
 
     /// Disconnects the largest clients until the total is within `maxmemory-clients`.
     pub fn shed_clients(&mut self) {
-        if (1..self.clients_bytes).contains(&self.config.clients_limit()) && self.ledger.headroom.get() == 0 {
+        if (1..self.clients.bytes).contains(&self.config.clients_limit()) && self.ledger.headroom.get() == 0 {
             self.enforce_limit();
-            for client in Vec::from_iter(self.clients.values().cloned()) {
+            for client in Vec::from_iter(self.clients.by_id.values().cloned()) {
                 client.try_borrow_mut().into_iter().for_each(|mut client| self.note_bytes(&mut client));
             }
         }
-        self.counters.evicted_clients += self.ledger.evicted.take();
+        self.diagnostics.counters.evicted_clients += self.ledger.evicted.take();
     }
 
     /// Disconnects clients until the total is within `maxmemory-clients`. The largest goes first, as in
@@ -165,7 +168,8 @@ impl State {
         let has_pool = max >= 2 * self.pool_capacity();
         let overdrawn = self.pool.overdrawn();
         // The client whose command is running may be borrowed; its connection checks it right after.
-        let mut all = Vec::from_iter(self.clients.values().filter_map(|client| client.try_borrow_mut().ok()));
+        let mut all =
+            Vec::from_iter(self.clients.by_id.values().filter_map(|client| client.try_borrow_mut().ok()));
         all.retain(|client| {
             // A budget keeps a reply within the limit, but does not count all of its framing.
             let own_max =
@@ -182,7 +186,7 @@ impl State {
 
         let mut total: usize = all.iter().map(|client| client.evictable_bytes()).sum();
         let bytes_min = if has_pool { 2 * self.allowance() } else { 0 };
-        all.retain(|client| !client.no_evict && client.evictable_bytes() > bytes_min);
+        all.retain(|client| !client.profile.no_evict && client.evictable_bytes() > bytes_min);
         let is_outside = |client: &Client| client.is_fed() || client.request.memory.is_set_aside;
 
         while total > max {
@@ -203,7 +207,7 @@ impl State {
 
     /// Frees the buffers that the client has not used for a while, or that others need, and counts the rest.
     pub(in crate::server) fn trim_client(&mut self, client: &mut Client) {
-        if client.active.elapsed() >= IDLE || !self.has_memory_for_client() {
+        if client.link.active.elapsed() >= IDLE || !self.has_memory_for_client() {
             client.free_buffers(0);
         } else if self.pool.is_short() {
             client.free_buffers(self.allowance());
@@ -216,11 +220,11 @@ impl State {
     pub(super) fn watch_memory(&mut self) {
         let mut stuck = Vec::new();
         let mut aside_bytes = 0;
-        for shared in self.clients.values() {
+        for shared in self.clients.by_id.values() {
             let client = &mut *shared.borrow_mut();
-            let owes_input = (client.query_bytes > 0 || client.queue.is_some())
+            let owes_input = (client.input.bytes > 0 || client.queue.is_some())
                 && !(client.is_in_flight() || client.is_postponed || client.request.memory.is_waiting())
-                && client.sending == 0;
+                && client.output.sending == 0;
             let bytes: usize = client.buffers(self.allowance()).iter().sum();
             if !client.is_in_flight() && client.reply_bytes() == 0 {
                 client.request.memory.has_written = false;
@@ -234,8 +238,8 @@ impl State {
                 own.stalled_ticks = 0;
                 own.is_set_aside = false;
                 // A client that still reads its last replies is not cut off.
-                if is_sending && client.closing.is_some() {
-                    client.closing = Some(client.active);
+                if is_sending && client.link.closing.is_some() {
+                    client.link.closing = Some(client.link.active);
                 }
                 continue;
             }
@@ -252,7 +256,7 @@ impl State {
         stuck.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, client) in stuck {
             let client = &mut *client.borrow_mut();
-            if limit == 0 || client.no_evict || aside_bytes + bytes <= limit / 4 {
+            if limit == 0 || client.profile.no_evict || aside_bytes + bytes <= limit / 4 {
                 aside_bytes += bytes;
                 client.request.memory.is_set_aside = true;
             } else if client.has_stopped() && self.pool.is_awaited(client.id) {

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use tokio::sync::Notify;
 
@@ -10,8 +9,7 @@ use super::Phase;
 use super::pool::Need;
 use super::reservation::{Meter, Reservation};
 use crate::budget::{Budget, OutputBound};
-use crate::server::clients::client::{Client, ClientRef, Close, ReplyMode};
-use crate::server::dispatch::Task;
+use crate::server::clients::client::{Client, Close, ReplyMode};
 use crate::server::state::State;
 
 /// The bounds of the pool. No memory budget yields less than the lower one.
@@ -50,6 +48,11 @@ pub(crate) struct MemoryAccount {
 }
 
 impl MemoryAccount {
+    /// Returns whether the next attempt has the memory that it wants.
+    pub(in crate::server) fn is_attempt_granted(&self) -> bool {
+        self.attempt.as_ref().is_none_or(|attempt| attempt.is_granted())
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         self.upload.iter().chain(&self.attempt).any(|reservation| !reservation.is_granted())
     }
@@ -68,22 +71,22 @@ impl Client {
     /// The memory of the replies that are not completely sent.
     #[inline]
     pub(crate) const fn reply_bytes(&self) -> usize {
-        self.out.len() + self.sending + self.request.memory.spent_bytes
+        self.output.buffer.len() + self.output.sending + self.request.memory.spent_bytes
     }
 
     /// Returns whether others fill the client's output buffer.
     pub(crate) fn is_fed(&self) -> bool {
-        self.is_listener() || self.feed.is_some()
+        self.is_listener() || self.replication.feed.is_some()
     }
 
     /// Shrinks an output buffer with much spare capacity. A few bytes after a large reply double the buffer,
     /// and the pool has not granted that memory.
     #[inline]
     pub(in crate::server) fn trim_output(&mut self) {
-        let len = self.out.len();
-        let spare = self.out.capacity() - self.out.len();
+        let len = self.output.buffer.len();
+        let spare = self.output.buffer.capacity() - self.output.buffer.len();
         if spare > SPARE_BYTES_MAX && spare > len / 8 && !self.is_fed() {
-            self.out.shrink_to(len + len / 16);
+            self.output.buffer.shrink_to(len + len / 16);
         }
     }
 
@@ -93,8 +96,9 @@ impl Client {
         let own = &self.request.memory;
         let queued = self.queue.as_ref().map_or(0, |queue| queue.bytes);
         // A transaction copies the arguments.
-        let request = self.query_bytes + self.query_free + queued + 2 * own.unit_bytes;
-        let reply = self.out.capacity() + self.sending + own.spent_bytes + own.collected_bytes;
+        let request = self.input.bytes + self.input.free_bytes + queued + 2 * own.unit_bytes;
+        let reply =
+            self.output.buffer.capacity() + self.output.sending + own.spent_bytes + own.collected_bytes;
         [
             if request > allowance { request } else { 0 },
             if reply > allowance && !self.is_fed() { reply } else { 0 },
@@ -132,17 +136,19 @@ impl State {
     /// The budget for the next request of a client.
     #[inline]
     pub(crate) fn budget_for(&self, client: &Client) -> Budget {
-        if client.is_master {
+        if client.replication.is_master {
             // A replica cannot refuse its master's stream, but a load can refuse a file.
             return self
+                .persistence
                 .replay_limits
                 .map_or_else(Budget::unlimited, |limits| Budget::new(limits.request_bytes, None));
         }
         let own = OutputBound { setting: "client-output-buffer-limit", bytes: client.output_limit().hard };
-        let all = if client.no_evict { 0 } else { self.config.clients_limit() };
+        let all = if client.profile.no_evict { 0 } else { self.config.clients_limit() };
         let all = OutputBound { setting: "maxmemory-clients", bytes: all };
-        let bounds =
-            [own, all].into_iter().filter(|bound| bound.bytes != 0 && client.reply_mode == ReplyMode::On);
+        let bounds = [own, all]
+            .into_iter()
+            .filter(|bound| bound.bytes != 0 && client.output.reply_mode == ReplyMode::On);
         Budget::new(self.request_bytes_max(), bounds.min_by_key(|bound| bound.bytes))
     }
 
@@ -156,7 +162,7 @@ impl State {
     /// Applies `maxmemory-clients` and the number of clients to the pool.
     pub(crate) fn resize_pool(&self) {
         self.ledger.headroom.set(0);
-        self.pool.set_capacity(self.pool_capacity(), self.clients.len());
+        self.pool.set_capacity(self.pool_capacity(), self.clients.by_id.len());
     }
 
     /// The bytes that a client may hold for requests, and again for replies, without being charged to the
@@ -176,14 +182,15 @@ impl State {
     /// memory.
     pub fn reply_allowance(&self, client: &Client) -> usize {
         let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
-        reserved + (self.pool.room() / self.clients.len().max(1)).max(self.allowance())
+        reserved + (self.pool.room() / self.clients.by_id.len().max(1)).max(self.allowance())
     }
 
     /// Tells the pool what the client's buffers hold.
     #[inline]
     pub(in crate::server) fn charge_buffers(&self, client: &mut Client) {
-        let is_exempt =
-            client.close == Some(Close::Now) || client.request.memory.is_set_aside || client.is_master;
+        let is_exempt = client.close == Some(Close::Now)
+            || client.request.memory.is_set_aside
+            || client.replication.is_master;
         let bytes = if is_exempt { [0; 2] } else { client.buffers(self.allowance()) };
         if bytes != client.request.memory.charged {
             self.charge(client, bytes);
@@ -227,7 +234,7 @@ impl State {
         let reserve = || Reservation::new(&self.pool, (client.id, Need::Reply), std::mem::take(wanted_bytes));
         let meter = Arc::clone(attempt.get_or_insert_with(reserve));
         // A replica cannot refuse its master's stream.
-        if client.is_master {
+        if client.replication.is_master {
             meter.close();
         }
         meter
@@ -244,41 +251,5 @@ impl State {
         let drained = Rc::<Notify>::default();
         client.enter(Phase::Draining(drained.clone()));
         Some(drained)
-    }
-}
-
-impl Task {
-    /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the
-    /// request is cancelled, or because it is a blocked command whose time is up.
-    pub async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
-        let is_over = |client: &Client| {
-            let until = client.blocked.as_ref().and_then(|blocked| blocked.until);
-            client.is_cancelled()
-                || client.unblocked.is_some()
-                || until.is_some_and(|until| until <= Instant::now())
-        };
-        self.until_reserved(client, is_over).await;
-        if self.ends_cancelled(client) {
-            return false;
-        }
-        let client = &mut *client.borrow_mut();
-        let is_granted = client.request.memory.attempt.as_ref().is_none_or(|attempt| attempt.is_granted());
-        if !is_granted {
-            client.unblocked.get_or_insert(None);
-        }
-        is_granted
-    }
-
-    /// Waits for the memory that the client's next attempt wants, or until it `is_pointless`. The caller must
-    /// hold nothing that another attempt may wait for.
-    pub(crate) async fn until_reserved(&self, client: &ClientRef, is_pointless: fn(&Client) -> bool) {
-        let meter = self.server().state.meter(&mut client.borrow_mut());
-        while !meter.is_granted() && !is_pointless(&client.borrow()) {
-            tokio::select! {
-                biased;
-                () = meter.granted() => {}
-                () = self.scheduler.resumed.notified() => {}
-            }
-        }
     }
 }

@@ -18,7 +18,7 @@ use std::rc::Rc;
 use tokio::sync::Notify;
 
 use super::clients::client::Client;
-use super::net::socket::Socket;
+use super::socket::Socket;
 
 pub use self::cancel::Cancellation;
 pub(super) use self::ledger::Ledger;

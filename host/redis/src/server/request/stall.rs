@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use super::Transfer;
+use crate::server::state::Clients;
 use crate::server::state::State;
 
 /// A longer gap between two ticks is a stall.
@@ -45,24 +46,26 @@ impl Stall {
     }
 }
 
+impl Clients {
+    #[cold]
+    fn awaits_last_input(&self) -> bool {
+        self.by_id.values().map(|client| client.borrow()).any(|client| {
+            client.request.is_piped
+                && client.request.transfer == Transfer::Reading
+                && client.request.has_left()
+        })
+    }
+}
+
 impl State {
     /// Returns whether closed connections still run first, like [`Stall::is_draining`]. Their head start
     /// lasts up to [`GAP_MAX`] longer while an I/O thread has yet to deliver the input of a client that has
     /// left.
     #[inline]
     pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
-        let is_extended = |end| (end..end + GAP_MAX).contains(&now) && self.awaits_last_input();
+        let is_extended = |end| (end..end + GAP_MAX).contains(&now) && self.clients.awaits_last_input();
         matches!(self.watch.stall, Stall::Draining(end) if is_extended(end))
             || self.watch.stall.is_draining(now)
-    }
-
-    #[cold]
-    fn awaits_last_input(&self) -> bool {
-        self.clients.values().map(|client| client.borrow()).any(|client| {
-            client.request.is_piped
-                && client.request.transfer == Transfer::Reading
-                && client.request.has_left()
-        })
     }
 }
 

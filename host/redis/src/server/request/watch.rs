@@ -57,7 +57,9 @@ impl State {
             self.watch.stall.note_tick(Instant::now());
         }
         let now_ms = self.remote.clone().and_then(|remote| remote.now_ms());
-        self.watch_requests_at(now_ms.unwrap_or_else(|| self.started.elapsed().as_millis() as u64));
+        self.watch_requests_at(
+            now_ms.unwrap_or_else(|| self.diagnostics.started.elapsed().as_millis() as u64),
+        );
     }
 
     pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
@@ -72,11 +74,11 @@ impl State {
             watch.resumed_ms.filter(|ms| now_ms < ms + AFTER_PAUSE_MS)
         };
 
-        for client in self.clients.values() {
+        for client in self.clients.by_id.values() {
             let client = &mut *client.borrow_mut();
             let has_moved = std::mem::take(&mut client.request.has_moved);
             if has_moved {
-                client.active = now;
+                client.link.active = now;
             }
             // The kernel reports a full socket as writable only when much of it is free, which hides a slow
             // reader.
@@ -90,7 +92,7 @@ impl State {
             if was_paused {
                 client.request.apply(super::WaitEvent::ProcessPaused);
             }
-            client.note_held_up(self.clients.len() >= self.config.clients_max);
+            client.note_held_up(self.clients.by_id.len() >= self.config.clients_max);
         }
 
         self.watch_memory();
@@ -101,13 +103,13 @@ impl State {
     /// which sockets were closed during it. Writes wait until then.
     fn recheck_after_pause(&self, now_ms: u64) {
         let Some(scheduler) = &self.scheduler else { return };
-        let turns = 2 + self.clients.len() / EVENTS_PER_TURN;
+        let turns = 2 + self.clients.by_id.len() / EVENTS_PER_TURN;
         scheduler.spawn(|task| async move {
             for _ in 0..turns {
                 tokio::task::yield_now().await;
             }
             let state = &mut task.server().state;
-            for client in state.clients.values() {
+            for client in state.clients.by_id.values() {
                 client.borrow().check_cancelled();
             }
             state.notify_remote(Event::Watched(now_ms));
@@ -119,8 +121,11 @@ impl State {
         let causes = Cause::NAMES.into_iter().zip(self.watch.waited_ms);
         let mut by_cause =
             Vec::from_iter(causes.map(|(cause, total_ms)| RedisWait { cause, clients: 0, total_ms }));
-        for cause in
-            self.clients.values().filter_map(|client| counted_cause(&client.borrow(), self.is_gateway()))
+        for cause in self
+            .clients
+            .by_id
+            .values()
+            .filter_map(|client| counted_cause(&client.borrow(), self.is_gateway()))
         {
             by_cause[cause as usize].clients += 1;
         }

@@ -13,7 +13,7 @@ use nokv_redis_data::steps::STEP_BYTES;
 use super::clients::client::ReplyMode;
 use super::clients::client::{Client, ClientRef, Close};
 use super::dispatch::Flight;
-use super::exec::Server;
+use super::state::Server;
 use crate::commands::Call;
 use crate::fail::Answer;
 use crate::resp::reply::{Reply, Shape};
@@ -31,7 +31,7 @@ impl Call<'_> {
 
     /// Returns whether the client and the store allow streamed replies.
     pub(crate) fn may_stream(&self) -> bool {
-        self.client.borrow().reply_mode == ReplyMode::On
+        self.client.borrow().output.reply_mode == ReplyMode::On
             // A shared store may not keep a cursor's snapshot for long.
             && !self.keys.is_shared()
     }
@@ -47,7 +47,7 @@ impl Call<'_> {
     }
 
     fn later(&self, rest: Rest) -> Reply {
-        self.client.borrow_mut().rest = Some(Box::new(rest));
+        self.client.borrow_mut().output.rest = Some(Box::new(rest));
         Reply::None
     }
 }
@@ -56,9 +56,9 @@ impl Server {
     /// Writes the next step of a streamed reply. Returns whether more steps remain.
     pub fn go_on(&mut self, client: &ClientRef) -> bool {
         let mut client = client.borrow_mut();
-        let Some(mut rest) = client.rest.take() else { return false };
+        let Some(mut rest) = client.output.rest.take() else { return false };
         let protocol = client.protocol;
-        let stepped = rest.step(protocol, &mut client.out);
+        let stepped = rest.step(protocol, &mut client.output.buffer);
         self.after_step(&mut client, rest, stepped)
     }
 
@@ -76,10 +76,10 @@ impl Server {
             let step = async {
                 // A step cannot be repeated, so reserve its memory first.
                 client.borrow_mut().want_memory(STEP_BYTES);
-                task.until_reserved(&client, |client| client.rest.is_none()).await;
+                task.until_reserved(&client, |client| client.output.rest.is_none()).await;
                 let worker = task.scheduler.worker(false).await?;
                 let protocol = client.borrow().protocol;
-                let mut rest = client.borrow_mut().rest.take()?;
+                let mut rest = client.borrow_mut().output.rest.take()?;
                 let mut bytes = Vec::new();
                 let (stepped, rest, mut bytes) =
                     worker.run(move || (rest.step(protocol, &mut bytes), rest, bytes)).await?;
@@ -112,10 +112,10 @@ impl Server {
 
         match stepped {
             Ok(true) => {
-                client.rest = Some(rest);
+                client.output.rest = Some(rest);
                 client.hold_to_limits();
                 self.state.note_bytes(client);
-                client.rest.is_some()
+                client.output.rest.is_some()
             }
             Ok(false) => {
                 client.hold_to_limits();
@@ -124,7 +124,7 @@ impl Server {
             }
             Err(fail) if matches!(*rest, Rest::Found { .. }) => {
                 let line = fail.line().into_owned();
-                self.state.note_error(&line);
+                self.state.diagnostics.note_error(&line);
                 client.answer(&Reply::Error(line.into()));
                 false
             }

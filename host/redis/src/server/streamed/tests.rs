@@ -44,7 +44,7 @@ fn streamed_reply_reads_one_snapshot() {
             client.borrow_mut().protocol = protocol;
             let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
             bench.server.request(&client, &args);
-            assert!(client.borrow().rest.is_some(), "{command}");
+            assert!(client.borrow().output.rest.is_some(), "{command}");
             bench.server.go_on(&client);
             // Others write between two steps.
             bench.run("multi");
@@ -86,8 +86,8 @@ fn streaming_step_of_large_elements_is_bounded() {
     let client = bench.client.clone();
     bench.server.request(&client, &[b"lrange", b"l", b"0", b"-1"]);
     assert!(
-        client.borrow().rest.is_some()
-            && client.borrow().out.len() < nokv_redis_data::steps::STEP_BYTES + 8192
+        client.borrow().output.rest.is_some()
+            && client.borrow().output.buffer.len() < nokv_redis_data::steps::STEP_BYTES + 8192
     );
 }
 

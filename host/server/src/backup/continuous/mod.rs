@@ -55,7 +55,7 @@ fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result
 }
 
 /// Waits for `time`. Returns false at once if the sender of `running` is dropped.
-fn pause(time: Duration, running: &Receiver<()>) -> bool {
+fn sleep_while_running(time: Duration, running: &Receiver<()>) -> bool {
     running.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
 }
 
@@ -189,7 +189,7 @@ impl Settings {
         let worker = Worker::new(self, db.clone(), claim, status.clone(), running, refuse);
         let watched = status.clone();
         spawn(move || {
-            while pause(SAMPLE_INTERVAL, &sampling) {
+            while sleep_while_running(SAMPLE_INTERVAL, &sampling) {
                 timeline.sample(&db);
                 watched.report();
             }

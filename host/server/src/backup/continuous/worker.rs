@@ -11,7 +11,7 @@ use nokv_db::{Db, StdFs};
 use nokv_location::Location;
 
 use super::status::Status;
-use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
+use super::{SAMPLE_INTERVAL, Settings, kind_of, sleep_while_running};
 use crate::Error;
 use crate::backup::BackupTarget;
 
@@ -43,7 +43,7 @@ pub(super) struct Worker {
     running: Receiver<()>,
     /// Fails the server's start with an error. The start waits until this is used or dropped.
     refuse: Option<Sender<Error>>,
-    pauses: ExponentialBackoff,
+    backoff: ExponentialBackoff,
 }
 
 impl Worker {
@@ -56,7 +56,7 @@ impl Worker {
         refuse: Sender<Error>,
     ) -> Self {
         let origin = claim.origin();
-        Self { settings, db, claim, origin, status, running, refuse: Some(refuse), pauses: PAUSES.build() }
+        Self { settings, db, claim, origin, status, running, refuse: Some(refuse), backoff: PAUSES.build() }
     }
 
     /// Repeats attempts until the server stops. Returns false if the backup may lack the last write.
@@ -162,15 +162,15 @@ impl Worker {
     }
 
     fn next_pause(&mut self) -> Duration {
-        self.pauses.next().unwrap_or(PAUSE_MAX)
+        self.backoff.next().unwrap_or(PAUSE_MAX)
     }
 
     /// Sleeps for `time`, or until the server's standing changes. Returns false if the server stops.
     fn pause_unless_changed(&mut self, time: Duration, standing: &Standing) -> bool {
         let end = Instant::now() + time;
-        while pause(SAMPLE_INTERVAL, &self.running) {
+        while sleep_while_running(SAMPLE_INTERVAL, &self.running) {
             if self.status.standing() != *standing {
-                self.pauses = PAUSES.build();
+                self.backoff = PAUSES.build();
                 return true;
             }
             if Instant::now() >= end {
@@ -190,13 +190,14 @@ impl Worker {
             let stepped = match self.claim.keep(&writer, &self.status.standing()) {
                 Err(error) if writer.has_lost_address(&error) => Err(error),
                 // Step even if checking the claim has failed: a full destination needs the step's prune.
-                kept => writer
-                    .step()
-                    .and_then(|has_worked| if has_worked { Ok(true) } else { kept.map(|()| false) }),
+                claim_check => match writer.step() {
+                    Ok(false) => claim_check.map(|()| false),
+                    worked_or_failed => worked_or_failed,
+                },
             };
 
             if writer.written_bytes() > before {
-                self.pauses = PAUSES.build();
+                self.backoff = PAUSES.build();
             }
             self.status.update(place, &writer);
             let time = match stepped {
@@ -212,7 +213,7 @@ impl Worker {
                 }
             };
 
-            if !pause(time, &self.running) {
+            if !sleep_while_running(time, &self.running) {
                 writer.catch_up()?;
                 return self.claim.release(writer);
             }

@@ -52,6 +52,19 @@ pub(in crate::cluster) struct Caller<F: ?Sized = dyn Fn(u64) -> Presence + Send 
 }
 
 #[doc(hidden)]
+/// The `expires_ms` of a request without an expiry.
+const NEVER_EXPIRES: u64 = 0;
+
+/// Whether an attempt may be sent now.
+enum Expiry {
+    /// Yes, and it expires at this time of the cluster.
+    At(u64),
+    /// The last timestamp is too old to tell the cluster's time.
+    NeedsTimestamp,
+    CallerUnknown,
+    CallerLeft,
+}
+
 impl<N: Net> Cluster<N> {
     /// Returns a clone for one write, which fails with [`ClusterError::RolledBack`] if its caller leaves
     /// before it commits. `presence` gets the time of [`Net::now_ms`].
@@ -97,10 +110,8 @@ impl<N: Net> Cluster<N> {
     ) -> std::result::Result<Answer, AttemptError> {
         if let Some(caller) = &self.caller {
             request.expires_ms = match self.expiry(caller) {
-                Ok(expires_ms) => expires_ms,
-                Err(_) => {
-                    Box::pin(self.await_expiry(caller, lost, backoff)).await.map_err(AttemptError::Fatal)?
-                }
+                Expiry::At(expires_ms) => expires_ms,
+                _ => Box::pin(self.await_expiry(caller, lost, backoff)).await.map_err(AttemptError::Fatal)?,
             };
         }
         let result = self.try_request(route, request, backoff).await;
@@ -113,22 +124,23 @@ impl<N: Net> Cluster<N> {
         result
     }
 
-    /// Returns the expiry of an attempt that is sent now, or the caller's presence as the error. The error
-    /// [`Presence::Waiting`] means that a new timestamp is needed.
-    fn expiry(&self, caller: &Caller) -> std::result::Result<u64, Presence> {
+    /// Returns the expiry of an attempt that is sent now.
+    fn expiry(&self, caller: &Caller) -> Expiry {
         // ORDER: the timestamp is read first, so a pause at any later point uses up the attempt's time.
         let (timestamp, received_ms) = self.last_timestamp_and_arrival();
         let now_ms = self.inner.net.now_ms();
         match (caller.presence)(now_ms) {
             Presence::Waiting if now_ms <= received_ms + TIMESTAMP_AGE_MS_MAX => {
-                Ok(unix_ms(timestamp).saturating_add(caller.attempt_ms.load(Ordering::Relaxed)))
+                Expiry::At(unix_ms(timestamp).saturating_add(caller.attempt_ms.load(Ordering::Relaxed)))
             }
-            presence => Err(presence),
+            Presence::Waiting => Expiry::NeedsTimestamp,
+            Presence::Unknown => Expiry::CallerUnknown,
+            Presence::Left => Expiry::CallerLeft,
         }
     }
 
     /// Waits until an attempt may be sent, and returns its expiry. If the caller has left, it rolls the write
-    /// back and fails, or returns 0 if the write has already committed.
+    /// back and fails, unless the write has already committed.
     async fn await_expiry(
         &self,
         caller: &Caller,
@@ -138,12 +150,12 @@ impl<N: Net> Cluster<N> {
         let backoff = &mut backoff.clone();
         loop {
             match self.expiry(caller) {
-                Ok(expires_ms) => return Ok(expires_ms),
-                Err(Presence::Waiting) => drop(self.get_timestamps(1, 0, backoff).await?),
-                Err(Presence::Unknown) => {
+                Expiry::At(expires_ms) => return Ok(expires_ms),
+                Expiry::NeedsTimestamp => drop(self.get_timestamps(1, 0, backoff).await?),
+                Expiry::CallerUnknown => {
                     backoff.wait(&self.inner.net, 0, ClusterError::DeadlinePassed).await?
                 }
-                Err(Presence::Left) => break,
+                Expiry::CallerLeft => break,
             }
         }
 
@@ -153,7 +165,7 @@ impl<N: Net> Cluster<N> {
         match self.send(primary, &Command::Rollback(rollback), backoff).await? {
             Ok(_) => Err(ClusterError::RolledBack),
             // The attempt only fetches the stored result, for the other callers that share the write.
-            Err(TxnRefusal::Committed(_)) => Ok(0),
+            Err(TxnRefusal::Committed(_)) => Ok(NEVER_EXPIRES),
             Err(refused) => Err(refused.into_error()),
         }
     }

@@ -326,7 +326,7 @@ impl Control {
         self.scheduler.mark_changed(now_ms);
         Ok(Some(match status {
             AdminStatus::Done => Answer::Done(v1::Done {}),
-            AdminStatus::Pending => refused(Why::Busy(200)),
+            AdminStatus::Pending => refused(Why::retry_after_ms(200)),
             AdminStatus::Invalid(why) => refused(Why::Invalid(why.to_owned())),
         }))
     }

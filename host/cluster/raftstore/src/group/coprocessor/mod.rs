@@ -300,7 +300,7 @@ impl Group {
         // A request that has waited long enough stops yielding, so that transactions cannot starve it.
         let has_waited = unix_ms(self.timestamps.max_issued_ts().saturating_sub(run_at)) > YIELD_MS_MAX;
         if !has_waited && self.leader.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
-            return Ok(refused(Why::Busy(2)));
+            return Ok(refused(Why::retry_after_ms(2)));
         }
 
         for key in &unread {
@@ -332,7 +332,7 @@ impl Group {
             // value as expired.
             Ok(None) => {
                 self.timestamps.on_read(deadline_ms << control::COUNTER_BITS);
-                Ok(refused(Why::Busy(0)))
+                Ok(refused(Why::retry_after_ms(0)))
             }
             Err(refusal) => refusal_of(refusal),
         }

@@ -238,6 +238,6 @@ impl Group {
     /// Whether this replica has applied its own removal from the region.
     pub fn is_removed(&self) -> bool {
         let region = self.region();
-        region.version > 0 && region.peers.iter().all(|peer| peer.id != self.peer())
+        region.is_initialized() && region.peers.iter().all(|peer| peer.id != self.peer())
     }
 }

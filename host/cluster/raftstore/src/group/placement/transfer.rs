@@ -120,7 +120,7 @@ impl Group {
     }
 
     pub(in crate::group) fn end_transfer(&mut self) {
-        let why = if self.raft.role() == Role::Leader { Why::Busy(0) } else { self.not_leader() };
+        let why = if self.raft.role() == Role::Leader { Why::retry_after_ms(0) } else { self.not_leader() };
         for ticket in self.role.transfer.take().into_iter().flat_map(|transfer| transfer.held) {
             self.mailbox.refuse(ticket, why.clone());
         }

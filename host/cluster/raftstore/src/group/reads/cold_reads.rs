@@ -270,7 +270,7 @@ impl Group {
     fn park(&mut self, ticket: Ticket, request: Request) {
         self.proposals.discard_if_empty();
         if self.reads.cold.jobs >= JOBS_MAX {
-            return self.mailbox.refuse(ticket, Why::Busy(10));
+            return self.mailbox.refuse(ticket, Why::retry_after_ms(10));
         }
         let command = request.command.clone();
         let clock_offset_ms = request.clock_offset_ms;

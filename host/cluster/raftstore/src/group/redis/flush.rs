@@ -148,7 +148,7 @@ impl Group {
             self.gc.written = self.gc.written.max(Some(ctx.time_limit));
             self.propose_flushes(flushes);
             // The client repeats the request, and is acknowledged once the lock is applied.
-            return Ok(refused(Why::Busy(0)));
+            return Ok(refused(Why::retry_after_ms(0)));
         }
 
         let locked = self.refuse_if_locked(|row| rows.is_in_spaces(row), |lock| lock.start != start, ctx)?;
@@ -194,7 +194,7 @@ impl Group {
 
         // The barrier shows that the entry was appended, or that a proposal was dropped.
         let is_done = !has_row_locks && !self.serves() && self.has_loaded_spaces();
-        Ok(Some(if is_done { Answer::Done(Done {}) } else { refused(Why::Busy(0)) }))
+        Ok(Some(if is_done { Answer::Done(Done {}) } else { refused(Why::retry_after_ms(0)) }))
     }
 
     fn evaluation<'a>(&'a mut self, ctx: &StoreContext<'a>) -> Evaluation<'a> {

@@ -88,9 +88,9 @@ impl Group {
                 tracing::debug!(region = self.region().id, ?other, "a Raft proposal was dropped");
                 let mut open = self.proposals.abandon_staged();
                 open.extend(self.reads.queue.take_from(from));
-                self.mailbox
-                    .replies
-                    .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
+                self.mailbox.replies.extend(
+                    open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::retry_after_ms(10))))),
+                );
                 self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads: false });
 
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its

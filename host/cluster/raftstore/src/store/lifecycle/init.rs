@@ -135,7 +135,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 Some(Why::Invalid("this node has peers that are not listed: list all of them".to_owned()))
             }
             founder if founder == 0 || founder == self.options.id => None,
-            _ => Some(Why::Busy(100)),
+            _ => Some(Why::retry_after_ms(100)),
         })
     }
 

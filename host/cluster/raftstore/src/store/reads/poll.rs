@@ -50,7 +50,7 @@ impl Marks {
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(in crate::store) fn poll(&mut self, poll: &Poll, request: &Request, now: Now) -> Answer {
         if self.is_silenced() {
-            return refused(Why::Busy(0));
+            return refused(Why::retry_after_ms(0));
         }
 
         let ctx = context!(self, now);

@@ -128,7 +128,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Drops uninitialised replicas whose snapshot never arrived, because they block overlapping replicas.
     /// Their votes are kept.
     pub(in crate::store) fn give_up_empty(&mut self) {
-        let waits = |group: &&Group| group.region().version == 0 && group.ticks_without_leader() > LOST_TICKS;
+        let waits =
+            |group: &&Group| !group.region().is_initialized() && group.ticks_without_leader() > LOST_TICKS;
         let is_free = |region: &u64| {
             !self.snapshots.is_paused(region) && !self.snapshots.reserved().contains_key(region)
         };

@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         const KEY_BYTES_MAX: usize = 128;
         let locate = |(mut key, count): (Vec<u8>, u64)| {
             let mut regions = self.run_queue.in_use().filter_map(|id| Some(self.groups.get(id)?.region()));
-            let region = regions.find(|region| region.version > 0 && covers(region, &key))?.id;
+            let region = regions.find(|region| region.is_initialized() && covers(region, &key))?.id;
             key.truncate(KEY_BYTES_MAX);
             Some(BusyKey { key: key.into(), region, count })
         };

@@ -12,7 +12,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let regions =
             self.run_queue.running().filter_map(|id| self.groups.get(id)).map(|group| group.region());
         let new =
-            regions.filter(|region| region.version == 0 || self.snapshots.is_paused(&region.id)).count();
+            regions.filter(|region| !region.is_initialized() || self.snapshots.is_paused(&region.id)).count();
         let gone = self.absent.removed_regions().filter(|region| !self.groups.contains_key(region)).count();
         let removing = self.absent.tombstoned().len().min(gone);
         let [here, new, gone, removing] = [self.groups.len(), new, gone, removing].map(|count| count as i64);

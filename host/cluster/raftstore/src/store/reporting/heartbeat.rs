@@ -129,7 +129,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
                 led.push(*region);
             }
-            if group.is_frozen() || group.ticks_without_leader() > LOST_TICKS && group.region().version > 0 {
+            if group.is_frozen()
+                || group.ticks_without_leader() > LOST_TICKS && group.region().is_initialized()
+            {
                 heartbeat.lost.push(LostPeer { peer: group.peer(), region: Some(group.region().clone()) });
             }
             if self.is_ready_to_merge(group) {

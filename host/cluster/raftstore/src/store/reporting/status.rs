@@ -40,7 +40,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// The status with the Raft state of every replica, and with what this store knows about the others.
     pub(in crate::store) fn detailed_status(&self, now: Now) -> Result<StatusAnswer> {
         let has_map = !self.snapshots.is_paused(&control::REGION)
-            && self.groups.get(&control::REGION).is_some_and(|group| group.region().version > 0);
+            && self.groups.get(&control::REGION).is_some_and(|group| group.region().is_initialized());
         Ok(StatusAnswer {
             replicas: self.groups.iter().map(|(id, group)| self.replica_status(*id, group)).collect(),
             members: self.member_statuses(now, has_map)?,
@@ -55,7 +55,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let installing = self.snapshots.is_paused(&id);
         let follows = raft.leader().is_some_and(|leader| leader != group.peer());
         let bytes = match self.reports.size(id) {
-            _ if follows || installing || id == control::REGION || region.version == 0 => 0,
+            _ if follows || installing || id == control::REGION || !region.is_initialized() => 0,
             Some(size) if raft.serves() => size.bytes,
             _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
         };

@@ -98,7 +98,9 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         }
 
         output.active.push((region, has_progressed));
-        output.fetching.extend(group.raft().member_to_fetch_for().map(|_| region));
+        if group.raft().member_to_fetch_for().is_some() {
+            output.fetching.push(region);
+        }
         if group.waits_for_log() {
             output.waiting.push(region);
         }

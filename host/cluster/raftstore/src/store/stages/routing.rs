@@ -72,7 +72,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         let is_here = self.reads_without_waking(&request) || self.wake_all(region);
-        let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
+        let Some(group) =
+            self.groups.get_mut(&region).filter(|group| is_here && group.region().is_initialized())
         else {
             return out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));
         };
@@ -87,7 +88,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn locate(&self, key: &[u8]) -> Result<Answer> {
         let is_here = !self.snapshots.is_paused(&control::REGION);
-        if !is_here || self.groups.get(&control::REGION).is_none_or(|group| group.region().version == 0) {
+        if !is_here || self.groups.get(&control::REGION).is_none_or(|group| !group.region().is_initialized())
+        {
             let store = self.reports.control_store().and_then(|id| {
                 Some(StoreInfo {
                     id,
@@ -98,7 +100,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(refused(Why::NotLeader(NotLeader { region: control::REGION, leader: None, store })));
         }
 
-        let Some(region) = control::map::locate(&self.db, key)? else { return Ok(refused(Why::Busy(10))) };
+        let Some(region) = control::map::locate(&self.db, key)? else {
+            return Ok(refused(Why::retry_after_ms(10)));
+        };
         // A local replica's descriptor may be newer than the one in the region map.
         let own = self
             .groups

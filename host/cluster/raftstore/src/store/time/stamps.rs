@@ -103,7 +103,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
-        let Some((term, leader)) = leader else { return refuse(Why::Busy(0)) };
+        let Some((term, leader)) = leader else { return refuse(Why::retry_after_ms(0)) };
 
         let count = request.take_timestamps;
         let region_version = leader.region().version;
@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 Step::Running(time)
             }
             // The control region's refusal would mislead the client about the command's region.
-            _ => return answer(refused(Why::Busy(0))),
+            _ => return answer(refused(Why::retry_after_ms(0))),
         };
 
         self.stamps.pending.insert(ticket, Pending { client, step });

@@ -152,7 +152,7 @@ impl Follower {
         self.task.is_following.set(false);
 
         let logged = match &ended {
-            Ended::Rejected(error, _) => self.task.server().state.loggable(error).to_owned(),
+            Ended::Rejected(error, _) => self.task.server().state.access.loggable(error).to_owned(),
             Ended::Link(error) => error.clone(),
         };
         let (wait, error) = {

@@ -8,7 +8,7 @@ use nokv_redis::commands::args::is;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::Pending;
 use nokv_redis::replication::Link;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::backend::Table;
 
@@ -138,9 +138,9 @@ pub(in crate::frontend) fn apply_role(server: &mut Server, rows: &BTreeMap<Vec<u
 
     let state = &mut server.state;
     if role.as_ref().is_some_and(|role| role.is_partial) {
-        state.loading.get_or_insert_default();
+        state.persistence.loading.get_or_insert_default();
     } else {
-        state.loading = None;
+        state.persistence.loading = None;
     }
 
     let master = role.map(|role| role.master);

@@ -206,6 +206,7 @@ mod tests {
 
     use nokv_core::{Error, Result};
     use nokv_redis::internal::Later;
+    use nokv_redis::store::backend::{Admin, Clock, Placement};
     use nokv_redis::store::backend::{CommitError, Conditions, Cursor, Stored, Unchanged};
     use nokv_redis::store::changes::Changes;
 
@@ -262,12 +263,18 @@ mod tests {
         fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
             self.inner.is_unchanged(condition)
         }
+    }
 
+    impl Placement for Flaky {}
+
+    impl Clock for Flaky {
+        fn keep_expired_from(&self, _: u64) {}
+    }
+
+    impl Admin for Flaky {
         fn sync(&self) -> Result<u64> {
             self.inner.sync()
         }
-
-        fn keep_expired_from(&self, _: u64) {}
 
         fn failure(&self) -> Option<String> {
             None

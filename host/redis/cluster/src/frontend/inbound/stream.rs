@@ -13,7 +13,7 @@ use nokv_core::formats::redis::Followed;
 use nokv_redis::commands::args::is;
 use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
-use nokv_redis::internal::{Request, TRIES, borrowed};
+use nokv_redis::internal::{Attempt, Pace, Request, TRIES, borrowed};
 use nokv_redis::replication::apply::{master_client, shown};
 use nokv_redis::replication::decoder::Decoder;
 use nokv_redis::replication::unsupported;
@@ -238,10 +238,10 @@ impl<'c> Runner<'c> {
             self.state.scripts.libraries.restore(keys.txn().backend().as_ref())?;
         }
 
-        let mut execution = self.state.execution(keys, &self.client, false);
-        execution.session.settings = self.context.settings;
+        let mut attempt = Attempt::new(&self.state, &self.client, Pace::Whole);
+        attempt.session.settings = self.context.settings;
         let skips = self.context.skips;
-        self.state.execute(keys, &self.client, &mut execution, false, |executor| {
+        attempt.run(&mut self.state, keys, &self.client, |executor| {
             let mut missed = None;
             for args in commands.map(borrowed) {
                 let result = table.resolve(&args).and_then(|entry| {

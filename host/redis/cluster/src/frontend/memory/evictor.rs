@@ -270,8 +270,7 @@ impl Task {
                 return Err(Error::Conflict.into());
             }
             let mut keys = server.keys.fork(transaction, Vec::new(), 0);
-            server.state.prepare(&mut keys);
-            keys.effects().is_watched = true;
+            server.state.prepare_fork(&mut keys);
             keys
         };
 

@@ -22,8 +22,8 @@ use nokv_redis::commands::Flags;
 use nokv_redis::eviction::Policy;
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Pending, borrowed};
-use nokv_redis::server::exec::Server;
 use nokv_redis::server::memory::eviction::{self, NO_ROOM, NO_ROOM_FOR_ALL};
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
 
@@ -113,7 +113,8 @@ impl Memory {
         self.progress_ms = now_ms;
         if !size.is_behind {
             // This size was taken after the previous one had been sent.
-            self.included = self.included.max(std::mem::replace(&mut self.admitted_before, self.admitted));
+            self.included = self.included.max(self.admitted_before);
+            self.admitted_before = self.admitted;
         }
         self.advanced.notify_waiters();
     }
@@ -147,7 +148,7 @@ impl Frontend {
     }
 
     pub(super) fn receive_size(&self, state: &mut State, size: Size) {
-        state.counters.evicted += size.evicted;
+        state.diagnostics.counters.evicted += size.evicted;
         let now_ms = self.router.now_ms();
         let Some(mut memory) = self.cluster_memory() else { return };
         if let Some(evictor) = &memory.evictor {

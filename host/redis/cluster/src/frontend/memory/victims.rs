@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use nokv_redis::eviction::{Eviction, Policy};
 use nokv_redis::fail::Answer;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::store::keyspace::{SampleSpec, Sampler};
 use nokv_redis::store::txn::Txn;
 use nokv_redis_data::unit::SpaceKey;

@@ -87,7 +87,7 @@ pub(super) fn concerns_peers(entry: &Entry, args: &[&[u8]]) -> bool {
 }
 
 fn with_count(state: &State, name: Subscription) -> (Subscription, u32) {
-    let count = state.own_subscribers(name.0).get(&name.1).map_or(0, BTreeSet::len);
+    let count = state.clients.own_subscribers(name.0).get(&name.1).map_or(0, BTreeSet::len);
     (name, u32::try_from(count).unwrap_or(u32::MAX))
 }
 
@@ -144,10 +144,10 @@ impl Frontend {
     fn send_all_counts(&self, state: &State) {
         let since = self.last_request() + 1;
         let mut bytes = 0;
-        let names = Topic::ALL
-            .into_iter()
-            .flat_map(|topic| state.own_subscribers(topic).keys().map(move |name| (topic, name.clone())));
-        let all = names.map(|name| with_count(state, name)).chain(state.take_wait_queues(true));
+        let names = Topic::ALL.into_iter().flat_map(|topic| {
+            state.clients.own_subscribers(topic).keys().map(move |name| (topic, name.clone()))
+        });
+        let all = names.map(|name| with_count(state, name)).chain(state.clients.take_wait_queues(true));
         self.send_counts(all.take_while(|(name, _)| {
             bytes += bytes_of(name);
             bytes <= HELD_BYTES_MAX
@@ -169,7 +169,7 @@ impl Frontend {
     /// Sends the wait queues that have changed. These requests get no answers.
     pub(super) fn report_waiters(&self, state: &State) {
         if self.has_peers() {
-            self.send_counts(state.take_wait_queues(false).into_iter());
+            self.send_counts(state.clients.take_wait_queues(false).into_iter());
         }
     }
 

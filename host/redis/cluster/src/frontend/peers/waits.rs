@@ -27,7 +27,7 @@ impl Task {
             }
             self.peers.borrow_mut().own = own;
             state.remote_status.own.number = own;
-            state.number_clients_from((own % ID_RANGES) << 32);
+            state.clients.number_clients_from((own % ID_RANGES) << 32);
             self.router.bus().register(&state.remote_status.own);
             self.update_peers(state);
         }
@@ -75,13 +75,13 @@ impl Task {
             let Some(query) = peer_query(entry, &args) else { continue };
             let words: Args = query.iter().map(|word| word.to_vec()).collect();
             let is_new = {
-                let known = &client.borrow().peer_answers;
+                let known = &client.borrow().routing.peer_answers;
                 known.len() < QUERIES_MAX && !known.contains_key(&words)
             };
             // Health checks use `INFO`.
             let wait_ms = if entry.command.name == "info" { FRESH_WAIT_MS } else { PEER_WAIT_MS };
             if is_new && let Some(answers) = self.ask_peers(query, wait_ms).await {
-                client.borrow_mut().peer_answers.insert(words, answers);
+                client.borrow_mut().routing.peer_answers.insert(words, answers);
             }
         }
     }

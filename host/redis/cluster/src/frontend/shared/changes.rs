@@ -41,11 +41,11 @@ impl SharedState {
     pub(super) fn show_rows(&self, state: &mut State) {
         let Self { own, staged, rows, passwords, .. } = self;
         let rows = staged.as_ref().unwrap_or(rows);
-        state.acl.replace_all(own.effective_users(rows));
+        state.access.acl.replace_all(own.effective_users(rows));
         own.configure(rows, &mut state.config);
-        state.acl.all_channels = state.config.all_channels;
+        state.access.acl.all_channels = state.config.all_channels;
         // Only hashes are stored, so CONFIG GET can show only a password that this gateway was told.
-        let hashes = state.acl.get(DEFAULT).map(|user| &user.passwords[..]);
+        let hashes = state.access.acl.get(DEFAULT).map(|user| &user.passwords[..]);
         let is_current =
             |password: &&String| hashes == Some(&[nokv_redis::acl::user::hash(password.as_bytes())][..]);
         state.config.password =
@@ -72,7 +72,7 @@ impl SharedState {
         let mut config = Config { password, ..state.config.clone() };
         own.configure(&Rows::new(), &mut config);
         config.replicated.master.clone_from(&own.config.replicated.master);
-        (config, own.users.iter().filter_map(|user| state.acl.get(&user.name).cloned()).collect())
+        (config, own.users.iter().filter_map(|user| state.access.acl.get(&user.name).cloned()).collect())
     }
 
     /// What `ACL GETUSER` shows as the owner of a user.
@@ -137,7 +137,7 @@ impl SharedState {
         let Some(stored) = &self.staged else { return };
         let now = call.keys.txn().since();
         let key = rows::user_key(name);
-        let old = call.state.acl.get(name).cloned();
+        let old = call.state.access.acl.get(name).cloned();
         let mut owner = rows::ownership(stored, name);
         let in_own_files = self.own.user(name);
         let row = new.as_ref().map(rows::encode_user);
@@ -186,8 +186,8 @@ impl SharedState {
         self.store_row(call, key, row);
 
         match new {
-            Some(user) => drop(call.state.acl.insert(user)),
-            None => drop(call.state.acl.remove(name)),
+            Some(user) => drop(call.state.access.acl.insert(user)),
+            None => drop(call.state.access.acl.remove(name)),
         }
     }
 
@@ -224,16 +224,17 @@ impl SharedState {
         self.stage(call)?;
         // The file must define the same users as it does at the next start.
         let all_channels = self.own.config.all_channels;
-        let users = match call.state.acl.read(file, all_channels, call.state.config.password.as_deref()) {
-            Ok(users) => users,
-            Err(what) => return Ok(Err(what)),
-        };
+        let users =
+            match call.state.access.acl.read(file, all_channels, call.state.config.password.as_deref()) {
+                Ok(users) => users,
+                Err(what) => return Ok(Err(what)),
+            };
 
         for user in users.iter() {
             self.check_user(user)?;
         }
 
-        let mut gone: BTreeSet<String> = call.state.acl.all().map(|user| user.name.clone()).collect();
+        let mut gone: BTreeSet<String> = call.state.access.acl.all().map(|user| user.name.clone()).collect();
         let now = call.keys.txn().since();
         let Some(stored) = &self.staged else { return Ok(Ok(())) };
         // Other gateways may have users that this one lacks.

@@ -39,11 +39,11 @@ impl Frontend {
         let mut client = client.borrow_mut();
         state.log_in_by_default(&mut client);
         // Protected mode has admitted the client by the cached state.
-        let is_known = client.is_tls && state.config.tls.clients == TlsClients::Yes;
-        let peer = client.peer.parse::<SocketAddr>().ok();
+        let is_known = client.link.is_tls && state.config.tls.clients == TlsClients::Yes;
+        let peer = client.link.peer.parse::<SocketAddr>().ok();
         if let Some(refusal) = peer.and_then(|peer| state.refusal(peer.ip(), is_known)) {
-            state.counters.refused += 1;
-            client.out.extend_from_slice(refusal);
+            state.diagnostics.counters.refused += 1;
+            client.output.buffer.extend_from_slice(refusal);
             client.end(Close::AfterReplies);
         }
         if !is_current && client.user.is_some() {
@@ -56,14 +56,14 @@ impl Frontend {
     /// `recreated`, and subscribers that have lost a channel. `was_open` says that the default user needed no
     /// password before.
     pub(super) fn update_clients(&self, state: &mut State, recreated: &BTreeSet<String>, was_open: bool) {
-        let is_closed_now = was_open && state.acl.at_start().is_none();
+        let is_closed_now = was_open && state.access.acl.at_start().is_none();
         let unverified_from = if is_closed_now { self.shared.borrow().unverified_from } else { None };
-        for client in state.clients.values() {
+        for client in state.clients.by_id.values() {
             let mut client = client.borrow_mut();
             let Some(old) = client.user.clone() else { continue };
             let lacks_password = old.name == DEFAULT && unverified_from.is_some_and(|id| client.id >= id);
             let new = if !lacks_password && !recreated.contains(&old.name) {
-                state.acl.get(&old.name)
+                state.access.acl.get(&old.name)
             } else {
                 None
             };
@@ -75,16 +75,5 @@ impl Frontend {
             // Units in flight are checked against this user. Without one they would not be checked.
             client.user = Some(new.cloned().unwrap_or_else(|| Rc::new(User::nothing(&old.name))));
         }
-    }
-}
-
-/// Rolls back an `AUTH` inside a transaction that did not commit. `user` is the client's previous user.
-pub(in crate::frontend) fn restore_login(state: &State, client: &ClientRef, user: Option<&Rc<User>>) {
-    let mut client = client.borrow_mut();
-    if let Some(user) = user
-        && client.close.is_none()
-    {
-        let name = &user.name;
-        client.user = Some(state.acl.get(name).cloned().unwrap_or_else(|| Rc::new(User::nothing(name))));
     }
 }

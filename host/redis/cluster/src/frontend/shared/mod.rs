@@ -32,7 +32,7 @@ use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::{Pending, borrowed};
 use nokv_redis::scripts::libraries::stored_texts;
 use nokv_redis::server::clients::client::ClientRef;
-use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::backend::{CommitError, Table, Unchanged};
 use nokv_redis::store::keyspace::Keyspace;
@@ -51,7 +51,6 @@ mod owners;
 mod rows;
 mod scripts;
 
-pub(super) use self::clients::restore_login;
 pub use self::rows::SharedRow;
 pub(super) use self::scripts::store_script;
 
@@ -312,7 +311,7 @@ impl Frontend {
     fn apply_rows(&self, state: &mut State, new: Rows) {
         let mut cell = self.shared.borrow_mut();
         let shared = &mut *cell;
-        let was_open = state.acl.at_start().is_some();
+        let was_open = state.access.acl.at_start().is_some();
         if shared.own.started == 0 {
             shared.own.started = self.router.newest_timestamp();
             shared.own.warn_of_restrictions(&new);
@@ -331,7 +330,7 @@ impl Frontend {
             old.get(&created) != new.get(&created) && own.follows(&old, name)
         };
         let recreated: BTreeSet<_> =
-            state.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();
+            state.access.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();
 
         let events = rows::setting_key("notify-keyspace-events");
         let stored = new.get(&events).and_then(|row| nokv_redis::notify::parse(str::from_utf8(row).ok()?));
@@ -351,15 +350,15 @@ impl Frontend {
 
         if let Some(StoredState { libraries, rows }) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
-            let was_loading = server.state.loading.is_some();
+            let was_loading = server.state.persistence.loading.is_some();
             self.shared.borrow_mut().is_restoring = is_restoring;
             if is_restoring {
                 // The role in a half-restored backup may be outdated, and a full sync would replace the data.
-                server.state.loading.get_or_insert_default();
+                server.state.persistence.loading.get_or_insert_default();
             } else {
                 apply_role(server, &rows);
             }
-            if was_loading != server.state.loading.is_some() {
+            if was_loading != server.state.persistence.loading.is_some() {
                 self.census.borrow_mut().invalidate();
             }
             self.apply_rows(&mut server.state, rows);
@@ -382,7 +381,7 @@ impl Frontend {
         server.keys.set_spaces(spaces);
 
         for (db, _) in (0..).zip(old.iter().zip(spaces)).filter(|(_, (old, new))| **old != *new) {
-            server.state.common.waiting.note_database_ready(db);
+            server.state.clients.common.waiting.note_database_ready(db);
         }
         server.serve_waiting();
     }

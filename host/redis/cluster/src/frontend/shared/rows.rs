@@ -191,7 +191,7 @@ impl Own {
         let config = state.config.clone();
         let defaults = Config::default();
         let users: Vec<_> =
-            state.acl.all().filter(|user| ***user != User::everything(DEFAULT)).cloned().collect();
+            state.access.acl.all().filter(|user| ***user != User::everything(DEFAULT)).cloned().collect();
         let settings = stored_settings().filter(|setting| setting.get(&config) != setting.get(&defaults));
         let rows = settings
             .map(|setting| (setting_key(setting.name), setting.get(&config).into_bytes()))

@@ -13,6 +13,7 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 use parking_lot::{Mutex, RwLock};
 
+use super::backend::{Admin, Clock, Placement};
 use super::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, READ_BYTES_MAX, Space, Stored, Table,
     Unchanged, View,
@@ -237,10 +238,6 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         }
     }
 
-    fn compress_ahead(&self, table: Table, value: &[u8]) -> Option<CompressedValue> {
-        self.db.engine().compress_ahead(self.location_of(table).cf, value)
-    }
-
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
         let location = self.location_of(table);
         self.read(|mode| self.db.expiry_of_in(mode, location.cf, location.key(key, &mut Vec::new())))
@@ -339,10 +336,6 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         }
     }
 
-    fn counter_store(&self) -> Option<&dyn CounterStore> {
-        Some(self)
-    }
-
     fn sample_key(&self, table: Table, seed: u64) -> Result<Option<Vec<u8>>> {
         let location = self.location_of(table);
         let IterOptions { cf, upper, .. } = location.range(&[], None);
@@ -361,29 +354,6 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             .map(|changed| !changed)
     }
 
-    fn sync(&self) -> Result<u64> {
-        self.db.sync().map(|seq| seq.0)
-    }
-
-    fn wants_synced_writes(&self) -> bool {
-        self.db.options().sync_writes
-    }
-
-    fn keep_expired_from(&self, unix_ms: u64) {
-        self.db.keep_expired_from(unix_ms);
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.db.engine().failure().map(|error| error.to_string())
-    }
-
-    fn batch_limit(&self) -> BatchLimit {
-        let options = self.db.options();
-        let or_none = |limit: u64| if limit == 0 { u64::MAX } else { limit };
-        let bytes = or_none(options.max_batch_bytes).min(options.mem_table_bytes as u64);
-        BatchLimit { bytes, writes: or_none(options.max_batch_count) }
-    }
-
     fn view(&self) -> Result<Option<Box<dyn View>>> {
         let at = self.db.snapshot()?;
         Ok(Some(Box::new(Frozen { db: self.db.clone(), places: self.places, at })))
@@ -397,9 +367,60 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     fn snapshot(&self) -> Result<Option<Arc<dyn Backend>>> {
         Ok(Some(self.with_reads(Reads::At(RwLock::new(self.db.snapshot()?)))))
     }
+}
+
+impl<V: Vfs, I: MemIndex> Placement for Embedded<V, I> {
+    fn counter_store(&self) -> Option<&dyn CounterStore> {
+        Some(self)
+    }
+
+    fn batch_limit(&self) -> BatchLimit {
+        let options = self.db.options();
+        let or_none = |limit: u64| if limit == 0 { u64::MAX } else { limit };
+        let bytes = or_none(options.max_batch_bytes).min(options.mem_table_bytes as u64);
+        BatchLimit { bytes, writes: or_none(options.max_batch_count) }
+    }
+
+    fn compress_ahead(&self, table: Table, value: &[u8]) -> Option<CompressedValue> {
+        self.db.engine().compress_ahead(self.location_of(table).cf, value)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Clock for Embedded<V, I> {
+    fn keep_expired_from(&self, unix_ms: u64) {
+        self.db.keep_expired_from(unix_ms);
+    }
+
+    fn expiry_cut_ms(&self) -> u64 {
+        self.db.engine().expiry_cut_ms()
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Admin for Embedded<V, I> {
+    fn wants_synced_writes(&self) -> bool {
+        self.db.options().sync_writes
+    }
+
+    fn sync(&self) -> Result<u64> {
+        self.db.sync().map(|seq| seq.0)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.db.engine().failure().map(|error| error.to_string())
+    }
+
+    fn files_max(&self) -> usize {
+        /// Allowance for the WAL, the value log, compactions and readers.
+        const OTHERS: usize = 128;
+        self.db.options().open_files_max + OTHERS
+    }
 
     fn write_pace(&self) -> WritePace {
         self.db.write_pace()
+    }
+
+    fn wait_for_write_pace(&self) {
+        self.db.wait_for_write_pace();
     }
 
     fn admit_copy(&self, dir: &std::path::Path, bytes: u64, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
@@ -411,16 +432,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.db.engine().spare_bytes()
     }
 
-    fn expiry_cut_ms(&self) -> u64 {
-        self.db.engine().expiry_cut_ms()
-    }
-
     fn copy_bytes_in_reach(&self) -> Option<u64> {
         self.db.engine().copy_bytes_in_reach()
-    }
-
-    fn wait_for_write_pace(&self) {
-        self.db.wait_for_write_pace();
     }
 
     fn memory(&self) -> Option<MemorySnapshot> {
@@ -443,12 +456,6 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             }
         }
         nokv_db::internal::kept_copies(self.db.engine().fs(), self.db.engine().dir())
-    }
-
-    fn files_max(&self) -> usize {
-        /// Allowance for the WAL, the value log, compactions and readers.
-        const OTHERS: usize = 128;
-        self.db.options().open_files_max + OTHERS
     }
 
     fn attach(&self, metrics: Arc<dyn RedisMetrics>) {

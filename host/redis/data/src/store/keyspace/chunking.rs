@@ -21,7 +21,7 @@ static REWRITES: AtomicU64 = AtomicU64::new(0);
 impl Keyspace {
     /// Sets whether the next commands may split strings of space 0.
     pub const fn set_chunks_all_databases(&mut self, is_on: bool) {
-        self.chunks_all_databases = is_on;
+        self.command.chunks_all_databases = is_on;
     }
 
     /// Returns whether the setting is on unless the user sets it.
@@ -61,7 +61,7 @@ impl Keyspace {
     /// Records that a string of `bytes` is written whole, although only a part of it or its expiry changes.
     pub(super) fn note_rewrite(&self, space: u8, bytes: usize) {
         if space != 0
-            || self.chunks_all_databases
+            || self.command.chunks_all_databases
             || bytes <= CHEAP_BYTES_MAX
             || REWRITES.fetch_add(1, Ordering::Relaxed) != REWRITES_TO_SUGGEST
         {

@@ -34,7 +34,7 @@ impl Keyspace {
             return Err(Fail::WRONG_TYPE);
         }
         let mut of = self.collection_of(db, key, &found)?;
-        if self.takes_expired {
+        if self.command.takes_expired {
             self.pack_if_small(&mut of)?;
         }
         Ok(Some(of))

@@ -76,7 +76,7 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn replace(&mut self, slot: &Slot<'_>) -> Answer<bool> {
         let was_there = self.remove(slot)?;
-        self.replaced = was_there.then(|| (slot.db, slot.key.to_vec()));
+        self.command.replaced = was_there.then(|| (slot.db, slot.key.to_vec()));
         Ok(was_there)
     }
 
@@ -86,7 +86,7 @@ impl Keyspace {
         self.used(space, key);
         self.effects.counts[usize::from(space)] += 1;
         self.effects.counts.weigh(space, sizes::of_key(key) + weight, 0);
-        if self.replaced.take().is_none_or(|(of, name)| (of, &name[..]) != (db, key)) {
+        if self.command.replaced.take().is_none_or(|(of, name)| (of, &name[..]) != (db, key)) {
             self.effects.event(Class::NEW, "new", db, key);
         }
     }

@@ -87,12 +87,12 @@ impl Keyspace {
 
     /// Stops the current command's lookups from updating LRU/LFU statistics.
     pub const fn spare_uses(&mut self) {
-        self.spares_uses = true;
+        self.command.spares_uses = true;
     }
 
     /// Records an access to a key that was found or created.
     pub(super) fn used(&mut self, space: u8, key: &[u8]) {
-        if !self.spares_uses && (self.takes_expired || !self.uses.ignores_reads) {
+        if !self.command.spares_uses && (self.command.takes_expired || !self.uses.ignores_reads) {
             match &mut self.footprint {
                 Some(footprint) => footprint.note(super::prepared::Access::Use, space, key),
                 None => self.uses.touch(space, key, self.now),

@@ -7,14 +7,14 @@
 //!    [`Keyspace::expire_due`]. Reads never write: they record the expired keys that they encounter
 //!    ([`Keyspace::take_met`]), and a separate transaction deletes those afterwards. A replica deletes only
 //!    keys whose expiry its own clients set, and leaves the rest to its master.
-//! 3. The engine retains expired entries until they are deleted ([`Backend::keep_expired_from`]). An entry
+//! 3. The engine retains expired entries until they are deleted (`Clock::keep_expired_from`). An entry
 //!    that it dropped before the keyspace was opened leaves only its row. If that key is recreated before the
 //!    row is deleted, both are counted, and deleting the row emits no event because the key exists.
 //! 4. A key in database 0 whose expiry another program set has no row. It is not counted and expires without
 //!    an event.
 //! 5. A hash with field expiries may have one more row, which does not count as a key; see `fields.rs`.
 //!
-//! [`Backend::keep_expired_from`]: super::super::backend::Backend::keep_expired_from
+//! `Clock::keep_expired_from`: super::super::backend::Backend::keep_expired_from
 
 use std::collections::BTreeSet;
 

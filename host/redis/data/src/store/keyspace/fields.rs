@@ -9,6 +9,7 @@
 
 use std::ops::RangeInclusive;
 
+use nokv_core::formats::redis::FieldExpiries;
 use nokv_core::formats::redis::{self, Head, Kind};
 
 use super::expiry::OWN_MAX;
@@ -49,7 +50,7 @@ impl Keyspace {
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
         // On a cluster, a write command always reads the field's expiry, because that read makes the
         // transaction commit before the field expires.
-        if !(self.has_due_fields(of) || (self.takes_expired && self.is_shared)) {
+        if !(self.has_due_fields(of) || (self.command.takes_expired && self.is_shared)) {
             return Ok(false);
         }
         let time = self.field_expiry(of, field)?;
@@ -77,12 +78,12 @@ impl Keyspace {
         self.unpack(of);
         if old != 0 {
             self.txn.delete(Table::Scores, &of.element(&by_time(old, field)));
-            let (first, fields) = of.head.ends.unwrap_or_default();
-            of.head.ends = (fields > 1).then(|| (first, fields - 1));
-            of.elements.is_first_stale |= old == first;
+            let FieldExpiries { first_ms, count } = of.head.field_expiries().unwrap_or_default();
+            of.head.set_field_expiries((count > 1).then(|| FieldExpiries { first_ms, count: count - 1 }));
+            of.elements.is_first_stale |= old == first_ms;
         }
         // The stored resume position of the expiry scan is invalid once a by-time row may sort before it.
-        if of.head.ends.is_none_or(|(first, _)| new != 0 && new <= first) {
+        if of.head.field_expiries().is_none_or(|expiries| new != 0 && new <= expiries.first_ms) {
             self.set_resume(of, None);
         }
         if new == 0 {
@@ -96,9 +97,12 @@ impl Keyspace {
 
     /// Accounts for a new field expiry in the head.
     pub(in crate::store) fn count_field_expiry(&mut self, of: &mut Collection<'_>, time: u64) {
-        let (first, fields) = of.head.ends.unwrap_or((time, 0));
-        of.head.ends = Some((first.min(time), fields + 1));
-        of.elements.is_first_stale &= fields > 0 && time > first;
+        let old = of.head.field_expiries().unwrap_or(FieldExpiries { first_ms: time, count: 0 });
+        of.head.set_field_expiries(Some(FieldExpiries {
+            first_ms: old.first_ms.min(time),
+            count: old.count + 1,
+        }));
+        of.elements.is_first_stale &= old.count > 0 && time > old.first_ms;
         of.head.flags |= Head::EXPIRING_FIELDS;
         if let Some(own) = self.own.as_mut().filter(|own| self.now != 0 && own.len() < OWN_MAX) {
             own.insert((time, of.space, of.key.to_vec()));
@@ -146,18 +150,18 @@ impl Keyspace {
         if !is_stale {
             return Ok(());
         }
-        let Some((first, fields)) = of.head.ends else { return Ok(()) };
+        let Some(old) = of.head.field_expiries() else { return Ok(()) };
         let mut cursor = self.fields_by_time(of, 0..=u64::MAX)?;
         if !cursor.advance()? {
             // An error would fail every write to the key, including `DEL`, and stop active expiry at it.
             tracing::warn!("a hash has lost field expiries: run nokv check");
-            of.head.ends = None;
+            of.head.set_field_expiries(None);
             self.set_resume(of, None);
             return Ok(());
         }
         let (time, field) = split_by_time(part_of(cursor.key()))?;
-        of.head.ends = Some((time, fields));
-        self.set_resume(of, (time == first).then_some(field));
+        of.head.set_field_expiries(Some(FieldExpiries { first_ms: time, ..old }));
+        self.set_resume(of, (time == old.first_ms).then_some(field));
         Ok(())
     }
 
@@ -174,7 +178,7 @@ impl Keyspace {
     }
 
     fn has_only_expired_fields(&mut self, of: &Collection<'_>) -> Answer<bool> {
-        Ok(of.head.ends.is_some_and(|(_, fields)| fields == of.head.count)
+        Ok(of.head.field_expiries().is_some_and(|expiries| expiries.count == of.head.count)
             && !self.fields_by_time(of, self.now + 1..=u64::MAX)?.advance()?)
     }
 
@@ -191,7 +195,7 @@ impl Keyspace {
 
         let of = self.collection_of(db, key, &found)?;
         let is_gone = self.has_only_expired_fields(&of)?;
-        if !self.takes_expired {
+        if !self.command.takes_expired {
             self.meet(db, key);
             return Ok((!is_gone).then_some(found));
         }

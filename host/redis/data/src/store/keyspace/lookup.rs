@@ -89,7 +89,7 @@ impl Keyspace {
         }
 
         if self.is_over(stored.expires_at) {
-            if self.takes_expired {
+            if self.command.takes_expired {
                 self.take_expired(self.space(db), key, stored.expires_at)?;
             } else {
                 self.meet(db, key);

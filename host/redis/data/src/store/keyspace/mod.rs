@@ -62,6 +62,19 @@ pub use sampler::{SampleSpec, Sampler};
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};
 
+/// What applies to one command of a transaction.
+#[derive(Default)]
+struct RunningCommand {
+    /// Set during a write command, whose lookups delete expired keys.
+    takes_expired: bool,
+    /// If set, lookups do not update LRU/LFU statistics.
+    spares_uses: bool,
+    /// A key that was removed only to be overwritten, so it gets no `new` event.
+    replaced: Option<(u8, Vec<u8>)>,
+    /// The current command's `nokv-chunk-all-databases`.
+    chunks_all_databases: bool,
+}
+
 /// The keys of all databases, and the current transaction on them.
 pub struct Keyspace {
     txn: Txn,
@@ -75,20 +88,15 @@ pub struct Keyspace {
     uses: Uses,
     /// Strings that commands changed in place.
     in_place: InPlace,
-    /// If set, lookups do not update LRU/LFU statistics.
-    spares_uses: bool,
+    command: RunningCommand,
     /// Position of the eviction scan.
     hand: Hand,
     /// Position of the expiry scan in `redis.expiries`.
     due: Due,
-    /// Set during a write command, whose lookups delete expired keys.
-    takes_expired: bool,
     /// Expired keys that reads encountered, with their spaces.
     met: Vec<(u8, Vec<u8>)>,
     /// On a replica: the expiries set by its own clients, ordered by time.
     own: Option<Own>,
-    /// A key that was removed only to be overwritten, so it gets no `new` event.
-    replaced: Option<(u8, Vec<u8>)>,
     /// Collections whose elements were written ahead of their heads.
     builds: Builds,
     /// Recent pops and trims.
@@ -106,8 +114,6 @@ pub struct Keyspace {
     is_shared: bool,
     /// False only in tests.
     packs: bool,
-    /// The current command's `nokv-chunk-all-databases`.
-    chunks_all_databases: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
     /// Set while reads are prepared for another thread.
@@ -159,7 +165,6 @@ impl Keyspace {
         Self {
             is_shared: txn.backend().is_shared(),
             packs: true,
-            chunks_all_databases: false,
             origin: None,
             footprint: None,
             txn,
@@ -171,13 +176,11 @@ impl Keyspace {
             counts: Counts::unkept(),
             uses: Uses::default(),
             in_place: InPlace::default(),
-            spares_uses: false,
+            command: RunningCommand::default(),
             hand: Hand::default(),
             due: Due::from(0),
-            takes_expired: false,
             met: Vec::new(),
             own: None,
-            replaced: None,
             builds,
             removals: Removals::default(),
             ranks: Ranks::new(),

@@ -250,7 +250,7 @@ impl Keyspace {
 
     /// Returns whether a string of this length may be stored in chunks.
     pub(super) fn may_split(&self, db: u8, len: usize) -> bool {
-        len > WHOLE_BYTES_MAX && (self.chunks_all_databases || self.space(db) != 0)
+        len > WHOLE_BYTES_MAX && (self.command.chunks_all_databases || self.space(db) != 0)
     }
 
     /// Replaces a key by `value` in chunks.

@@ -35,10 +35,10 @@ impl Keyspace {
 
     /// Starts a command within the transaction.
     pub fn starts(&mut self, writes: bool) {
-        self.takes_expired = writes;
+        self.command.takes_expired = writes;
         self.budget.start_command();
-        self.replaced = None;
-        self.spares_uses = false;
+        self.command.replaced = None;
+        self.command.spares_uses = false;
     }
 
     /// Starts a command like [`Keyspace::starts`], and also sets the time against which expiries are checked.

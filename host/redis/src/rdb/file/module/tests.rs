@@ -59,7 +59,7 @@ fn json_and_bloom_values_round_trip_through_dump_payloads() {
     let call = |bench: &mut Bench, args: &[&[u8]]| {
         let client = bench.client.clone();
         bench.server.request(&client, args);
-        std::mem::take(&mut client.borrow_mut().out)
+        std::mem::take(&mut client.borrow_mut().output.buffer)
     };
     for key in ["doc", "grown", "large"].map(str::as_bytes) {
         let reply = call(&mut bench, &[b"DUMP", key]);

@@ -18,6 +18,7 @@ use super::client::Client;
 use super::subscriptions::Names;
 use crate::commands::{Command, Flags};
 use crate::resp::reply::{Protocol, Reply};
+use crate::server::state::Clients;
 use crate::server::state::State;
 use crate::store::effects::Effects;
 
@@ -236,59 +237,9 @@ pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args
     }
 }
 
-impl State {
-    /// Sends the invalidations for a commit and registers its reads.
-    pub fn tell_trackers(&mut self, changed: Changed<'_>) {
-        self.send_invalidations(None, changed);
-    }
-
-    /// Sends invalidations and registers reads, like [`State::tell_trackers`]. On a cluster, `timestamp` is
-    /// that of the transaction.
-    pub(crate) fn send_invalidations(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
-        let snapshot = timestamp.unwrap_or_default();
-        let Changed { by, written, overdue, read, are_all } = changed;
-
-        if are_all {
-            self.tracking.forget_keys();
-            let tracks =
-                |id: &&u64| self.clients.get(id).is_some_and(|client| client.borrow().tracks.is_some());
-            let ids: Vec<u64> = self.clients.keys().filter(tracks).copied().collect();
-            for id in ids {
-                self.invalidate(id, &Reply::Nil);
-            }
-        }
-
-        // Reads and writes are replayed in their order, so that a write invalidates only the reads before it.
-        let is_own = |at: usize| overdue.binary_search(&at).is_err();
-        let mut read = read.into_iter().peekable();
-        for (at, (_, key)) in written.iter().enumerate() {
-            while let Some((_, key)) = read.next_if(|(before, _)| *before <= at) {
-                by.inspect(|id| self.tracking.note(*id, key, snapshot));
-            }
-            let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
-            let readers = self.tracking.take(key);
-            let writer = if is_own(at) { by } else { None };
-            self.invalidate_readers(&readers, key, writer);
-            // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since
-            // an earlier write through another gateway may not have been seen here yet.
-            if let (Some(read_at), Some(id)) = (read_at, writer)
-                && readers.contains(&id)
-                && self.has_tracks(id, |tracks| tracks.no_loop)
-            {
-                self.tracking.note(id, key.clone(), read_at);
-            }
-        }
-        // These reads follow the last write.
-        for (_, key) in read {
-            by.inspect(|id| self.tracking.note(*id, key, snapshot));
-        }
-
-        self.broadcast(written, by, is_own);
-        self.shrink_tracking();
-    }
-
+impl Clients {
     fn has_tracks(&self, id: u64, test: impl FnOnce(&Tracks) -> bool) -> bool {
-        self.clients.get(&id).is_some_and(|client| client.borrow().tracks.as_deref().is_some_and(test))
+        self.by_id.get(&id).is_some_and(|client| client.borrow().tracks.as_deref().is_some_and(test))
     }
 
     /// Returns whether a client is in broadcast mode, with a prefix of `key`.
@@ -303,23 +254,6 @@ impl State {
 
     fn is_reader(&self, id: u64, key: &[u8]) -> bool {
         self.tracking.keys.get(key).is_some_and(|readers| readers.ids.binary_search(&id).is_ok())
-    }
-
-    /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
-    /// value.
-    pub fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
-        for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
-            let readers = self.tracking.take(key);
-            self.invalidate_readers(&readers, key, None);
-        }
-        self.broadcast(&written.into_iter().map(|(_, key)| key).collect::<Vec<_>>(), None, |_| false);
-    }
-
-    /// Sends one client an invalidation for a key, if the client may have cached the key.
-    pub fn invalidate_for(&self, id: u64, key: &[u8]) {
-        if self.has_prefix_of(id, key) || (self.is_reader(id, key) && self.has_tracks(id, |_| true)) {
-            self.invalidate(id, &Reply::Array(vec![Reply::bulk(key)]));
-        }
     }
 
     /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may
@@ -342,16 +276,89 @@ impl State {
             expiries.insert((time, key.to_vec()));
         }
     }
+}
+
+impl State {
+    /// Sends the invalidations for a commit and registers its reads.
+    pub fn tell_trackers(&mut self, changed: Changed<'_>) {
+        self.send_invalidations(None, changed);
+    }
+
+    /// Sends invalidations and registers reads, like [`State::tell_trackers`]. On a cluster, `timestamp` is
+    /// that of the transaction.
+    pub(crate) fn send_invalidations(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
+        let snapshot = timestamp.unwrap_or_default();
+        let Changed { by, written, overdue, read, are_all } = changed;
+
+        if are_all {
+            self.clients.tracking.forget_keys();
+            let tracks =
+                |id: &&u64| self.clients.by_id.get(id).is_some_and(|client| client.borrow().tracks.is_some());
+            let ids: Vec<u64> = self.clients.by_id.keys().filter(tracks).copied().collect();
+            for id in ids {
+                self.invalidate(id, &Reply::Nil);
+            }
+        }
+
+        // Reads and writes are replayed in their order, so that a write invalidates only the reads before it.
+        let is_own = |at: usize| overdue.binary_search(&at).is_err();
+        let mut read = read.into_iter().peekable();
+        for (at, (_, key)) in written.iter().enumerate() {
+            while let Some((_, key)) = read.next_if(|(before, _)| *before <= at) {
+                by.inspect(|id| self.clients.tracking.note(*id, key, snapshot));
+            }
+            let read_at =
+                timestamp.and_then(|_| self.clients.tracking.keys.get(key)).map(|readers| readers.snapshot);
+            let readers = self.clients.tracking.take(key);
+            let writer = if is_own(at) { by } else { None };
+            self.invalidate_readers(&readers, key, writer);
+            // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since
+            // an earlier write through another gateway may not have been seen here yet.
+            if let (Some(read_at), Some(id)) = (read_at, writer)
+                && readers.contains(&id)
+                && self.clients.has_tracks(id, |tracks| tracks.no_loop)
+            {
+                self.clients.tracking.note(id, key.clone(), read_at);
+            }
+        }
+        // These reads follow the last write.
+        for (_, key) in read {
+            by.inspect(|id| self.clients.tracking.note(*id, key, snapshot));
+        }
+
+        self.broadcast(written, by, is_own);
+        self.shrink_tracking();
+    }
+
+    /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
+    /// value.
+    pub fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
+        for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
+            let readers = self.clients.tracking.take(key);
+            self.invalidate_readers(&readers, key, None);
+        }
+        self.broadcast(&written.into_iter().map(|(_, key)| key).collect::<Vec<_>>(), None, |_| false);
+    }
+
+    /// Sends one client an invalidation for a key, if the client may have cached the key.
+    pub fn invalidate_for(&self, id: u64, key: &[u8]) {
+        if self.clients.has_prefix_of(id, key)
+            || (self.clients.is_reader(id, key) && self.clients.has_tracks(id, |_| true))
+        {
+            self.invalidate(id, &Reply::Array(vec![Reply::bulk(key)]));
+        }
+    }
 
     /// Sends the scheduled invalidations that are due.
     pub(crate) fn invalidate_expired(&mut self, now_ms: u64) {
-        while let Some((_, key)) = self.tracking.expiries.first().filter(|(time, _)| *time <= now_ms).cloned()
+        while let Some((_, key)) =
+            self.clients.tracking.expiries.first().filter(|(time, _)| *time <= now_ms).cloned()
         {
-            let readers = self.tracking.keys.get(&key).map(|readers| &readers.ids);
+            let readers = self.clients.tracking.keys.get(&key).map(|readers| &readers.ids);
             for id in readers.into_iter().flatten() {
                 self.invalidate_for(*id, &key);
             }
-            self.tracking.take(&key);
+            self.clients.tracking.take(&key);
         }
     }
 
@@ -362,7 +369,7 @@ impl State {
         }
         let keys = Reply::Array(vec![Reply::bulk(key)]);
         for id in readers {
-            let is_notified = self.clients.get(id).is_some_and(|client| {
+            let is_notified = self.clients.by_id.get(id).is_some_and(|client| {
                 client
                     .borrow()
                     .tracks
@@ -377,7 +384,7 @@ impl State {
 
     /// Sends one invalidation per matching prefix to the clients in broadcast mode.
     fn broadcast(&self, written: &[(u8, Vec<u8>)], by: Option<u64>, is_own: impl Fn(usize) -> bool) {
-        for (prefix, ids) in &self.tracking.prefixes {
+        for (prefix, ids) in &self.clients.tracking.prefixes {
             let places = written.iter().enumerate().filter(|(_, (_, key))| key.starts_with(prefix));
             let places: Vec<(usize, &[u8])> = places.map(|(at, (_, key))| (at, &key[..])).collect();
             if places.is_empty() {
@@ -395,6 +402,7 @@ impl State {
                 let is_spared = by == Some(*id)
                     && self
                         .clients
+                        .by_id
                         .get(id)
                         .is_some_and(|c| c.borrow().tracks.as_ref().is_some_and(|t| t.no_loop));
                 if !is_spared {
@@ -415,9 +423,9 @@ impl State {
     /// command can add more than [`EVICTED_AT_ONCE`] keys.
     fn shrink_tracking_to(&mut self, bytes_max: usize) {
         let mut evicted = 0;
-        while (self.tracking.memory_bytes() > bytes_max
-            || (evicted < EVICTED_AT_ONCE && self.tracking.exceeds(self.config.tracked_keys_max)))
-            && let Some((key, readers)) = self.tracking.evict()
+        while (self.clients.tracking.memory_bytes() > bytes_max
+            || (evicted < EVICTED_AT_ONCE && self.clients.tracking.exceeds(self.config.tracked_keys_max)))
+            && let Some((key, readers)) = self.clients.tracking.evict()
         {
             evicted += 1;
             self.invalidate_readers(&readers, &key, None);
@@ -426,7 +434,7 @@ impl State {
 
     /// Sends an invalidation to a client or its redirect target. [`Reply::Nil`] means all keys.
     fn invalidate(&self, id: u64, keys: &Reply) {
-        let Some(client) = self.clients.get(&id) else { return };
+        let Some(client) = self.clients.by_id.get(&id) else { return };
         let redirect = client.borrow().tracks.as_ref().map_or(0, |tracks| tracks.redirect);
         let push = |kind: &'static str, what: Reply| Reply::Push(vec![Reply::Text(kind), what]);
         if redirect == 0 {
@@ -436,7 +444,7 @@ impl State {
             return;
         }
 
-        match self.clients.get(&redirect).filter(|other| other.borrow().close.is_none()) {
+        match self.clients.by_id.get(&redirect).filter(|other| other.borrow().close.is_none()) {
             Some(other) => {
                 if other.borrow().protocol == Protocol::V3 {
                     self.push(other, &push("invalidate", keys.clone()), Client::push);

@@ -140,7 +140,7 @@ fn broadcast_prefixes_invalidate_unread_keys() {
     assert_eq!(told(&mut bench, &client, "mset a:2 v c:1 v"), ">[invalidate [a:2]] >[invalidate [c:1]]");
     assert_eq!(bench.run_as(&client, "client tracking off"), "+OK");
     assert_eq!(told(&mut bench, &client, "set a:2 v"), "");
-    assert_eq!(bench.server.state.tracking.sizes(), [0; 3]);
+    assert_eq!(bench.server.state.clients.tracking.sizes(), [0; 3]);
 }
 
 #[test]
@@ -161,13 +161,13 @@ fn full_tracking_table_invalidates_the_keys_it_evicts() {
     assert_eq!(bench.run_as(&client, "mget a b"), "[nil nil]");
     assert_eq!(bench.run_as(&client, "get c"), "nil >[invalidate [a]]");
     assert_eq!(bench.run_as(&client, "get a"), "nil >[invalidate [b]]");
-    assert_eq!(bench.server.state.tracking.sizes(), [2, 2, 0]);
+    assert_eq!(bench.server.state.clients.tracking.sizes(), [2, 2, 0]);
     // Long names take the place of several.
     let long = "n".repeat(2_000);
     assert_eq!(bench.run_as(&client, &format!("get {long}")).matches("invalidate").count(), 2);
     bench.run_as(&client, "reset");
-    assert_eq!(bench.server.state.tracking.sizes(), [0; 3]);
-    assert!(!bench.server.state.tracking.is_on());
+    assert_eq!(bench.server.state.clients.tracking.sizes(), [0; 3]);
+    assert!(!bench.server.state.clients.tracking.is_on());
 }
 
 #[test]
@@ -212,8 +212,8 @@ fn table_over_its_memory_limit_invalidates_all_surplus_keys_at_once() {
     let reader = tracks(&mut bench, "");
     let keys: String = (1000..4000).map(|number| format!(" {number}")).collect();
     bench.run_as(&reader, &format!("mget{keys}"));
-    let tenth = bench.server.state.tracking.memory_bytes() / 10;
+    let tenth = bench.server.state.clients.tracking.memory_bytes() / 10;
     bench.server.state.shrink_tracking_to(tenth);
-    assert_eq!(bench.server.state.tracking.sizes()[0], 300);
+    assert_eq!(bench.server.state.clients.tracking.sizes()[0], 300);
     assert_eq!(replies(&reader).matches("invalidate").count(), 2700);
 }

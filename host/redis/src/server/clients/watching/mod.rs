@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use super::subscriptions::Watched;
 use crate::commands::Call;
 use crate::fail::Answer;
-use crate::server::state::State;
+use crate::server::state::Clients;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 
@@ -33,8 +33,8 @@ impl Call<'_> {
         for (client, watched) in self.watched_in(dbs) {
             let table = self.untouched(client, &watched)?;
             let name = (client, watched.db, watched.condition.key);
-            if table.is_some() || self.state.rewatched.contains_key(&name) {
-                self.state.rewatched.insert(name, table);
+            if table.is_some() || self.staged.rewatched.contains_key(&name) {
+                self.staged.rewatched.insert(name, table);
             }
         }
         Ok(())
@@ -50,14 +50,14 @@ impl Call<'_> {
             let is_untouched = self.untouched(client, &watched)?.is_some();
             let is_spared = is_untouched && !self.keys.holds(other, &watched.condition.key)?;
             let table = is_spared.then(|| Table::Keys(self.keys.space(other)));
-            self.state.rewatched.insert((client, watched.db, watched.condition.key), table);
+            self.staged.rewatched.insert((client, watched.db, watched.condition.key), table);
         }
         Ok(())
     }
 
     fn watched_in(&self, dbs: &[u8]) -> Vec<(u64, Watched)> {
         let mut all = Vec::new();
-        for (id, client) in &self.state.clients {
+        for (id, client) in &self.state.clients.by_id {
             let client = client.borrow();
             let concerned = client.watched.iter().filter(|watched| dbs.contains(&watched.db));
             all.extend(concerned.map(|watched| (*id, watched.clone())));
@@ -68,7 +68,7 @@ impl Call<'_> {
     /// Returns the table of a watched key that was absent at `WATCH` and has not been written since.
     fn untouched(&mut self, client: u64, watched: &Watched) -> Answer<Option<Table>> {
         let Watched { db, condition, existed, is_dirty } = watched;
-        let noted = self.state.rewatched.get(&(client, *db, condition.key.clone())).copied();
+        let noted = self.staged.rewatched.get(&(client, *db, condition.key.clone())).copied();
         let table = noted.unwrap_or(Some(condition.table));
         let here = Table::Keys(self.keys.space(*db));
         let txn = self.keys.txn();
@@ -85,17 +85,17 @@ impl Call<'_> {
     }
 }
 
-impl State {
+impl Clients {
     /// Clears `has_watches` once no client watches a key. Called periodically.
     pub fn look_for_watches(&mut self) {
         self.has_watches =
-            self.has_watches && self.clients.values().any(|client| !client.borrow().watched.is_empty());
+            self.has_watches && self.by_id.values().any(|client| !client.borrow().watched.is_empty());
     }
 
     /// Applies the recorded watch updates after `changes` committed at `seq`.
-    pub fn rewatch(&mut self, changes: &Changes, seq: u64) {
-        for ((client, db, key), table) in std::mem::take(&mut self.rewatched) {
-            let Some(client) = self.clients.get(&client) else { continue };
+    pub fn rewatch(&self, rewatched: Rewatched, changes: &Changes, seq: u64) {
+        for ((client, db, key), table) in rewatched {
+            let Some(client) = self.by_id.get(&client) else { continue };
             let mut client = client.borrow_mut();
             let Some(watched) = client.watched.get_mut(db, &key) else { continue };
             match table.filter(|table| !changes.has_written(*table, &key)) {

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use crate::commands::Call;
 use crate::fail::Answer;
-use crate::server::exec::Server;
-use crate::server::state::State;
+use crate::server::state::Clients;
+use crate::server::state::Server;
 use crate::store::backend::Backend;
 
 /// The time between renewals. It grows with the number of watches, because each costs a lookup.
@@ -33,12 +33,12 @@ impl Call<'_> {
     /// instead.
     pub(crate) fn pin_watches(&mut self) -> Answer<u64> {
         let mut since = self.keys.txn().since();
-        if self.state.watch_pins.0.is_empty()
+        if self.state.clients.watch_pins.0.is_empty()
             && !self.keys.is_shared()
             && let Some(pin) = self.keys.txn().backend().snapshot()?
         {
             since = since.max(pin.seq());
-            self.state.watch_pins.0.push((Instant::now() + PERIOD, pin));
+            self.state.clients.watch_pins.0.push((Instant::now() + PERIOD, pin));
         }
         Ok(since)
     }
@@ -49,28 +49,28 @@ impl Server {
     pub(crate) fn renew_watches(&mut self, now: Instant) {
         let state = &mut self.state;
         // A flush that has committed looks like a change until `rewatch` has run.
-        if state.watch_pins.0.last().is_none_or(|(due, _)| now < *due) || state.is_committing() {
+        if state.clients.watch_pins.0.last().is_none_or(|(due, _)| now < *due) || state.is_committing() {
             return;
         }
         let Ok(Some(pin)) = self.keys.txn().backend().snapshot() else { return };
         // ORDER: check after taking the new pin, and before releasing the old ones.
-        let watches = state.restart_watches(&*pin);
+        let watches = state.clients.restart_watches(&*pin);
         let is_running =
-            state.busy.is_some() || state.clients.values().any(|client| client.borrow().is_in_flight());
-        state.watch_pins.0.retain(|(due, _)| is_running && now < *due + GRACE);
+            state.busy.is_some() || state.clients.by_id.values().any(|client| client.borrow().is_in_flight());
+        state.clients.watch_pins.0.retain(|(due, _)| is_running && now < *due + GRACE);
         if watches > 0 {
-            state.watch_pins.0.push((now + PERIOD + PERIOD_PER_WATCH * watches, pin));
+            state.clients.watch_pins.0.push((now + PERIOD + PERIOD_PER_WATCH * watches, pin));
         }
     }
 }
 
-impl State {
+impl Clients {
     /// Moves the watches of unchanged keys to `pin`, and marks the others dirty. Returns how many can still
     /// succeed.
     fn restart_watches(&self, pin: &dyn Backend) -> u32 {
         let seq = pin.seq();
         let mut watches = 0;
-        for client in self.clients.values() {
+        for client in self.by_id.values() {
             for watched in client.borrow_mut().watched.iter_mut() {
                 if !watched.is_dirty && watched.condition.since < seq {
                     match pin.is_unchanged(&watched.condition) {

@@ -7,9 +7,10 @@ use crate::commands::{Command, Flags};
 use crate::config::Config;
 use crate::eviction::{Eviction, Policy};
 use crate::fail::{Answer, Fail};
+use crate::server::access::may_write;
 use crate::server::clients::client::ClientRef;
-use crate::server::dispatch::{Deferral, take_multi};
-use crate::server::exec::Server;
+use crate::server::clients::client::take_multi;
+use crate::server::state::Server;
 use crate::store::backend::{Backend, CommitError};
 use crate::store::keyspace::Keyspace;
 
@@ -41,9 +42,20 @@ pub(in crate::server) enum Evicted {
     NoCandidate,
 }
 
+/// What `maxmemory` means for an admitted command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::server) enum Room {
+    Enough,
+    /// Nothing can be evicted, so a script may run only until it adds data.
+    Lacking,
+    /// The command waits for a cleanup that loads the victims. If nothing can go, one that `grows` fails.
+    Evicting {
+        grows: bool,
+    },
+}
+
 impl Server {
-    /// Evicts keys before a command that may add data. Returns the reason to defer the command, if it must
-    /// wait.
+    /// Evicts keys before a command that may add data.
     ///
     /// # Errors
     /// `maxmemory` is exceeded and no key can be evicted.
@@ -52,17 +64,16 @@ impl Server {
         client: &ClientRef,
         command: &Command,
         args: &[&[u8]],
-    ) -> Answer<Option<Deferral>> {
+    ) -> Answer<Room> {
         // A paused script has a transaction open, and a replica must accept every write of its master.
-        if self.is_busy() || client.borrow().is_master {
-            return Ok(None);
+        if self.is_busy() || client.borrow().replication.is_master {
+            return Ok(Room::Enough);
         }
-        self.state.scripts.lacks_room = false;
 
         // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait
         // there.
         if self.state.config.eviction.bytes_max == 0 || self.state.is_gateway() {
-            return Ok(None);
+            return Ok(Room::Enough);
         }
 
         let is_exec = command.name == "exec";
@@ -72,20 +83,19 @@ impl Server {
             (self.state.flags_of(command, args).has(Flags::GROWS), command.runs_script())
         };
         if !grows && !runs_script {
-            return Ok(None);
+            return Ok(Room::Enough);
         }
 
         match self.evict_to_limit(self.state.config.eviction.patience()) {
-            Evicted::Enough | Evicted::OutOfTime => {}
-            Evicted::Loading if !is_exec && !crate::server::access::may_write(&self.state, command, args) => {
+            Evicted::Loading if is_exec || may_write(&self.state, command, args) => {
+                Ok(Room::Evicting { grows })
             }
-            Evicted::Loading => return Ok(Some(Deferral::Eviction { grows })),
+            Evicted::Enough | Evicted::OutOfTime | Evicted::Loading => Ok(Room::Enough),
             Evicted::NoCandidate if grows => {
-                return Err(take_multi(client, command).map_or(NO_ROOM, |_| NO_ROOM_FOR_ALL));
+                Err(take_multi(client, command).map_or(NO_ROOM, |_| NO_ROOM_FOR_ALL))
             }
-            Evicted::NoCandidate => self.state.scripts.lacks_room = true,
+            Evicted::NoCandidate => Ok(Room::Lacking),
         }
-        Ok(None)
     }
 
     /// The bytes that eviction is to free now.
@@ -122,7 +132,7 @@ impl Server {
         // On a replica, the master controls eviction.
         let is_quiet = self.state.config.eviction.bytes_max == 0
             || self.state.is_gateway()
-            || self.state.pause.is_some()
+            || self.state.clients.pause.is_some()
             || self.state.is_replica();
         is_quiet || self.evict_to_limit(Some(Duration::ZERO)) != Evicted::OutOfTime
     }
@@ -140,7 +150,7 @@ impl Server {
     /// Evicts keys in batches until the data fits `maxmemory`, or `time_limit` has passed.
     pub(in crate::server) fn evict_to_limit(&mut self, time_limit: Option<Duration>) -> Evicted {
         // Do not evict during a paused script, during a load, or on a replica.
-        if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
+        if self.is_busy() || self.state.persistence.loading.is_some() || self.state.is_replica() {
             return Evicted::Enough;
         }
 

@@ -24,18 +24,17 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
 
-pub(in crate::server) use self::credit::{Charge, Credit};
 use self::doorbell::{Doorbell, Wakers};
 pub(in crate::server) use self::piped::Piped;
 use self::pump::Pump;
 use crate::commands::Table;
-use crate::server::connection::Shared;
-use crate::server::listen::WORKER_STACK_BYTES;
+use crate::server::dispatch::WORKER_STACK_BYTES;
+use crate::server::prepare::Credit;
 use crate::server::prepare::{Input, Preparer, View};
 use crate::server::remote::Later;
+use crate::server::state::Shared;
 use crate::store::backend::Backend;
 
-mod credit;
 mod doorbell;
 mod pipe;
 mod piped;

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use super::doorbell::Doorbell;
 use super::{Demand, SharedPipe};
 use crate::server::connection::Output;
-use crate::server::prepare::{Hints, Input};
+use crate::server::prepare::{Input, Lookahead};
 
 /// The connection's handle to a socket that an I/O thread owns. Dropping it closes the socket.
 pub(in crate::server) struct Piped {
@@ -20,14 +20,20 @@ pub(in crate::server) struct Piped {
     doorbell: Rc<Doorbell>,
     /// Input that has been read in part.
     input: Cell<Option<Input>>,
-    pub(in crate::server) hints: RefCell<Hints>,
+    pub(in crate::server) lookahead: RefCell<Lookahead>,
     /// The bytes of the last buffer that are not yet reported as sent.
     unreported: Cell<usize>,
 }
 
 impl Piped {
     pub(super) fn new(pipe: SharedPipe, doorbell: Rc<Doorbell>) -> Self {
-        Self { pipe, doorbell, input: Cell::default(), hints: RefCell::default(), unreported: Cell::new(0) }
+        Self {
+            pipe,
+            doorbell,
+            input: Cell::default(),
+            lookahead: RefCell::default(),
+            unreported: Cell::new(0),
+        }
     }
 
     /// Waits until fewer than `bytes` are unsent, and returns their number.
@@ -56,7 +62,7 @@ impl AsyncRead for &Piped {
         let mut input = if let Some(input) = self.input.take() {
             input
         } else {
-            let demand = || Demand { view: self.hints.borrow().wanted(), bytes: buffer.remaining() };
+            let demand = || Demand { view: self.lookahead.borrow().next_view(), bytes: buffer.remaining() };
             let (next, pump) = self.pipe.lock().poll_input(cx.waker(), demand);
             self.doorbell.ring(pump);
             match ready!(next) {
@@ -64,7 +70,7 @@ impl AsyncRead for &Piped {
                 Err(end) => return Poll::Ready(end.map_err(io::Error::from)),
             }
         };
-        self.hints.borrow_mut().take_from(&mut input);
+        self.lookahead.borrow_mut().take_from(&mut input);
         buffer.put_slice(input.read(buffer.remaining()));
         self.input.set(Some(input).filter(|input| !input.is_empty()));
         Poll::Ready(Ok(()))

@@ -16,8 +16,8 @@ use tokio::io::ReadBuf;
 use super::doorbell::Doorbell;
 use super::pipe::End;
 use super::{Credit, Demand, SharedPipe, Stream};
+use crate::server::clock::now_ms;
 use crate::server::dispatch::Loader;
-use crate::server::exec::now_ms;
 use crate::server::prepare::{Framer, Input, Job, Preparer, Progress};
 use crate::server::request::ALLOWANCE_BYTES_MAX;
 

@@ -22,10 +22,11 @@ use super::stall::Stall;
 use super::{Cause, Transfer};
 use crate::server::background::syncer::SyncHandle;
 use crate::server::clients::client::{Client, ClientRef};
-use crate::server::connection::{Connection, Progress, Shared, serve_piped, serve_requests};
+use crate::server::connection::{Connection, Progress, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
 use crate::server::net::io::Lane;
 use crate::server::remote::Later;
+use crate::server::state::Shared;
 use crate::testing::Bench;
 
 mod crowds;
@@ -100,10 +101,15 @@ impl World {
     fn connect(&self, request: Vec<u8>, expected: Vec<u8>) -> Peer {
         let state = &mut self.shared.server.borrow_mut().state;
         let (stream, far) = tokio::io::duplex(SOCKET_BYTES);
-        let mut client = Client::new(state.next_client(), String::new(), String::new(), state.common.clone());
-        client.user = state.acl.at_start();
+        let mut client = Client::new(
+            state.clients.next_client(),
+            String::new(),
+            String::new(),
+            state.clients.common.clone(),
+        );
+        client.user = state.access.acl.at_start();
         let client = ClientRef::new(client.into());
-        state.clients.insert(client.borrow().id, client.clone());
+        state.clients.by_id.insert(client.borrow().id, client.clone());
         let shared = self.shared.clone();
         let own = client.clone();
         match self.lanes.iter().cycle().nth(client.borrow().id as usize) {
@@ -392,7 +398,7 @@ fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
         let mut peers = [world.connect(set(10 << 20).into(), Vec::new())];
         for tick in 0..10 {
             let start = std::time::Instant::now();
-            let active = |peer: &Peer| peer.client.borrow().active;
+            let active = |peer: &Peer| peer.client.borrow().link.active;
             peers[0].credit = 1 << 20;
             world.run_until_idle(&mut peers);
             world.tick(tick);

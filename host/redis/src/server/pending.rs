@@ -3,13 +3,12 @@
 use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
 use nokv_redis_executor::catalog::Needs;
 
-use super::Deferral;
 use crate::commands::{Entry, Flags, Keys};
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
 use crate::server::remote::Topic;
+use crate::server::state::Server;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
@@ -19,6 +18,20 @@ const ARG_BYTES: usize = 16;
 /// A script that runs on a worker or region leader needs subscriber counts if it calls `PUBLISH`. Up to this
 /// size, the list of all subscriptions is sent with every script, in case it does.
 const AUDIENCE_BYTES_MAX: usize = 2048;
+
+/// Why a unit did not finish inline.
+pub enum Deferral {
+    /// The unit would wait for the disk or the network, or would run too long.
+    Slow,
+    /// Other units own these keys.
+    Owners(Vec<SpaceKey>),
+    /// It needs the commit lock: another unit holds it, or writers are parked.
+    Turn,
+    /// The pool has no room for its reply.
+    Memory,
+    /// `maxmemory` is exceeded, and the victims are on disk. If nothing can go, a unit that `grows` fails.
+    Eviction { grows: bool },
+}
 
 /// A deferred unit with its routing requirements.
 pub struct Pending {
@@ -66,11 +79,17 @@ impl Pending {
             args,
             multi: self.unit.multi.as_ref(),
             ready: self.unit.ready.as_deref(),
+            is_retry: self.is_retry,
+            lacks_room: self.lacks_room,
         }
     }
 
     pub const fn writes(&self) -> bool {
         self.flags.has(Flags::WRITE)
+    }
+
+    pub fn is_watch(&self) -> bool {
+        self.entry.command.name == "watch"
     }
 
     /// Returns whether the unit runs nested commands: it is a transaction or a script.
@@ -173,7 +192,7 @@ impl Server {
             is_retry: false,
             later_replies: Vec::new(),
             deferral,
-            lacks_room: self.state.scripts.lacks_room,
+            lacks_room: false,
             code: Vec::new(),
             channels: Vec::new(),
         };
@@ -238,7 +257,7 @@ impl Server {
         let mut audience = if has_script { state.whole_audience(bytes_max) } else { Audience::default() };
         for (to, channel) in units.iter().flat_map(|unit| &unit.channels) {
             let at_peers = state.remote_status.subscribers.reached(*to, channel);
-            let count = state.pubsub.checked_count(*to, channel).ok().map(|own| own + at_peers);
+            let count = state.clients.pubsub.checked_count(*to, channel).ok().map(|own| own + at_peers);
             audience.channels.extend(count.map(|count| (*to, channel.clone(), count)));
         }
 
@@ -330,7 +349,7 @@ impl State {
                 (
                     to,
                     name.clone(),
-                    self.pubsub.count(to, name) + self.remote_status.subscribers.reached(to, name),
+                    self.clients.pubsub.count(to, name) + self.remote_status.subscribers.reached(to, name),
                 )
             })
         });

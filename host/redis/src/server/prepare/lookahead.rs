@@ -1,4 +1,5 @@
-//! A connection's prepared results, and the view under which it wants more.
+//! The results that an I/O thread has prepared for a connection, and the [`View`] for the next ones: a copy of
+//! the client's database, protocol, user and settings.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -7,8 +8,8 @@ use std::sync::Arc;
 use super::{Batch, Input, Prepared, View};
 use crate::acl::User;
 use crate::server::clients::client::ClientRef;
-use crate::server::exec::Server;
 use crate::server::parsed::{Parsed, Requests};
+use crate::server::state::Server;
 
 /// With this many unused batches, a connection's input is no longer prepared: the connection is delayed, and
 /// further results would go stale.
@@ -21,7 +22,7 @@ struct UserView {
 }
 
 #[derive(Default)]
-pub(in crate::server) struct Hints {
+pub(in crate::server) struct Lookahead {
     /// The batches in input order. Each has at least one request.
     batches: VecDeque<Batch>,
     view: Option<UserView>,
@@ -29,9 +30,9 @@ pub(in crate::server) struct Hints {
     origin: u64,
 }
 
-impl Hints {
+impl Lookahead {
     /// The view for the next input, if that should be prepared.
-    pub(in crate::server) fn wanted(&self) -> Option<Arc<View>> {
+    pub(in crate::server) fn next_view(&self) -> Option<Arc<View>> {
         if self.batches.len() >= BATCHES_MAX {
             return None;
         }
@@ -39,10 +40,10 @@ impl Hints {
     }
 
     /// Brings the view up to date.
-    pub(in crate::server) fn follow(&mut self, server: &Server, client: &ClientRef) {
+    pub(in crate::server) fn update_view(&mut self, server: &Server, client: &ClientRef) {
         let own = client.borrow();
         if own.blocked.is_some() || own.is_postponed {
-            return self.give_up();
+            return self.clear();
         }
         let may_prepare = own.queue.is_none() && !server.keys.is_shared();
         let user = if may_prepare { own.user.as_ref() } else { None };
@@ -64,7 +65,7 @@ impl Hints {
 
     /// Drops all results and the view, which releases their memory credit. For a connection that may wait for
     /// long.
-    pub(in crate::server) fn give_up(&mut self) {
+    pub(in crate::server) fn clear(&mut self) {
         self.batches.clear();
         self.view = None;
     }

@@ -7,37 +7,22 @@
 
 use std::rc::Rc;
 
-use super::client::ClientRef;
-use super::wait_queues::{Class, Key, Progress};
-use crate::commands::args::is;
-use crate::commands::{Call, Command, Flags};
+use super::{Flight, Mode, Scheduler, Task, Ticket};
+use crate::commands::Call;
 use crate::executor::{Request, borrowed};
 use crate::resp::reply::Reply;
-use crate::server::dispatch::{Deferral, Flight, Mode, Pending, Scheduler, Task, Ticket};
-use crate::server::exec::Server;
+use crate::server::clients::client::ClientRef;
+use crate::server::clients::wait_queues::{Key, Progress};
+use crate::server::pending::{Deferral, Pending};
+use crate::server::state::Server;
 
 /// Bounds the search for keys that share blocked clients: the maximum clients per key, and keys per client.
 const LINKS_MAX: usize = 16;
 
-/// The class of a blocked command.
-pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
-    match command.group {
-        "list" => Class::List,
-        "sorted-set" => Class::SortedSet,
-        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is
-        // always tried.
-        "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
-            let group = args.windows(2).find(|pair| is(pair[0], "group"));
-            group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
-        }
-        _ => Class::Each,
-    }
-}
-
 impl Server {
     /// Answers the clients that wait for the number of keys, if it is known by now.
     pub fn serve_counted(&mut self) {
-        let waiting = &self.state.common.waiting;
+        let waiting = &self.state.clients.common.waiting;
         if self.is_busy()
             || self.state.is_committing()
             || !waiting.is_for_count()
@@ -45,8 +30,8 @@ impl Server {
         {
             return;
         }
-        for id in self.state.common.waiting.take_for_count() {
-            if let Some(client) = self.state.clients.get(&id).map(Rc::clone) {
+        for id in self.state.clients.common.waiting.take_for_count() {
+            if let Some(client) = self.state.clients.by_id.get(&id).map(Rc::clone) {
                 let _ = self.retry(&client, None, Mode::default());
             }
         }
@@ -56,7 +41,7 @@ impl Server {
     /// writes, and for each key in the order of arrival.
     pub fn serve_waiting(&mut self) {
         while !self.is_busy()
-            && let Some(key) = self.state.common.waiting.next_ready()
+            && let Some(key) = self.state.clients.common.waiting.next_ready()
         {
             let Some(scheduler) = self.state.scheduler.clone() else {
                 self.serve_inline(&key, Mode::default());
@@ -96,8 +81,8 @@ impl Server {
         let space = self.keys.space(key.0);
         let mut progress = Progress::default();
         let mut keys = vec![(space, key.1.clone())];
-        let ids = std::iter::from_fn(|| self.state.common.waiting.next(key, &mut progress));
-        for client in ids.take(LINKS_MAX).filter_map(|id| self.state.clients.get(&id)) {
+        let ids = std::iter::from_fn(|| self.state.clients.common.waiting.next(key, &mut progress));
+        for client in ids.take(LINKS_MAX).filter_map(|id| self.state.clients.by_id.get(&id)) {
             let client = client.borrow();
             for name in client.blocked.iter().flat_map(|blocked| &blocked.keys).take(LINKS_MAX) {
                 if keys.iter().all(|(_, known)| known != name) {
@@ -125,9 +110,9 @@ impl Server {
     /// The next blocked client to try for a key. A client whose command is in flight is skipped; it rechecks
     /// the key when that command returns.
     fn next_blocked(&self, key: &Key, progress: &mut Progress) -> Option<ClientRef> {
-        let waiting = &self.state.common.waiting;
-        let mut clients =
-            std::iter::from_fn(|| waiting.next(key, progress)).filter_map(|id| self.state.clients.get(&id));
+        let waiting = &self.state.clients.common.waiting;
+        let mut clients = std::iter::from_fn(|| waiting.next(key, progress))
+            .filter_map(|id| self.state.clients.by_id.get(&id));
         let is_free = |client: &&ClientRef| {
             if client.borrow().is_in_flight() {
                 waiting.note_missed(key);
@@ -146,13 +131,11 @@ impl Server {
         let args = borrowed(&owned);
         let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
 
-        client.borrow_mut().hold_pushes();
+        let request = Request { ready, is_retry: true, ..Request::command(entry, &args) };
+
         // The user's permission may have been revoked while the client was blocked.
         let answer = match self.state.check_access(client, entry, &args, false) {
-            Ok(()) => self
-                .run_inline(client, Request { ready, ..Request::command(entry, &args) }, mode, true)
-                .into_answer()
-                .inspect_err(|_| client.borrow_mut().answer_later())?,
+            Ok(()) => self.run_inline(client, request, mode).into_answer()?,
             Err(fail) => {
                 let spent = client.borrow_mut().stop_waiting().map(|blocked| blocked.spent);
                 self.state.note_run(client, entry, &args, spent.unwrap_or_default(), true);

@@ -8,7 +8,7 @@ use crate::executor::{Executor, Request, would_block};
 
 /// The most commands of one rehearsal, a trial run that only finds cache misses. On the connection thread,
 /// they share the budget of one tentative attempt.
-pub(super) const COMMANDS_MAX: usize = 128;
+pub(in crate::server) const COMMANDS_MAX: usize = 128;
 
 /// The commands of a rehearsal: a trial run that finds cache misses, and never commits.
 pub struct Parts<'a> {

@@ -99,7 +99,7 @@ impl Socket {
     }
 
     /// Registers the socket with another runtime. It must have no clones.
-    pub(super) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
+    pub(in crate::server) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
         let _context = runtime.enter();
         match Arc::into_inner(self.0).ok_or(io::ErrorKind::ResourceBusy)?.into_inner() {
             Stream::Tcp(stream) => TcpStream::from_std(stream.into_std()?).map(Self::from),

@@ -15,7 +15,7 @@ const STEP_BYTES: usize = 4 << 10;
 
 /// The memory budget that all I/O threads share.
 pub(in crate::server) struct Credit {
-    pub(super) pool: Arc<Pool>,
+    pub(in crate::server) pool: Arc<Pool>,
     used: AtomicUsize,
 }
 
