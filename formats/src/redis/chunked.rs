@@ -5,9 +5,7 @@
 //! part := index u32            value: up to 2048 bytes of the string, from index * 2048 on
 //! ```
 //! Bytes that no chunk holds are zero. The entry's type byte is that of a Bloom filter, so that expiry,
-//! backups and clusters treat the chunks as a collection's rows. Space 0 has such strings only if
-//! `nokv-chunk-all-databases` has been on, because some readers of a cluster take its strings for plain
-//! values. The system entry `chunks` turns that on by default.
+//! backups and clusters treat the chunks as a collection's rows.
 
 use alloc::vec::Vec;
 

@@ -85,7 +85,7 @@ pub const SYSTEM_STALE: &[u8] = b"stale";
 pub const SYSTEM_LOAD: &[u8] = b"load";
 /// System entry: no file may be loaded into the database automatically.
 pub const SYSTEM_STARTED: &[u8] = b"started";
-/// System entry: large strings of space 0 are split by default.
+/// An empty entry that 0.8.0 wrote into new databases. It has no effect.
 pub const SYSTEM_CHUNKS: &[u8] = b"chunks";
 /// System entry: a replica's own clients have written since its last full sync. The value is empty.
 pub const SYSTEM_LOCAL_WRITES: &[u8] = b"local";

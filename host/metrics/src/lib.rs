@@ -60,6 +60,7 @@ pub mod internal {
     pub use crate::prometheus::{gauge, total, totals};
     pub use crate::redis::{redis_json, render_redis};
     pub use crate::server::Listener;
+    pub use crate::source::BACKUP_KEY;
     pub use crate::source::{Handle, Need, Source, process};
     pub use crate::storage::StorageLog;
     pub use crate::verdict::conditions_json;

@@ -18,6 +18,8 @@ pub const PROCESS_KEY: &str = "NoKV.Process";
 pub const REDIS_KEY: &str = "NoKV.Redis";
 /// The key of a cluster's nodes and regions in `/debug/vars`. Absent outside a cluster.
 pub const CLUSTER_KEY: &str = "NoKV.Cluster";
+/// The key of the continuous backup's state in `/debug/vars`. Absent without one.
+pub const BACKUP_KEY: &str = "NoKV.Backup";
 
 /// The data that a request needs, so that a source polls other processes only when necessary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +62,10 @@ pub trait Source: Send + Sync {
 
 /// Returns the process information for `/debug/vars`. `since` is when the process began serving `dir`.
 pub fn process(dir: &str, since: Instant) -> Json {
+    let memory = nokv_db::internal::PROCESS_MEMORY.get();
     json!({
+        "memory_budget_bytes": memory.map(|memory| memory.budget_bytes),
+        "heap_bytes": memory.and_then(|memory| (memory.heap_bytes)()),
         "pid": std::process::id(),
         "version": env!("CARGO_PKG_VERSION"),
         "work_dir": dir,

@@ -94,6 +94,9 @@ class Family(_Reads["Db"], _Writes["Db"], _Shared):
         """Return the seconds until `key` expires, or None if it never does. Raise KeyError if it is absent."""
         return self._owner._ttl(self._cf, key)
 
+    def _len(self, cf: int, range: _Range) -> int:
+        return self._owner._len(cf, range)
+
     def _atomically(self, function: Callable[[_Mutable], _T]) -> _T:
         return self._owner.transact(lambda tx: function(tx.family(self)))
 

@@ -141,6 +141,10 @@ class _Shared(_Mutable):
     if TYPE_CHECKING:
 
         def _atomically(self, function: Callable[[_Mutable], _T]) -> _T: ...
+        def _len(self, cf: int, range: _Range) -> int: ...
+
+    def __len__(self) -> int:
+        return self._len(self._cf, _ALL)
 
     @overload
     def pop(self, key: _Bytes, /) -> bytes: ...

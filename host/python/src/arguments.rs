@@ -161,9 +161,12 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
 
 /// The file system that the keyword arguments of `Db` ask for.
 pub fn file_system(keywords: &Bound<'_, PyDict>) -> PyResult<StdFs> {
-    let Some(value) = keywords.get_item(MAPPED_TABLES)? else { return Ok(StdFs::new()) };
-    let is_mapped: bool = value.extract().map_err(|_| wrong_type(MAPPED_TABLES, "bool", &value))?;
-    Ok(if is_mapped { StdFs::new().with_mapped_tables() } else { StdFs::new() })
+    Ok(if has_mapped_tables(keywords)? { StdFs::new().with_mapped_tables() } else { StdFs::new() })
+}
+
+pub fn has_mapped_tables(keywords: &Bound<'_, PyDict>) -> PyResult<bool> {
+    let Some(value) = keywords.get_item(MAPPED_TABLES)? else { return Ok(false) };
+    value.extract().map_err(|_| wrong_type(MAPPED_TABLES, "bool", &value))
 }
 
 /// The keys from `start` up to, but not including, `stop`.

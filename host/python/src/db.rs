@@ -18,6 +18,7 @@ use crate::arguments::{self, Key, NewValue, Start, Stop, Ttl, key_range};
 use crate::error::{closed, missing, raise};
 use crate::files::Files;
 use crate::fork::{Access, ProcessLocal};
+use crate::length::Lengths;
 use crate::open::{self, Engine};
 use crate::scan::{Columns, Range, Scan, Source};
 use crate::wait;
@@ -47,6 +48,9 @@ struct Opened {
     /// clone, and the engine's `close` waits for the calls that write.
     engine: ProcessLocal<Mutex<Option<Engine>>>,
     access: Access,
+    has_mapped_tables: bool,
+    /// Locked only with the GIL held.
+    lengths: Mutex<Lengths>,
     path: PathBuf,
     options: Py<PyDict>,
     /// Finds the directory after a rename. `None` after `close`. Locked only with the GIL held.
@@ -136,7 +140,12 @@ impl Db {
     ) -> PyResult<T> {
         let engine = self.engine()?;
         self.budget.refill();
-        match read(&engine, ReadMode::NonBlocking(&self.budget)) {
+        // A page fault may wait for the disk, so only a read without the GIL uses the maps.
+        let quick = match self.opened()?.has_mapped_tables {
+            true => Err(Error::WouldBlock),
+            false => read(&engine, ReadMode::NonBlocking(&self.budget)),
+        };
+        match quick {
             Err(Error::WouldBlock) => self.access()?.detach(py, move || read(&engine, ReadMode::Latest)),
             result => result,
         }
@@ -193,6 +202,8 @@ impl Db {
         let opened = Opened {
             engine: ProcessLocal::new(access, Mutex::new(Some(engine))),
             access,
+            has_mapped_tables: arguments::has_mapped_tables(options)?,
+            lengths: Mutex::default(),
             directory: Mutex::new(Some(File::open(&path)?)),
             path: path.into(),
             options: options.clone().unbind(),
@@ -311,6 +322,22 @@ impl Db {
         })
     }
 
+    /// Return the number of keys in `range`, which is the whole column family.
+    fn _len(this: &Bound<'_, Self>, cf: u32, range: Range<'_>) -> PyResult<usize> {
+        let db = this.get();
+        let engine = db.engine()?;
+        // ORDER: before the scan, so that a write during it makes the count outdated.
+        let last_write = engine.published_seq();
+        let lengths = &db.opened()?.lengths;
+        if let Some(keys) = lock(lengths).get(cf, last_write, engine.engine().now_ms()) {
+            return Ok(keys);
+        }
+
+        let counted = Self::_scan(this, cf, range, Columns::None)?.count(this.py())?;
+        lock(lengths).insert(cf, last_write, counted);
+        Ok(counted.keys)
+    }
+
     /// Return the number of a column family, which is created if it is missing.
     fn _family(&self, py: Python<'_>, name: String) -> PyResult<u32> {
         self.run(py, |db| Ok(db.family(&name)?.id().0))
@@ -323,7 +350,9 @@ impl Db {
 
     /// Drop a column family with all its keys. Its mappings then raise NotFoundError.
     fn drop_family(&self, py: Python<'_>, name: String) -> PyResult<()> {
-        self.run(py, |db| db.drop_cf(&name))
+        self.run(py, |db| db.drop_cf(&name))?;
+        *lock(&self.opened()?.lengths) = Lengths::default();
+        Ok(())
     }
 
     /// Make all earlier writes survive a power failure. A read-only database has none.

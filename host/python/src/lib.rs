@@ -15,6 +15,7 @@ mod db;
 mod error;
 mod files;
 mod fork;
+mod length;
 mod open;
 mod pin;
 mod scan;

@@ -15,6 +15,7 @@ use crate::db::Db;
 use crate::error::raise;
 use crate::files::Files;
 use crate::fork::ProcessLocal;
+use crate::length::Counted;
 use crate::open::Engine;
 
 const CHUNK_ROWS_MIN: usize = 8;
@@ -36,7 +37,8 @@ impl Range<'_> {
             upper: stop.extract::<Option<Stop<'_>>>()?.map(|bytes| bytes.to_vec()),
             prefix: prefix.extract::<Option<Prefix<'_>>>()?.map(|bytes| bytes.to_vec()),
             reverse: flag("reverse", &reverse)?,
-            key_only: columns == Columns::Keys,
+            key_only: matches!(columns, Columns::Keys | Columns::None),
+            no_cache: columns == Columns::None,
             ..IterOptions::default()
         })
     }
@@ -45,6 +47,8 @@ impl Range<'_> {
 /// What a scan yields for each row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Columns {
+    /// The rows are only counted.
+    None,
     Keys,
     Values,
     Items,
@@ -66,6 +70,8 @@ impl FromPyObject<'_, '_> for Columns {
 /// Rows that were read but not yet returned.
 #[derive(Default)]
 struct Chunk {
+    /// The earliest expiry of all rows so far, if the scan only counts them.
+    first_expiry_ms: Option<u64>,
     /// Each row's key, followed by its value.
     bytes: Vec<u8>,
     /// The offsets of each row's key, value and end.
@@ -89,7 +95,7 @@ pub enum Source {
 
 impl Source {
     /// Appends the next row to `chunk`. Returns false at the end.
-    fn read_row(&mut self, chunk: &mut Chunk) -> nokv_db::Result<bool> {
+    fn read_row(&mut self, chunk: &mut Chunk, columns: Columns) -> nokv_db::Result<bool> {
         match self {
             // As a cursor, because the `Iterator` allocates each key and value.
             Self::Stored { iter, reverse } => {
@@ -99,6 +105,13 @@ impl Source {
                     (true, true) => iter.prev_entry(),
                 }?;
                 let Some(key) = iter.key() else { return Ok(false) };
+                if columns == Columns::None {
+                    if let at @ 1.. = iter.expires_at() {
+                        chunk.first_expiry_ms = Some(chunk.first_expiry_ms.map_or(at, |first| first.min(at)));
+                    }
+                    chunk.rows.push_back([0; 3]);
+                    return Ok(true);
+                }
                 iter.with_value(&mut |value| chunk.push(key, value))
             }
             Self::Transaction(iter) => {
@@ -113,6 +126,7 @@ struct Reader {
     /// `None` after the last row or an error, which releases the files that it pins.
     source: Option<Source>,
     chunk: Chunk,
+    columns: Columns,
     rows_read: usize,
     /// Raised after the rows that precede it.
     failure: Option<Error>,
@@ -129,7 +143,7 @@ impl Reader {
             && chunk.rows.len() < rows
             && chunk.bytes.len() < CHUNK_BYTES_MAX
         {
-            let read = source.read_row(chunk);
+            let read = source.read_row(chunk, self.columns);
             if !matches!(read, Ok(true)) {
                 self.failure = read.err();
                 self.source = None;
@@ -160,9 +174,12 @@ impl Scan {
         let options = range.options(cf, columns)?;
         let reader = db.get().run(db.py(), |engine| {
             let source = Some(open(engine, options)?);
-            let chunk =
-                Chunk { bytes: Vec::with_capacity(1024), rows: VecDeque::with_capacity(CHUNK_ROWS_MIN) };
-            let mut reader = Reader { source, chunk, rows_read: 0, failure: None };
+            let chunk = Chunk {
+                bytes: Vec::with_capacity(1024),
+                rows: VecDeque::with_capacity(CHUNK_ROWS_MIN),
+                first_expiry_ms: None,
+            };
+            let mut reader = Reader { source, chunk, columns, rows_read: 0, failure: None };
             reader.refill();
             Ok(reader)
         })?;
@@ -171,6 +188,18 @@ impl Scan {
             columns,
             db: db.clone().unbind(),
         })
+    }
+
+    /// Consumes the remaining rows.
+    pub fn count(&mut self, py: Python<'_>) -> PyResult<Counted> {
+        let mut keys = 0;
+        loop {
+            let chunk = self.chunk(py)?;
+            if chunk.rows.is_empty() {
+                return Ok(Counted { keys, first_expiry_ms: chunk.first_expiry_ms.unwrap_or(u64::MAX) });
+            }
+            keys += chunk.rows.drain(..).len();
+        }
     }
 
     fn reader(&mut self) -> PyResult<&mut Reader> {
@@ -210,7 +239,7 @@ impl Scan {
         let key = || PyBytes::new(py, &chunk.bytes[start..middle]);
         let value = || PyBytes::new(py, &chunk.bytes[middle..end]);
         Ok(Some(match columns {
-            Columns::Keys => key().into_any(),
+            Columns::None | Columns::Keys => key().into_any(),
             Columns::Values => value().into_any(),
             Columns::Items => PyTuple::new(py, [key(), value()])?.into_any(),
         }))
@@ -218,13 +247,7 @@ impl Scan {
 
     /// Consume the remaining rows, and return their number.
     fn _count(&mut self, py: Python<'_>) -> PyResult<usize> {
-        let mut count = 0;
-        loop {
-            match self.chunk(py)?.rows.drain(..).len() {
-                0 => return Ok(count),
-                rows => count += rows,
-            }
-        }
+        Ok(self.count(py)?.keys)
     }
 
     /// End the iteration.

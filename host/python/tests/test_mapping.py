@@ -138,6 +138,25 @@ def test_keys_expire(db, eventually):
     assert db.ttl(b"far") > 1e15
 
 
+def test_len_follows_writes_expiry_and_dropped_families(db):
+    family = db.family("other")
+    db.update({b"a": b"1", b"b": b"2"})
+    assert [len(db), len(db), len(family)] == [2, 2, 0]
+    family[b"a"] = b"1"
+    del db[b"a"]
+    assert [len(db), len(family)] == [1, 1]
+
+    db.set(b"short", b"v", ttl=0.05)
+    while b"short" in db:
+        len(db)
+    assert len(db) == 1
+
+    assert len(family) == 1
+    db.drop_family("other")
+    with pytest.raises(nokv.NotFoundError):
+        len(family)
+
+
 @pytest.mark.parametrize("ttl", [0, -1, float("nan"), float("inf"), timedelta(seconds=-1)])
 def test_a_ttl_must_be_positive(db, ttl):
     with pytest.raises(nokv.InvalidArgumentError, match="ttl"):

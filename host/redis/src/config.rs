@@ -11,7 +11,6 @@ use super::store::effects::Class;
 #[doc(inline)]
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
-pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
 pub(crate) const CLIENTS_LIMIT: &str = "maxmemory-clients";
 
@@ -366,8 +365,6 @@ pub struct Config {
     pub sentinel_master_name: String,
     /// `maxmemory-policy` is one of the LRM policies: `eviction` has its LRU policy, and reads are no use.
     pub evicts_by_modification: bool,
-    /// `nokv-chunk-all-databases`.
-    pub chunks_all_databases: bool,
     /// `cluster-enabled no` was given, so a gateway looks like a standalone server.
     pub hides_cluster: bool,
     /// `shutdown-on-sigterm`: options of `SHUTDOWN`, separated by spaces.
@@ -451,7 +448,6 @@ impl Default for Config {
             skips_unsupported: false,
             sentinel_master_name: "mymaster".to_owned(),
             evicts_by_modification: false,
-            chunks_all_databases: false,
             hides_cluster: false,
             shutdown_on_sigterm: "default".to_owned(),
             shutdown_seconds: 10,
@@ -472,13 +468,6 @@ impl Config {
     /// Returns whether `MIGRATE` uses TLS. Redis decides that by `tls-cluster` alone.
     pub(crate) fn has_outgoing_tls(&self) -> bool {
         self.tls.for_replication || self.tls.for_cluster
-    }
-
-    /// Turns `nokv-chunk-all-databases` on, unless the user has set it.
-    pub(crate) fn chunk_by_default(&mut self) {
-        if !self.is_chosen(CHUNK_ALL_DATABASES) {
-            self.derive(CHUNK_ALL_DATABASES, |config| config.chunks_all_databases = true);
-        }
     }
 
     /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial

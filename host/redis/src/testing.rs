@@ -190,7 +190,7 @@ fn connect(server: &mut Server) -> ClientRef {
     let mut client = Client::new(id, "test:1".to_owned(), "test:2".to_owned(), common);
     client.user = server.state.access.acl.at_start();
     let client = ClientRef::new(client.into());
-    server.state.clients.by_id.insert(id, client.clone());
+    server.state.clients.insert(&client);
     client
 }
 

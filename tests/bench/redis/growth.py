@@ -21,7 +21,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 from expiry import pipeline
 from families import FAMILIES, Family, Probe
 from resp import Failure, ReplyError, TextClient, encode
-from servers import Cluster, Process, RedisServer, unwind_on_sigterm
+from servers import Cluster, Process, RedisServer, cpu_seconds, settle, unwind_on_sigterm
 
 PIPELINE = 200
 # A probe ends after so many calls, or after so much CPU time and at least three calls.
@@ -66,16 +66,10 @@ class Database:
         self.churned = rounds
 
     def cpu_seconds(self) -> float:
-        # Linux's id of a process's CPU clock, as clock_getcpuclockid gives it. /proc counts only in ticks.
-        return sum(time.clock_gettime(~process.child.pid << 3 | 2) for process in self.processes)
+        return cpu_seconds(self.processes)
 
     def settle(self) -> None:
-        """Waits for flushes and compactions, at most five seconds."""
-        for _ in range(100):
-            before = self.cpu_seconds()
-            time.sleep(0.05)
-            if self.cpu_seconds() - before < 0.003 * len(self.processes):
-                return
+        settle(self.processes, 0.05, 5)
 
     def call(self, probe: Probe) -> None:
         rank = self.random.randrange(self.size)

@@ -22,7 +22,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import tsv
 from resp import Client, Error, Failure
-from servers import RedisServer, unwind_on_sigterm
+from servers import Cluster, Process, RedisServer, cpu_seconds, settle, unwind_on_sigterm
 from shapes import GROUPS, LIBRARY, SCRIPT, UNMEASURED
 
 SIZES = (20, 5000)
@@ -39,8 +39,8 @@ class Refused(Failure):
 class Data:
     """The keys of one group and size on one server."""
 
-    def __init__(self, server: RedisServer, client: Client, group: str, size: int) -> None:
-        self.server, self.client, self.size = server, client, size
+    def __init__(self, processes: Sequence[Process], client: Client, group: str, size: int) -> None:
+        self.processes, self.client, self.size = processes, client, size
         self.random = random.Random(1)
         self.calls = itertools.count(2 * size)
         self.keys = {name: f"{group}:{size}:{name}" for name in "abt"}
@@ -72,16 +72,7 @@ class Data:
                 raise Refused(f"{command[0]}: {reply.text.decode()}")
 
     def cpu_seconds(self) -> float:
-        # Linux's id of a process's CPU clock, as clock_getcpuclockid gives it. /proc counts only in ticks.
-        return time.clock_gettime(~self.server.child.pid << 3 | 2)
-
-    def settle(self) -> None:
-        """Waits for flushes and compactions, at most two seconds."""
-        for _ in range(200):
-            before = self.cpu_seconds()
-            time.sleep(0.01)
-            if self.cpu_seconds() - before < 0.0005:
-                return
+        return cpu_seconds(self.processes)
 
     def repeat(self, shape: str, seconds: float) -> int:
         """Runs the shape in growing pipelines, and returns how often."""
@@ -101,7 +92,7 @@ class Data:
         self.repeat(shape, SECONDS / 4)
         start = self.cpu_seconds()
         rounds = self.repeat(shape, SECONDS)
-        self.settle()
+        settle(self.processes, 0.01, 2)
         return (self.cpu_seconds() - start) / rounds * 1e6
 
 
@@ -133,7 +124,7 @@ def commands_without_shape(client: Client) -> list[str]:
     return sorted(name for name in known - measured - UNMEASURED if not name.startswith("nokv"))
 
 
-def load(server: RedisServer, client: Client, groups: Sequence[str]) -> dict[tuple[str, int], Data]:
+def load(processes: Sequence[Process], client: Client, groups: Sequence[str]) -> dict[tuple[str, int], Data]:
     """Leaves out the groups that the server lacks."""
     client.must("SCRIPT", "LOAD", SCRIPT)
     client.must("FUNCTION", "LOAD", LIBRARY)
@@ -142,7 +133,7 @@ def load(server: RedisServer, client: Client, groups: Sequence[str]) -> dict[tup
         group = GROUPS[name]
         for size in SIZES if group.setup or group.fill else SIZES[:1]:
             with contextlib.suppress(Refused):
-                data = Data(server, client, name, size)
+                data = Data(processes, client, name, size)
                 data.fill(group.setup, group.fill)
                 loaded[name, size] = data
     return loaded
@@ -179,6 +170,7 @@ def main() -> None:
     parser.add_argument("nokv", metavar="NOKV", type=os.path.abspath, help="an optimized nokv")
     parser.add_argument("groups", metavar="GROUP", nargs="*", help="default: all of " + " ".join(GROUPS))
     parser.add_argument("--peer", metavar="PROGRAM", default="valkey-server", help="valkey-server or redis-server")
+    parser.add_argument("--cluster", action="store_true", help="measure three nodes and a gateway")
     parser.add_argument("--tsv", metavar="FILE", type=Path, help="also write the mean and the worst shape, in µs")
     args = parser.parse_intermixed_args()
     groups = args.groups or list(GROUPS)
@@ -188,19 +180,25 @@ def main() -> None:
 
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        nokv = RedisServer(stack, [args.nokv, "redis", "--workdir", folder / "db"], folder / "nokv.log")
+        if args.cluster:
+            cluster = Cluster(stack, args.nokv, folder)
+            nokv, nodes = cluster.gateway("gateway"), list(cluster.nodes.values())
+            cluster.wait_healthy()
+        else:
+            nokv, nodes = RedisServer(stack, [args.nokv, "redis", "--workdir", folder / "db"], folder / "nokv.log"), []
         options = "--bind 127.0.0.1 --appendonly yes --auto-aof-rewrite-percentage 0".split()
         valkey = RedisServer(stack, [args.peer, *options, "--save", "", "--dir", folder], folder / "peer.log")
         client = stack.enter_context(Client(nokv.port))
         if missing := commands_without_shape(client):
             raise SystemExit(f"commands without a shape: {' '.join(missing)}")
 
-        ours = load(nokv, client, groups)
+        ours = load([nokv, *nodes], client, groups)
         if lacking := set(groups) - {group for group, _ in ours}:
             raise SystemExit(f"NoKV refused the data of: {' '.join(sorted(lacking))}")
-        peers = load(valkey, stack.enter_context(Client(valkey.port)), groups)
+        peers = load([valkey], stack.enter_context(Client(valkey.port)), groups)
         # A checkpoint moves the data from the memtable to tables, where most of a server's data lies.
-        client.must("NOKV-CHECKPOINT", folder / "checkpoint")
+        if not args.cluster:
+            client.must("NOKV-CHECKPOINT", folder / "checkpoint")
 
         rows = [measure(ours[key], peers.get(key), shape) for key in ours for shape in shapes_of(key[0])]
 

@@ -4,8 +4,10 @@ Arguments: the program, a Chromium, a directory for data, and maybe one for pict
 """
 
 import contextlib
+import http.server
 import json
 import os
+import socket
 import subprocess
 import sys
 import threading
@@ -115,7 +117,7 @@ def hot_key_flags():
 
 def look_at_server(browser):
     complaints = []
-    flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0", *hot_key_flags()]
+    flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0", "--memory", "1GiB", *hot_key_flags()]
     with running("redis", "redis", "--workdir", str(DATA / "db"), *flags) as server:
         url = server.find(r"(http://127\.0\.0\.1:\d+)")
         with Load(server.find(r"serves .* at (127\.0\.0\.1:\d+)")):
@@ -125,6 +127,9 @@ def look_at_server(browser):
             expect(page.locator("#health")).to_have_text("Healthy")
             for name in ["Redis commands", "Reads", "Writes"]:
                 wait_for_rate(page, name)
+            expect(page.locator("#rows")).to_contain_text("counts rows, not commands")
+            expect(page.locator("#work")).to_contain_text("of 1 GiB")
+            expect(page.locator("#copies")).to_contain_text("No continuous backup runs")
             # The keys are there as text, and made no element.
             for card in ["#hot", "#slow"]:
                 expect(page.locator(card).get_by_text(MARKUP).first).to_be_visible()
@@ -142,6 +147,7 @@ def look_at_server(browser):
             picture(phone, "phone")
             # Paused, nothing moves; then it goes on.
             page.get_by_role("button", name="Pause").click()
+            expect(page.locator("#health")).to_contain_text("Paused. These numbers are from")
             page.wait_for_timeout(200)
             before = page.locator("#load").inner_text()
             page.wait_for_timeout(2_500)
@@ -172,6 +178,123 @@ def look_at_pair(browser):
             assert_fits(of_replica)
             picture(of_replica, "replica-phone")
             assert complaints == [], complaints
+
+
+@contextlib.contextmanager
+def served(browser, name, *flags):
+    """A server's page, and a client of it."""
+    flags = ["--workdir", str(DATA / name), "--addr", "127.0.0.1:0", "--metrics-addr", "0", *flags]
+    with running(name, "redis", *flags) as server:
+        port = int(server.find(r"serves .* at 127\.0\.0\.1:(\d+)"))
+        page = open_page(browser, server.find(r"(http://127\.0\.0\.1:\d+)"), [], viewport=PHONE)
+        with Client(port) as client:
+            yield page, client, port
+        page.close()
+
+
+def look_at_keys(browser):
+    """Hot keys and the slow log spell a key alike, also for a pipeline's commit."""
+    spellings = {
+        "tab\there".encode(): "db 3: tab\\x09here",
+        "é".encode() + b"\xff": "db 3: é\\xff",
+        ("x" + "🙂" * 40).encode(): "db 3: x" + "🙂" * 18 + "…",
+    }
+    with served(browser, "keys", "--slowlog-log-slower-than", "1", *hot_key_flags()) as (page, client, _):
+        client.must("SWAPDB", 3, 5)
+        client.must("SELECT", 3)
+        for key, spelled in spellings.items():
+            end = time.monotonic() + 20
+            while not page.locator("#hot").get_by_text(spelled, exact=True).count():
+                assert time.monotonic() < end, page.locator("#hot").inner_text()
+                client.pipeline([["SET", key, "v"]] * 4)
+                page.wait_for_timeout(100)
+            expect(page.locator("#slow code").first).to_have_text(f"SET {spelled}")
+
+
+def look_at_backup(browser):
+    target = DATA / "backup"
+    with served(browser, "backed-up", "--nokv-backup", str(target)) as (page, client, _):
+        expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"])
+        target.rename(DATA / "moved")
+        target.touch()
+        client.must("SET", "a", "1")
+        client.must("CONFIG", "SET", "min-replicas-to-write", "1")
+        for cause in ["the backup is", "too few replicas"]:
+            expect(page.locator("#health p", has_text=cause)).to_contain_text("Next: ")
+        expect(page.locator("#copies")).to_contain_text("failing")
+        assert_fits(page)
+        picture(page, "conditions-phone")
+
+
+class ReadOnlyBucket(http.server.BaseHTTPRequestHandler):
+    """An empty bucket that refuses uploads."""
+
+    def answer(self, status, body):
+        self.send_response(status)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        is_listing = "list-type=2" in self.path
+        self.answer(*((200, b"<ListBucketResult/>") if is_listing else (404, b"<Error><Code>NoSuchKey</Code></Error>")))
+
+    def do_PUT(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.answer(403, b"<Error><Code>AccessDenied</Code></Error>")
+
+    def log_message(self, *_):
+        pass
+
+
+def look_at_s3_backup(browser):
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), ReadOnlyBucket) as bucket:
+        threading.Thread(target=bucket.serve_forever, daemon=True).start()
+        os.environ.update(
+            AWS_ENDPOINT_URL=f"http://127.0.0.1:{bucket.server_port}",
+            AWS_ALLOW_HTTP="true",
+            AWS_ACCESS_KEY_ID="id",
+            AWS_SECRET_ACCESS_KEY=HIDDEN,
+        )
+        with served(browser, "on-s3", "--nokv-backup", "s3://bucket/backup") as (page, _, _):
+            expect(page.locator("#copies dd")).to_contain_text(["failing", "none yet"])
+            expect(page.locator("#health")).to_contain_text("AccessDenied")
+            assert HIDDEN not in page.content(), "the page shows a secret"
+        bucket.shutdown()
+
+
+def slow_link(port):
+    """Returns a port that forwards one connection to `port`, and its replies at 20 KB a second."""
+    listener = socket.create_server(("127.0.0.1", 0))
+
+    def copy(source, sink, pause):
+        with contextlib.suppress(OSError):
+            while data := source.recv(1009):
+                sink.sendall(data)
+                time.sleep(pause)
+
+    def forward():
+        with listener, listener.accept()[0] as near, socket.create_connection(("127.0.0.1", port)) as far:
+            threading.Thread(target=copy, args=(near, far, 0), daemon=True).start()
+            copy(far, near, 0.05)
+
+    threading.Thread(target=forward, daemon=True).start()
+    return listener.getsockname()[1]
+
+
+def look_at_troubled_replica(browser):
+    with served(browser, "guarded") as (_, master, port), served(browser, "troubled") as (page, replica, _):
+        master.must("CONFIG", "SET", "requirepass", HIDDEN)
+        replica.must("CONFIG", "SET", "masterauth", "wrong")
+        replica.must("REPLICAOF", "127.0.0.1", port)
+        expect(page.locator("#health")).to_contain_text("refuses its password. Next: correct masterauth")
+
+        replica.must("REPLICAOF", "NO", "ONE")
+        replica.must("CONFIG", "SET", "masterauth", HIDDEN)
+        replica.must("REPLICAOF", "127.0.0.1", slow_link(port))
+        expect(page.locator("#links dd")).to_contain_text(["replica", "up"])
+        master.pipeline([["SET", f"key:{n}", "v" * 200] for n in range(3000)])
+        expect(page.locator("#health")).to_contain_text("this replica is behind its master")
 
 
 def assert_named(page):
@@ -223,13 +346,23 @@ def look_at_cluster(browser):
             node = told["nodes"][2]["pid"]
             os.kill(node, 19)
             expect(page.locator("#health")).to_contain_text("node 3 is down")
+            expect(page.locator("#health p", has_text="does not answer")).to_contain_text("start the nodes")
             expect(page.get_by_role("button", name="Node 3")).to_contain_text("down")
             with urllib.request.urlopen(url + "/health") as answer:
                 assert json.load(answer)["writable"], "two of three nodes are enough"
             picture(page, "cluster-down")
             os.kill(node, 18)
             expect(page.locator("#health")).to_have_text("Healthy: all 3 nodes answer")
+            follow = ["cluster", "backup", "--follow", str(DATA / "cluster-backup"), "--workdir", str(directory)]
+            with running("follower", *follow):
+                expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"], timeout=60_000)
         assert complaints == [], complaints
+
+
+def has_s3():
+    # No build gets as far as the network without the name of a bucket.
+    restore = [NOKV, "restore", "s3://", "--workdir", str(DATA / "none")]
+    return "--features s3" not in subprocess.run(restore, capture_output=True, text=True).stderr
 
 
 def main():
@@ -242,6 +375,11 @@ def main():
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=flags)
         look_at_server(browser)
         look_at_pair(browser)
+        look_at_keys(browser)
+        look_at_backup(browser)
+        look_at_troubled_replica(browser)
+        if has_s3():
+            look_at_s3_backup(browser)
         print("page of nokv redis: all checks")
         if has_cluster:
             look_at_cluster(browser)

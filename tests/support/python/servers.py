@@ -109,6 +109,21 @@ class Process:
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def cpu_seconds(processes: Sequence[Process]) -> float:
+    """The CPU time of all their threads, in nanosecond steps. /proc counts only in ticks."""
+    # Linux's id of a process's CPU clock, as clock_getcpuclockid gives it.
+    return sum(time.clock_gettime(~process.child.pid << 3 | 2) for process in processes)
+
+
+def settle(processes: Sequence[Process], step_seconds: float, seconds_max: float) -> None:
+    """Waits for flushes and compactions: for a step in which the processes use less than 5% of a core each."""
+    for _ in range(round(seconds_max / step_seconds)):
+        before = cpu_seconds(processes)
+        time.sleep(step_seconds)
+        if cpu_seconds(processes) - before < 0.05 * step_seconds * len(processes):
+            return
+
+
 class RedisServer(Process):
     """A process that speaks RESP and takes `--port`: Valkey, an embedded server or a gateway."""
 

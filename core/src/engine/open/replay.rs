@@ -19,6 +19,8 @@ use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
+use crate::prefetch::{self, KEYS_MAX};
+use crate::read::ahead::Few;
 use crate::read::view::Tables;
 use crate::sync::Arc;
 use crate::vfs::{DirEntry, Vfs, join};
@@ -92,8 +94,16 @@ impl<'o, I: MemIndex> Replay<'o, I> {
                 continue;
             }
             has_ops |= !section.bytes.is_empty();
-            for op in Ops::new(section.bytes) {
+            let mut coming = Ops::new(section.bytes).map_while(core::result::Result::ok).map(|op| op.key);
+            for (at, op) in Ops::new(section.bytes).enumerate() {
                 let op = op.map_err(|m| Error::malformed(file, record.start.offset, m))?;
+                // As in a commit, the cache misses of the next insertions overlap.
+                if prefetch::WORKS && at % KEYS_MAX == 0 {
+                    let few = Few::of(&mut coming);
+                    if let Some(memtable) = self.filling.as_ref().filter(|_| few.keys().len() > 1) {
+                        memtable.prefetch(few.keys());
+                    }
+                }
                 if op.key.cf >= self.next_family {
                     let what = "a log record has an unknown column family: the end of the manifest is lost";
                     return Err(Error::corrupt(&self.manifest, 0, what));

@@ -203,7 +203,7 @@ impl Export<'_, '_> {
     fn has_keys(&self, span: Span) -> Result<bool> {
         let mut rest = Some(Span { keys_only: true, with_expired: true, ..span });
         while let Some(span) = rest {
-            let page = self.client.wait(self.client.cluster().scan(self.at, &span, 1))?;
+            let page = self.client.wait(self.client.cluster().scan_stored(self.at, &span, 1))?;
             if !page.pairs.is_empty() {
                 return Ok(true);
             }

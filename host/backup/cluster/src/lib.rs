@@ -26,7 +26,6 @@ mod catalog;
 mod export;
 mod families;
 mod follow;
-mod join_chunks;
 mod manifest;
 mod promote;
 mod prune;
@@ -192,7 +191,7 @@ fn scan(
     let start = span.start.clone().max(nokv_client::space::FIRST_KEY);
     let mut rest = Some(Span { start, with_expired: true, ..span });
     while let Some(span) = rest {
-        let page = client.wait(client.cluster().scan(at, &span, 0))?;
+        let page = client.wait(client.cluster().scan_stored(at, &span, 0))?;
         page.pairs.into_iter().try_for_each(&mut visit)?;
         rest = page.rest;
     }

@@ -29,7 +29,6 @@ use nokv_raftstore::store::{Event, Outbox, Store};
 use nokv_redis_cluster::internal::check_row;
 
 use super::families::{is_server_metadata, space_of};
-use super::join_chunks::Joiner;
 use super::role::is_role;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 
@@ -146,7 +145,6 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     let mut batch = WriteBatch::new();
     let mut row = Vec::new();
     let mut keys = 0;
-    let mut joiner = Joiner::new(source)?;
     let mut families = source.cfs();
     families.sort_by_key(|(_, cf)| *cf);
 
@@ -165,10 +163,7 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
                 space_of(&name, cf).and_then(|space| space.key(key)).map_err(|e| unfit(e.to_string()))?;
             check_row(&cluster_key, entry.meta, &entry.value).map_err(unfit)?;
 
-            if !is_server_metadata(&cluster_key)
-                && !is_role(&cluster_key)
-                && let Some(entry) = joiner.convert(&name, cf, key, entry)?
-            {
+            if !is_server_metadata(&cluster_key) && !is_role(&cluster_key) {
                 row.clear();
                 let expires_at = entry.expires_at.unwrap_or_default();
                 cluster::Version::Value { value: &entry.value, expires_at }.encode(&mut row);

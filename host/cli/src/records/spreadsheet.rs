@@ -34,6 +34,17 @@ pub fn changed_cells(row: &Row<'_>) -> u64 {
     writer.write(&mut io::sink(), *row).map_or(0, |()| writer.changed)
 }
 
+/// Returns whether a cell needs neither quotes nor any change. Most cells are such, and one pass tells.
+fn is_plain_ascii(cell: &[u8]) -> bool {
+    // Without a branch for each byte, the compiler uses vector instructions.
+    let is_special = |byte: u8| {
+        !(b' '..=b'~').contains(&byte) | (byte == b',') | (byte == b';') | (byte == b'|') | (byte == b'"')
+    };
+    cell.first().is_some_and(|first| !b" =+-@".contains(first))
+        && !cell.ends_with(b" ")
+        && !cell.iter().fold(false, |any, byte| any | is_special(*byte))
+}
+
 fn is_negative_number(text: &str) -> bool {
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     text.strip_prefix('-').is_some_and(|number| number.splitn(2, '.').all(is_digits))
@@ -80,6 +91,10 @@ fn write_doubling_quotes(out: &mut dyn Write, text: &str) -> io::Result<()> {
 
 impl Writer {
     fn cell(&mut self, out: &mut dyn Write, bytes: &[u8], is_continued: bool) -> io::Result<()> {
+        if is_plain_ascii(bytes) {
+            return out.write_all(bytes);
+        }
+
         let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
         let text = match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(is_binary) => Cow::Borrowed(text),

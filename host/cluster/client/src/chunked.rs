@@ -6,10 +6,13 @@ use nokv_formats::redis::{chunked, collection_prefix};
 use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, attached};
 
-use crate::cluster::{Cluster, Span};
+use crate::cluster::{Cluster, Page, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 use crate::space::{after_prefix, default_key, front};
+
+/// A page of a scan ends once its joined strings have this size.
+const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The location of a chunked string.
 #[derive(Debug)]
@@ -47,6 +50,13 @@ impl Chunks {
         Some(Self { len, span: Span { start, end, with_attached: true, ..Span::default() } })
     }
 
+    /// Returns whether any of the values of `keys` is a head.
+    pub(crate) fn are_among(keys: &[Bytes], values: &[Option<Value>]) -> bool {
+        keys.iter()
+            .zip(values)
+            .any(|(key, value)| value.as_ref().is_some_and(|value| Self::of(key, value).is_some()))
+    }
+
     /// Returns a zero-filled buffer of the string's length, for [`Chunks::copy`] to fill.
     ///
     /// # Errors
@@ -77,7 +87,7 @@ impl<N: Net> Cluster<N> {
         let mut string = chunks.zeroed()?;
         let mut rest = Some(chunks.span.clone());
         while let Some(span) = rest {
-            let page = self.scan(at, &span, 0).await?;
+            let page = self.scan_stored(at, &span, 0).await?;
             for pair in page.pairs {
                 chunks.copy(&mut string, &pair.key, &pair.value.unwrap_or_default().value)?;
             }
@@ -86,20 +96,37 @@ impl<N: Net> Cluster<N> {
         Ok(Value { value: string.into(), meta: 0, ..value })
     }
 
-    /// Reads `key` at the timestamp `at`, or its latest value if that is 0, and joins a chunked string.
-    ///
-    /// # Errors
-    /// As [`Cluster::joined`].
-    pub async fn get_joined(&self, mut at: u64, key: &Bytes) -> Result<Option<Value>> {
-        if at == 0 {
-            let found = self.get(key.clone()).await?;
-            if found.as_ref().is_none_or(|found| Chunks::of(key, found).is_none()) {
-                return Ok(found);
+    /// Joins the strings among the values of `keys`, which were read at `at`.
+    pub(crate) async fn join_values(
+        &self,
+        at: u64,
+        keys: &[Bytes],
+        mut values: Vec<Option<Value>>,
+    ) -> Result<Vec<Option<Value>>> {
+        for (key, value) in keys.iter().zip(&mut values) {
+            if let Some(stored) = value.take() {
+                *value = Some(self.joined(at, key, stored).await?);
             }
-            at = self.timestamps(1).await?;
         }
-        let found = self.get_many_at(at, std::slice::from_ref(key)).await?.pop().flatten();
-        let Some(found) = found else { return Ok(None) };
-        self.joined(at, key, found).await.map(Some)
+        Ok(values)
+    }
+
+    /// Joins the strings of a page of `span`. The page may become shorter.
+    pub(crate) async fn join_page(&self, span: &Span, mut page: Page) -> Result<Page> {
+        let mut bytes = 0;
+        for at in 0..page.pairs.len() {
+            let key = page.pairs[at].key.clone();
+            if bytes >= PAGE_BYTES_MAX {
+                page.rest = span.beyond(if span.reverse { page.pairs[at - 1].key.clone() } else { key });
+                page.pairs.truncate(at);
+                break;
+            }
+            if let Some(head) = page.pairs[at].value.take_if(|value| Chunks::of(&key, value).is_some()) {
+                let string = Box::pin(self.joined(page.at, &key, head)).await?;
+                bytes += string.value.len();
+                page.pairs[at].value = Some(string);
+            }
+        }
+        Ok(page)
     }
 }

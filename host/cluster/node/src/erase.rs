@@ -53,7 +53,7 @@ pub trait Eraser {
         let began = self.wait(cluster.timestamps(1))?;
         let mut rest = Some(Span { keys_only: true, ..SYSTEM.span(SYSTEM_BUILDING, &[], None) });
         while let Some(span) = &rest {
-            let page = self.wait(cluster.scan(0, span, 0))?;
+            let page = self.wait(cluster.scan_stored(0, span, 0))?;
             if page.pairs.iter().flat_map(|pair| &pair.value).any(|record| record.version <= began) {
                 self.pause(
                     "a Redis collection is not yet deleted; if its gateway has died, start a gateway",
@@ -65,13 +65,12 @@ pub trait Eraser {
         Ok(())
     }
 
-    /// A cursor's position is the name of a key or element. A scan whose position is gone searches for it, or
-    /// starts over.
+    /// Gateways of 0.8.0 stored the positions of scans, which are names of keys or elements.
     fn remove_cursors(&self) -> Result<(), Self::Error> {
         let cluster = self.client().cluster();
         let mut rest = Some(Span { keys_only: true, with_expired: true, ..NOTES.span(&[], &[], None) });
         while let Some(span) = rest {
-            let page = self.wait(cluster.scan(0, &span, CURSORS_AT_ONCE))?;
+            let page = self.wait(cluster.scan_stored(0, &span, CURSORS_AT_ONCE))?;
             let cursors = page.pairs.into_iter().filter(|pair| !pair.key[1..].starts_with(SCRIPT_NOTES));
             let deletes = Vec::from_iter(cursors.map(|pair| nokv_client::delete(pair.key)));
             if !deletes.is_empty() {
@@ -87,7 +86,7 @@ pub trait Eraser {
         let end = prefix_end(prefix).unwrap_or_default().into();
         let mut rest = Some(Span { start, end, keys_only: true, with_attached: true, ..Span::default() });
         while let Some(span) = rest {
-            let page = self.wait(self.client().cluster().scan(0, &span, 1))?;
+            let page = self.wait(self.client().cluster().scan_stored(0, &span, 1))?;
             if !page.pairs.is_empty() {
                 return Ok(true);
             }

@@ -87,7 +87,7 @@ pub fn convert(client: &Client, progress: &mut dyn FnMut(u64)) -> Result<Report>
     let mut done = 0;
     let mut rest = Some(Span { keys_only: true, ..family_span(CfId::DEFAULT, PREFIX, b"", None)? });
     while let Some(span) = rest {
-        let page = client.wait(client.cluster().scan(0, &span, 0))?;
+        let page = client.wait(client.cluster().scan_stored(0, &span, 0))?;
         for pairs in page.pairs.chunks(AT_ONCE) {
             for outcome in
                 client.wait(try_join_all(pairs.iter().map(|pair| convert_one(client, &pair.key))))?

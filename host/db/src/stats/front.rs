@@ -46,6 +46,7 @@ pub struct SlowCommand {
     /// The command name, such as `get` or `config|set`.
     pub command: String,
     /// The command's first few keys, truncated if long. Bytes that are not text are escaped, as in `\xff`.
+    /// Outside database 0, each begins like `db 3: `.
     pub keys: Vec<String>,
     /// The number of arguments that were omitted.
     pub hidden: u64,
@@ -79,6 +80,8 @@ pub struct RedisKeyspace {
     pub maxmemory_bytes: u64,
     /// The data size that counts against the limit; `None` without one, and until it is measured.
     pub maxmemory_used_bytes: Option<u64>,
+    /// For each database, the byte that its stored keys begin with. `SWAPDB` exchanges them.
+    pub spaces: [u8; 16],
 }
 
 /// The replication links of a single Redis server.

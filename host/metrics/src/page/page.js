@@ -109,8 +109,8 @@ function time(seconds) {
 
 const CURVES = {
   commands: { name: "Redis commands", tone: "c", unit: count },
-  reads: { name: "Reads", tone: "a", unit: count },
-  writes: { name: "Writes", tone: "b", unit: count },
+  reads: { name: "Storage reads", tone: "a", unit: count },
+  writes: { name: "Storage writes", tone: "b", unit: count },
   command: { name: "Redis command", tone: "c", unit: nanos },
   get: { name: "Read", tone: "a", unit: nanos },
   set: { name: "Write", tone: "b", unit: nanos },
@@ -215,26 +215,50 @@ function pieces(points) {
 
 // ---- Cards
 
+const SEVERITIES = {
+  failed: ["bad", "Failed"], unavailable: ["bad", "Unavailable"], unready: ["bad", "Not ready"], unhealthy: ["bad", "Unhealthy"],
+  degraded: ["warn", "Degraded"], warning: ["warn", "Warning"],
+};
+
+/** A tone and a line for each thing that is wrong, the worst first; or one line that all is well. */
 function health() {
   const { vars, missed } = state;
   // The text stays the same while nothing changes: a screen reader says it again whenever it does.
-  if (missed) return ["bad", missed + (vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "")];
-  if (!vars) return ["wait", "Connecting to the server"];
+  const from = vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "";
+  if (state.paused) return [["wait", `Paused.${from}`]];
+  if (missed) return [["bad", missed + from]];
+  if (!vars) return [["wait", "Connecting to the server"]];
+
   const { hindrance, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
   const cluster = vars["NoKV.Cluster"];
-  const [worst] = conditions;
-  const label = { warning: "Warning", degraded: "Degraded", unhealthy: "Unhealthy", unready: "Not ready", unavailable: "Unavailable", failed: "Failed" };
-  const text = worst && `${label[worst.severity]}: ${worst.cause}. Next: ${worst.action}`;
-  if (["unhealthy", "unavailable", "failed"].includes(worst?.severity)) return ["bad", text];
-  if (cluster?.unavailable) return ["bad", `This node is healthy, but ${cluster.unavailable}`];
-  if (worst?.severity === "unready") return ["bad", text];
+  // A node reports its own conditions to the cluster too, after its name.
+  const isNew = ({ name, cause }) => !conditions.some((own) => own.name === name && cause.endsWith(own.cause));
+  const order = Object.keys(SEVERITIES);
+  const lines = [...conditions, ...(cluster?.conditions ?? []).filter(isNew)]
+    .sort((a, b) => order.indexOf(a.severity) - order.indexOf(b.severity))
+    .map(({ severity, cause, action }) => [SEVERITIES[severity][0], `${SEVERITIES[severity][1]}: ${cause}. Next: ${action}`]);
+  if (cluster?.unavailable && !conditions.some(({ name }) => name === "outage")) {
+    lines.unshift(["bad", `Unavailable: ${cluster.unavailable}. Next: run nokv cluster status`]);
+  }
   // A process without a database sums up its cluster.
-  if (hindrance && !vars["NoKV.Stats"].engine) return ["warn", `Degraded: ${hindrance}`];
-  const down = cluster?.nodes.filter((node) => !node.is_up).map((node) => node.id) ?? [];
-  if (down.length) return ["warn", `This node is healthy, but gets no answer from ${down.length > 1 ? "nodes" : "node"} ${down.join(", ")}`];
-  if (cluster?.troubles.length) return ["warn", `Degraded: ${cluster.troubles[0]}`];
-  if (worst) return ["warn", text];
-  return ["good", `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`];
+  if (hindrance && !vars["NoKV.Stats"].engine) {
+    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${hindrance}`]);
+  }
+  const well = `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`;
+  return lines.length ? lines : [["good", well]];
+}
+
+function backup(backup, isCluster) {
+  if (!backup) {
+    return empty("No continuous backup runs. ", ...(isCluster ? ["Start ", h("code", null, "nokv cluster backup --follow")] : ["Set ", h("code", null, "nokv-backup")]), ".");
+  }
+  const states = { ok: ["good", "working"], starting: ["warn", "starting"], standby: ["good", "left to the master"], err: ["bad", "failing"] };
+  const [tone, text] = states[backup.status];
+  const age = backup.age_seconds === null ? "none yet" : `${time(backup.age_seconds)} ago`;
+  return [
+    facts([["State", h("span", { class: "badge", "data-state": tone }, text)]]),
+    backup.status !== "standby" && facts([["Last moment that can be restored", age]]),
+  ];
 }
 
 function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown) {
@@ -249,7 +273,7 @@ function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown)
     return h("button", { type: "button", class: "node", "data-node": node.id, disabled: !node.vars && "", "aria-pressed": node.vars ? node.id === shown : null },
       h("strong", null, `Node ${node.id}`, condition(node)),
       h("span", { class: "quiet" }, node.addr),
-      h("span", null, node.is_up ? `Leads ${node.leads.length} of ${node.regions.length} regions` : "Does not answer"),
+      h("span", null, node.is_up ? `Leads ${node.leads.length} of ${node.regions.length} regions` : `Does not answer: ${node.why_down}`),
       engine && h("span", { class: "quiet" }, `${writes == null ? "–" : count(writes)} writes/s, ${bytes(disk(engine.space))}`));
   }));
   const border = (text, otherwise) => (text ? h("code", null, text) : otherwise);
@@ -385,15 +409,41 @@ function hot({ read_keys, write_keys, read_ring, write_ring }, countsLookups) {
     list("Most written", write_keys, "b", "No key was written recently."));
 }
 
-/** Formats a key: truncates long keys, and escapes non-text bytes and invisible characters as `\xff`. */
-function name({ key, key_hex }) {
-  const byte = (code) => `\\x${code.toString(16).padStart(2, "0")}`;
-  const text = key ?? key_hex.replace(/../g, (hex) => {
-    const code = parseInt(hex, 16);
-    return code < 128 ? String.fromCharCode(code) : byte(code);
+const KEY_BYTES_MAX = 80;
+const escaped = (hex) => hex.replace(/../g, "\\x$&");
+
+/** The text of hexadecimal bytes. Those that are not UTF-8 become `\xff`, as in the server's own texts. */
+function decoded(hex) {
+  return hex.replace(/[cd].[89ab].|e.(?:[89ab].){2}|f.(?:[89ab].){3}|../g, (character) => {
+    try {
+      return decodeURIComponent(character.replace(/../g, "%$&"));
+    } catch {
+      return escaped(character);
+    }
   });
-  const shown = text.replace(/\p{C}/gu, (sign) => byte(sign.codePointAt(0)));
-  return shown.length > 80 ? `${shown.slice(0, 79)}…` : shown || "(empty)";
+}
+
+/** The one spelling of a key: after its database or family, with invisible characters as `\x09`, and cut between characters. */
+function name({ key, key_hex, cf }) {
+  let text = key ?? decoded(key_hex);
+  if (cf === "redis.keys") {
+    const space = text.charCodeAt(0);
+    const db = state.vars["NoKV.Redis"]?.keyspace?.spaces.indexOf(space) ?? space;
+    text = `${db === 0 ? "" : `db ${db}: `}${text.slice(1)}`;
+  } else if (cf) {
+    text = `${cf}: ${text}`;
+  }
+
+  const utf8 = (text) => new TextEncoder().encode(text);
+  const hex = (text) => Array.from(utf8(text), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  let [shown, length] = ["", 0];
+  for (const { segment } of new Intl.Segmenter().segment(text)) {
+    length += utf8(segment).length;
+    if (length > KEY_BYTES_MAX) return `${shown}…`;
+    // An emoji may hold invisible joiners.
+    shown += /^\p{Extended_Pictographic}/u.test(segment) ? segment : segment.replace(/\p{C}/gu, (sign) => escaped(hex(sign)));
+  }
+  return shown || "(empty)";
 }
 
 function slowest(redis) {
@@ -410,12 +460,13 @@ function slowest(redis) {
   h("p", { class: "quiet" }, `Commands that took ${limit} or longer. Values are left out, and keys unless hot_ring_enabled is set (+1: one argument); `, h("code", null, "SLOWLOG GET"), " shows them.")];
 }
 
-function work({ cache, compaction, engine, flush, redis }) {
+function work({ cache, compaction, engine, flush, redis }, { memory_budget_bytes: budget, heap_bytes: heap }) {
   const { memory, pins, stall } = engine;
   const writers = { none: "not slowed down", slow: "slowed down", stop: "wait" }[stall.state] ?? "–";
   return [
     facts([
-      ["Memory", `${bytes(memory.used_bytes)} of ${bytes(memory.budget_bytes)}`],
+      budget && ["Memory of the process", `${heap ? bytes(heap) : "–"} of ${bytes(budget)}`],
+      ["Engine caches and memtables", `${bytes(memory.used_bytes)} of ${bytes(memory.budget_bytes)}`],
       ["Block cache hits", share(cache.block_l1_hit_rate)],
       ["Writers", writers],
       ["Pending flushes", count(flush.pending)],
@@ -428,9 +479,10 @@ function work({ cache, compaction, engine, flush, redis }) {
 
 /** Shows the state. */
 function render() {
-  const [tone, said] = health();
+  const lines = health();
+  const [[tone]] = lines;
   place("health").dataset.state = tone;
-  fill(place("health"), said);
+  fill(place("health"), lines.map(([tone, said]) => h("p", { class: "health", "data-state": tone }, said)));
   document.title = `${{ good: "", wait: "", warn: "! ", bad: "✕ " }[tone]}NoKV`;
   const { vars } = state;
   if (!vars) return;
@@ -455,6 +507,9 @@ function render() {
   fill(place("links"), redis?.replication && replication(redis.replication));
   place("keyspace").hidden = !redis?.keyspace;
   fill(place("keys"), redis?.keyspace && keyspace(redis.keyspace));
+  place("backup").hidden = !redis && !vars["NoKV.Cluster"];
+  fill(place("copies"), backup(vars["NoKV.Backup"], Boolean(vars["NoKV.Cluster"])));
+  place("rows").hidden = !redis;
   const curves = (front, ...names) => [
     ...(redis ? [{ name: front, points: own }] : []),
     ...names.map((name) => ({ name, points: chosen, of: node && `, node ${node.id}` })),
@@ -475,7 +530,7 @@ function render() {
   fill(place("hot"), stats.engine ? hot(hotKeys, countsLookups) : none);
   // A cluster always counts its busiest keys, in a card of their own.
   place("hot").parentElement.hidden = Boolean(vars["NoKV.Cluster"]) && !hotKeys?.read_ring && !hotKeys?.write_ring;
-  fill(place("work"), stats.engine ? work(stats) : none);
+  fill(place("work"), stats.engine ? work(stats, shown["NoKV.Process"] ?? {}) : none);
 }
 
 // ---- Polling
@@ -510,6 +565,8 @@ async function watch() {
 place("pause").addEventListener("click", ({ currentTarget: button }) => {
   state.paused = !state.paused;
   button.setAttribute("aria-pressed", state.paused);
+  if (state.paused) render();
+  else ask().then(render);
 });
 place("nodes").addEventListener("click", ({ target }) => {
   state.node = Number(target.closest("[data-node]")?.dataset.node ?? state.node);

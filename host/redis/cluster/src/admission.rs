@@ -36,6 +36,7 @@ pub(crate) fn check_key(space: u8, name: &[u8]) -> Result<usize, String> {
 pub(crate) fn check_element(key_bytes: usize, kind: Kind, element: &Element<'_>) -> Result<(), String> {
     let (part_bytes, value_bytes) = match element {
         Element::Single(value) if kind.is_single() => return check_size(key_bytes, value.len()),
+        Element::Piece { len, .. } => return check_size(key_bytes, *len),
         Element::Single(value) if kind == Kind::List => (size_of::<u64>(), value.len()),
         Element::Single(member) | Element::Scored(member, _) => return check_name(member.len()),
         Element::Pair(field, value) | Element::Expiring(field, value, _) => {

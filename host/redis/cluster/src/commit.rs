@@ -102,7 +102,7 @@ impl<N: BlockingNet> Gateway<N> {
         let mut rest = Some(Span { keys_only: true, ..span });
         let mut bytes = 0;
         while let Some(span) = rest.take_if(|_| bytes < bytes_max) {
-            let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
+            let page = self.reader.wait(self.shared.cluster().scan_stored(at, &span, 0))?;
             for pair in page.pairs {
                 bytes += pair.key.len();
                 mutations.push(nokv_client::delete(pair.key));

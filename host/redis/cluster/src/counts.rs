@@ -116,7 +116,7 @@ impl<N: BlockingNet> Gateway<N> {
         let mut rest = Some(Span { keys_only: true, ..span });
         let mut count = 0;
         while let Some(span) = rest {
-            let page = self.reader.cluster.scan(at, &span, 0).await?;
+            let page = self.reader.cluster.scan_stored(at, &span, 0).await?;
             for pair in &page.pairs {
                 let expires_at = pair.value.as_ref().map_or(0, |value| value.expires_at);
                 count += u64::from(expires_at == 0 || expires_at > now);

@@ -277,7 +277,7 @@ impl<N: Net> ExpiryIndex<N> {
             });
 
             while let Some(span) = rest {
-                let page = self.cluster.scan(0, &span, 0).await?;
+                let page = self.cluster.scan_stored(0, &span, 0).await?;
                 let is_over = |time| time <= nokv_client::unix_ms(page.at);
                 let over = page.pairs.iter().filter(|pair| attached::expiry(&pair.key).is_some_and(is_over));
                 for at in over.filter_map(|pair| Expiry::of_colocated(&pair.key)) {

@@ -45,7 +45,7 @@ pub(crate) async fn measure<N: Net>(cluster: Cluster<N>) -> Result<(u64, u64)> {
     for span in spans()? {
         let mut rest = Some(span);
         while let Some(span) = rest {
-            let page = cluster.scan(at, &span, 0).await?;
+            let page = cluster.scan_stored(at, &span, 0).await?;
             let weights = page.pairs.into_iter().filter_map(|pair| Some(weight(&pair.key, pair.value?)));
             bytes += weights.sum::<u64>();
             rest = page.rest;

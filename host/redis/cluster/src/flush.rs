@@ -167,7 +167,7 @@ impl<N: BlockingNet> Gateway<N> {
     fn delete_each(&self, at: u64, span: Span, wanted: impl Fn(&Bytes) -> bool) -> Result<()> {
         let mut rest = Some(Span { keys_only: true, ..span });
         while let Some(span) = rest {
-            let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
+            let page = self.reader.wait(self.shared.cluster().scan_stored(at, &span, 0))?;
             let keys = page.pairs.into_iter().map(|pair| pair.key).filter(&wanted);
             let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
             if !deletes.is_empty() {

@@ -31,13 +31,15 @@ use crate::expiry_index::ExpiryIndex;
 use crate::late_regions::LateRegions;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
-use crate::sample::Weights;
+use crate::sample::{Draws, Weights};
 use crate::services::Fence;
 use crate::snapshots::{Begun, Snapshots};
 use crate::view::DumpView;
 
 /// The number of pairs in the first page of a scan. It is small because most scans end early.
 const FIRST_PAGE: u32 = 32;
+/// The largest first page that a command can ask for.
+const EXPECTED_ROWS_MAX: u64 = 4096;
 /// The factor by which each page of a scan is larger than the previous one.
 const PAGE_GROWTH: u32 = 8;
 /// The number of rows that a scan of a collection takes from the cache at first. `LOADER_PAGE` is the number
@@ -158,6 +160,9 @@ pub struct Gateway<N: Net = Wire> {
     /// The numbers of the collections that were created since the last write.
     pub(crate) created: Mutex<BTreeSet<u64>>,
     pub(crate) counts: Mutex<Counts>,
+    pub(crate) draws: Mutex<Draws>,
+    /// See [`Placement::expect_scan`].
+    expected_rows: Mutex<Option<u32>>,
     /// The clients that wait for the commit.
     pub(crate) clients: Mutex<Vec<Cancellation>>,
     /// Whether this backend moves data in, and so ignores expiry. See [`crate::loader`].
@@ -223,6 +228,8 @@ impl<N: BlockingNet> Gateway<N> {
             snapshot: Mutex::new(snapshot),
             created: Mutex::default(),
             counts: Mutex::default(),
+            draws: Mutex::default(),
+            expected_rows: Mutex::default(),
             clients: Mutex::default(),
             is_loader: false,
             fence: None,
@@ -339,8 +346,9 @@ impl<N: BlockingNet> Gateway<N> {
         let at = self.at()?;
 
         let mut rest = Some(span);
-        let mut limit = if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE };
-        let ahead = if self.is_loader { LOADER_PAGE } else { FIRST_PAGE } as usize;
+        let expected = self.expected_rows.lock().take();
+        let mut limit = expected.unwrap_or(if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE });
+        let ahead = limit.max(if self.is_loader { LOADER_PAGE } else { FIRST_PAGE }) as usize;
         // A cursor may outlive the transaction of a standalone gateway.
         let pin = (self.role == Role::Standalone).then(|| self.shared.cluster().pin_snapshot(at));
 
@@ -568,12 +576,8 @@ impl<N: BlockingNet> Placement for Gateway<N> {
         self.reader.is_blocking() && self.role != Role::Standalone
     }
 
-    fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        self.put_note(name, note, expires_at)
-    }
-
-    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.get_note(name)
+    fn expect_scan(&self, rows: u64) {
+        *self.expected_rows.lock() = Some(rows.min(EXPECTED_ROWS_MAX) as u32);
     }
 }
 

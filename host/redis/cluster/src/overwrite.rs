@@ -97,7 +97,7 @@ async fn remove<N: Net>(cluster: &Cluster<N>, record: Bytes, spans: [Span; 2]) -
     for span in spans {
         let mut rest = Some(Span { keys_only: true, with_expired: true, ..span });
         while let Some(span) = rest {
-            let page = cluster.scan(0, &span, 0).await?;
+            let page = cluster.scan_stored(0, &span, 0).await?;
             cluster.write(page.pairs.into_iter().map(|pair| delete(pair.key)).collect()).await?;
             rest = page.rest;
         }

@@ -30,30 +30,8 @@ use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Targ
 const LEASE_MS: u64 = 1000;
 const LEASE_SPANS_MAX: usize = 48;
 const LEASE_BYTES_MAX: usize = 15 << 10;
-/// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not
-/// need.
-const NOTE_MS: u64 = 1000;
 
 impl<N: BlockingNet> Gateway<N> {
-    pub(crate) fn put_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
-        if !self.reader.may_wait() {
-            return Err(nokv_db::Error::WouldBlock);
-        }
-        Ok(self
-            .reader
-            .wait(self.shared.cluster().until(self.now_ms() + NOTE_MS).write(vec![put]))
-            .map(drop)?)
-    }
-
-    pub(crate) fn get_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        let note = self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten();
-        let now = self.snapshot_ms();
-        Ok(note
-            .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
-            .map(|note| note.value.into()))
-    }
-
     pub(crate) fn send(
         &self,
         target: Target<'_>,
@@ -291,6 +269,14 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
             }
             self.fetch_counts().await;
         }))
+    }
+
+    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        let note = self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten();
+        let now = self.snapshot_ms();
+        Ok(note
+            .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
+            .map(|note| note.value.into()))
     }
 
     fn version_of(&self, key: &[u8]) -> Result<u64> {

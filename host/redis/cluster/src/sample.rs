@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::try_join_all;
 use nokv_client::{BlockingNet, Span};
 use nokv_core::formats::redis::SPACES;
 use nokv_core::splitmix;
@@ -25,6 +26,17 @@ type Regions = Arc<[(Span, u64)]>;
 #[derive(Default)]
 pub(crate) struct Weights([(Regions, u64); SPACES]);
 
+/// The most keys that one round draws.
+const DRAWS_MAX: usize = 32;
+
+/// The keys that a transaction has drawn ahead, so that a pipeline of `RANDOMKEY` shares its rounds.
+#[derive(Default)]
+pub(crate) struct Draws {
+    /// Each with its space.
+    unused: Vec<(u8, Option<Vec<u8>>)>,
+    total: usize,
+}
+
 impl<N: BlockingNet> Gateway<N> {
     /// See [`nokv_redis::store::backend::Backend::sample_key`].
     pub(crate) fn draw_key(&self, space: u8, seed: u64) -> Result<Option<Vec<u8>>> {
@@ -33,9 +45,30 @@ impl<N: BlockingNet> Gateway<N> {
         }
         let regions = self.weights(space)?;
         let Some((_, keys)) = regions.last().filter(|(_, keys)| *keys >= KEYS_MIN) else { return Ok(None) };
-        let (span, _) = &regions[regions.partition_point(|(_, up_to)| *up_to <= seed % keys)];
-        let key = self.reader.wait(self.shared.cluster().sample_key(span, splitmix::mix(seed)))?;
-        Ok(key.and_then(|key| Some(name_of(&key)?.1.to_vec())))
+
+        let count = {
+            let draws = &mut *self.draws.lock();
+            if let Some((_, key)) = draws.unused.pop_if(|(of, _)| *of == space) {
+                return Ok(key);
+            }
+            (4 * draws.total).clamp(1, DRAWS_MAX)
+        };
+
+        let draw = |n: usize| {
+            let seed = splitmix::mix(seed.wrapping_add(n as u64));
+            let (span, _) = &regions[regions.partition_point(|(_, up_to)| *up_to <= seed % keys)];
+            self.shared.cluster().sample_key(span, splitmix::mix(seed))
+        };
+        let drawn = self.reader.wait(try_join_all((0..count).map(draw)))?;
+        // The caller checks that each key is alive in its snapshot.
+        self.read(&Vec::from_iter(drawn.iter().flatten().cloned()))?;
+
+        let draws = &mut *self.draws.lock();
+        draws.total += count;
+        draws.unused = Vec::from_iter(
+            drawn.iter().map(|key| (space, key.as_ref().and_then(|key| Some(name_of(key)?.1.to_vec())))),
+        );
+        Ok(draws.unused.pop().and_then(|(_, key)| key))
     }
 
     fn weights(&self, space: u8) -> Result<Regions> {

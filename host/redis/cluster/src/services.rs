@@ -177,6 +177,9 @@ pub trait Transaction: Backend {
     /// there are none.
     fn fetch_missing(self: Arc<Self>) -> Option<Later<()>>;
 
+    /// Reads a note of [`Router::keep_notes`].
+    fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>>;
+
     /// The commit timestamp of a row of [`nokv_redis::store::backend::Table::System`]; 0 if there is none.
     ///
     /// # Errors

@@ -113,6 +113,26 @@ impl Cursors {
         (scope.cursor_of()(&name) == cursor).then_some(name)
     }
 
+    /// Returns whether a cursor is cached, or the search for it has begun.
+    pub fn knows(&self, cursor: u64) -> bool {
+        self.0.lock().by_cursor.contains_key(&cursor)
+    }
+
+    /// The cached position of a cursor in any scope, for another server's [`Cursors::adopt`].
+    pub fn share(&self, cursor: u64) -> Option<Vec<u8>> {
+        let positions = self.0.lock();
+        positions
+            .by_cursor
+            .get(&cursor)
+            .filter(|entry| entry.searched_in.is_none())
+            .map(|entry| entry.name.clone())
+    }
+
+    /// Caches what another server knows of a cursor. [`Cursors::position`] checks it.
+    pub fn adopt(&self, cursor: u64, position: Vec<u8>) {
+        self.0.lock().insert(cursor, position, None);
+    }
+
     /// The position at which a client's cursor resumes; `None` for cursor 0.
     ///
     /// # Errors
@@ -180,6 +200,16 @@ impl Positions {
 }
 
 const INVALID: Fail = Fail::of("ERR invalid cursor");
+
+/// The cursor at which a command resumes a scan, if it does.
+pub fn resumed_by(command: &str, args: &[&[u8]]) -> Option<u64> {
+    let at = match command {
+        "scan" => 1,
+        "hscan" | "sscan" | "zscan" => 2,
+        _ => return None,
+    };
+    parse(args.get(at)?).ok().filter(|cursor| CURSORS.contains(cursor))
+}
 
 /// Parses a cursor argument.
 ///

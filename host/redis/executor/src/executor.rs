@@ -275,7 +275,6 @@ impl Executor<'_> {
         if self.keys.is_shared() {
             prefetch::for_command(self.keys, self.db, spec, args);
         }
-        self.keys.set_chunks_all_databases(self.session.settings.chunks_all_databases);
 
         let selected = self.session.selected.take();
         let keys = &mut *self.keys;

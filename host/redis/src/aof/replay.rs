@@ -93,7 +93,6 @@ impl<'p> Replay<'p> {
             hll_sparse_bytes_max: config.hll_sparse_bytes_max,
             stream_node_entries: config.stream_node_entries,
             skips_unsupported: config.skips_unsupported,
-            chunks_all_databases: config.chunks_all_databases,
             rdb_target: config.rdb_target,
             slow_micros: -1,
             latency_tracking: false,

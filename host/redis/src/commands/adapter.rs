@@ -68,7 +68,6 @@ impl Call<'_> {
             }
         };
 
-        self.keys.set_chunks_all_databases(session.settings.chunks_all_databases);
         let result = work(&mut data::Call {
             args: self.args,
             command,
@@ -104,7 +103,6 @@ impl State {
             small: self.config.small,
             eviction: self.config.eviction,
             rdb_target: self.config.rdb_target,
-            chunks_all_databases: self.config.chunks_all_databases,
         }
     }
 

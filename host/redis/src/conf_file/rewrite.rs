@@ -14,7 +14,7 @@ use super::paths::PATHS;
 use super::sources::{Source, Sources};
 use super::users::users_of_lines;
 use super::{Directive, apply, replace, words};
-use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
+use crate::config::{CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
 use crate::settings::{self, Setting};
 
 pub(super) const ROLE: &str = "replicaof";
@@ -91,7 +91,7 @@ impl<'c> Changes<'c> {
             None => self.chosen_line(setting) != setting_line(setting, &self.default),
         };
         let is_automatic_if_absent = self.sources.line(name, Source::Derived).is_some()
-            || [CLIENTS_LIMIT, CLUSTER_ENABLED, CHUNK_ALL_DATABASES].contains(&name);
+            || [CLIENTS_LIMIT, CLUSTER_ENABLED].contains(&name);
         let is_chosen = !matches!(source, Source::Default | Source::Derived);
         // A value that has returned to that of the start may meet the line of an earlier rewrite.
         let is_line_outdated = (source == Source::ConfigSet || name == ROLE)

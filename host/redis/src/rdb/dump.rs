@@ -19,7 +19,7 @@ use crate::commands::connection::REDIS_VERSION;
 use crate::commands::transfer::score;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, Stored, Table, View};
-use crate::store::keyspace::{Keyspace, in_redis_order, join_chunks, packed_elements, part_of};
+use crate::store::keyspace::{Keyspace, in_order, in_redis_order, packed_elements, part_of};
 
 /// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
@@ -101,10 +101,14 @@ impl Out<'_> {
         self.to.write_all(bytes).map_err(|error| not_written(&error))
     }
 
+    fn length(&mut self, len: usize) -> Answer<()> {
+        let mut encoded = Vec::with_capacity(9);
+        push_length(&mut encoded, len as u64);
+        self.push(&encoded)
+    }
+
     fn string(&mut self, bytes: &[u8]) -> Answer<()> {
-        let mut len = Vec::with_capacity(9);
-        push_length(&mut len, bytes.len() as u64);
-        self.push(&len)?;
+        self.length(bytes.len())?;
         self.push(bytes)
     }
 }
@@ -273,7 +277,7 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     let upper = redis::collection_prefix(space, head.collection + 1);
     if kind == Kind::String {
         let mut chunks = source.view.scan(Table::Elements, &lower, Some(&upper))?;
-        return out.string(&join_chunks(&head, &mut *chunks)?);
+        return in_order(&head, &mut *chunks, out, Out::length, Out::push);
     }
 
     if kind == Kind::Bloom {

@@ -4,6 +4,7 @@
 //! 2. If the file is corrupt, the keys before the corruption are stored.
 //! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with
 //!    [`super::file::check_with`].
+//! 4. After the first [`LOGGED_BYTES`] of the file, rows bypass the log. They are in tables when the load returns.
 
 use std::io::Read;
 
@@ -20,11 +21,13 @@ use crate::fail::{Answer, Fail};
 use crate::scripts::flags::of_library;
 use crate::scripts::libraries::row_of;
 use crate::store::backend::{CommitError, Table};
-use crate::store::keyspace::Keyspace;
+use crate::store::keyspace::{ChunkWriter, Keyspace};
 
 /// Bytes and keys that are committed at once.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_KEYS: u64 = 2048;
+/// A smaller file is not worth a flush.
+const LOGGED_BYTES: u64 = 1 << 20;
 
 /// Statistics of a loaded RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -91,6 +94,7 @@ pub fn load_from(
         expired,
         pending: 0,
         has_other_writes: false,
+        is_bulk: false,
         is_key_left_out: false,
         loaded,
     };
@@ -105,7 +109,8 @@ pub fn load_from(
     };
     // Discard the elements of a partially loaded key.
     loader.keys.begin(now);
-    result.and(committed)
+    let stored = loader.keys.txn().backend().end_bulk().map_err(|error| Fail::from(error).into());
+    result.and(committed).and(stored)
 }
 
 /// The database that the value of `repl-stream-db` names, if this server has it.
@@ -121,6 +126,7 @@ struct Loader<'l> {
     pending: u64,
     /// The open transaction contains function libraries or idempotent producers.
     has_other_writes: bool,
+    is_bulk: bool,
     /// The last key was not stored, so the database may have another one of its name.
     is_key_left_out: bool,
     loaded: &'l mut Loaded,
@@ -169,6 +175,10 @@ impl Loader<'_> {
             self.loaded.bytes = reader.offset();
             if self.pending >= BATCH_KEYS || self.keys.txn().changes().bytes() > BATCH_BYTES {
                 self.commit()?;
+                if !self.is_bulk && self.loaded.bytes > LOGGED_BYTES {
+                    self.is_bulk = true;
+                    self.keys.txn().backend().begin_bulk();
+                }
                 look(self.loaded)?;
             }
         }
@@ -207,17 +217,24 @@ impl Loader<'_> {
         let at = reader.offset();
         let keys = &mut *self.keys;
         let expires_at = keys.store_time(key.expires_at);
-        let slot = keys.slot(key.db, &key.name)?;
-        if slot.found.is_some() {
-            keys.remove(&slot)?;
+        let mut slot = keys.metadata_slot(key.db, &key.name)?;
+        if keys.remove(&slot)? {
+            slot.found = None;
         }
 
         if kind.is_single() {
-            let mut slot = Some(keys.slot(key.db, &key.name)?);
+            let mut slot = Some(slot);
+            let mut chunks = None;
             rules::value(reader, key, &mut |element| match (element, slot.take()) {
                 (Element::Single(value), Some(slot)) => keys.put_as(slot, kind, value.to_vec(), expires_at),
+                (Element::Piece { len, at, bytes }, _) => chunks
+                    .get_or_insert_with(|| ChunkWriter::new(keys, key.db, &key.name, len))
+                    .write(keys, at, bytes),
                 _ => Ok(()),
             })?;
+            if let Some(chunks) = chunks {
+                chunks.finish(keys, expires_at)?;
+            }
             self.pending += 1;
             return Ok(());
         }

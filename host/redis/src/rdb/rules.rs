@@ -55,7 +55,7 @@ pub(super) fn value<R: Read>(
                     check_name(name)?;
                 }
             }
-            Element::State(_) => {}
+            Element::Piece { .. } | Element::State(_) => {}
         }
         take(element)
     });

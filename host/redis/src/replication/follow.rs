@@ -17,6 +17,7 @@ use super::handover::psync;
 use super::pause::Pause;
 use super::read_ahead::ReadAhead;
 use super::receive::full_sync;
+use super::report::Outage;
 use super::role::UNSTORED_BYTES_MAX;
 pub use super::wire::Wire;
 use super::{LinkState, room};
@@ -114,6 +115,12 @@ pub(crate) async fn run(shared: Rc<Shared>) {
         let wait = {
             let link = &mut shared.server.borrow_mut().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
+            link.outage = Some(match &ended {
+                Ended::Rejected(..) => Outage::Rejected,
+                Ended::Link(error) if is_login_failure(error) => Outage::Login,
+                Ended::Link(_) if link.state == LinkState::Syncing => Outage::Sync,
+                Ended::Link(error) => Outage::Connection(error.clone()),
+            });
             let (wait, error) = match ended {
                 Ended::Rejected(error, up_for) => {
                     let wait = pause.after_rejection(up_for).min(if lacks_space {
@@ -206,6 +213,7 @@ pub async fn handshake(
         let link = &mut shared.server.borrow_mut().state.replication.link;
         if link.failure.as_deref().is_some_and(is_login_failure) {
             link.failure = None;
+            link.outage = None;
         }
     }
 
@@ -350,7 +358,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
 
         let is_asked = std::mem::take(&mut master.wants_ack);
         if is_asked || acked.is_none_or(|last| last.elapsed() >= ACK_EVERY) {
-            acked = Some(Instant::now());
+            let now = *acked.insert(Instant::now());
+            shared.server.borrow_mut().state.replication.link.saturation.advance(now);
             let (offset, durable) = synced.poll_offsets(&mut shared.server.borrow_mut(), is_asked);
             wire.acknowledge(offset, durable).await?;
         }
@@ -374,9 +383,13 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
 
         // `repl-timeout` may have changed.
         wire.timeout = Duration::from_secs(shared.server.borrow().state.config.replicated.timeout_seconds);
-        if wire.wait_for_stream(heard).await? {
-            heard = Instant::now();
-            shared.server.borrow_mut().state.replication.link.heard = Some(heard);
+        let idle_since = (wire.input.len() == taken).then(Instant::now);
+        let has_arrived = wire.wait_for_stream(heard).await?;
+        let (now, link) = (Instant::now(), &mut shared.server.borrow_mut().state.replication.link);
+        link.saturation.note_idle(idle_since.map_or(Duration::ZERO, |since| now - since));
+        if has_arrived {
+            heard = now;
+            link.heard = Some(now);
         }
     }
 }

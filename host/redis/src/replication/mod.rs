@@ -49,6 +49,7 @@ pub mod resharding;
 pub(crate) mod retention;
 pub(crate) mod role;
 mod room;
+mod saturation;
 mod sentinels;
 mod spill;
 pub(crate) mod stored_role;
@@ -101,6 +102,9 @@ pub struct Link {
     pub down_since: Option<Instant>,
     /// The last link error.
     pub failure: Option<String>,
+    /// The same, for those who may not see data.
+    pub(crate) outage: Option<report::Outage>,
+    pub(crate) saturation: saturation::Saturation,
     /// The replication offset received so far.
     pub read_offset: u64,
     /// When this connection began a full sync.
@@ -114,6 +118,8 @@ impl Link {
         self.heard = Some(Instant::now());
         self.down_since = None;
         self.failure = None;
+        self.outage = None;
+        self.saturation = saturation::Saturation::default();
     }
 }
 

@@ -66,6 +66,29 @@ impl Lag {
     }
 }
 
+/// Why a replica's link is down. It holds no data of the master, because the metrics endpoint has no
+/// credentials.
+#[derive(Debug, Clone)]
+pub(crate) enum Outage {
+    Login,
+    /// The error of the network or of the handshake.
+    Connection(String),
+    Sync,
+    Rejected,
+}
+
+impl Outage {
+    pub(crate) fn cause_and_action(&self) -> (&str, &'static str) {
+        const DETAILS: &str = "see nokv_master_link_error in INFO replication";
+        match self {
+            Self::Login => ("the master refuses its password", "correct masterauth and masteruser"),
+            Self::Connection(error) => (error, "check the master and the network"),
+            Self::Sync => ("its full sync has failed", DETAILS),
+            Self::Rejected => ("it cannot store what the master sends", DETAILS),
+        }
+    }
+}
+
 impl Replication {
     fn following_replicas(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.values().filter(|replica| replica.has_acked)
@@ -90,7 +113,18 @@ impl Replication {
             let cause = format!("{REPEATED_SYNCS} or more full syncs {link} have begun within an hour");
             warning("full_syncs", cause, "see the logs of both servers, and check their free disk space")
         });
-        [lag, link, syncs].into_iter().flatten()
+        let behind = (self.link.state == LinkState::Up && self.link.saturation.is_saturated()).then(|| {
+            let cause = format!(
+                "this replica is behind its master: the stream has not paused for {} seconds",
+                super::saturation::WINDOW.as_secs()
+            );
+            warning(
+                "master_lag",
+                cause,
+                "check the network and this server's load; the master reports the lag",
+            )
+        });
+        [lag, link, syncs, behind].into_iter().flatten()
     }
 }
 

@@ -29,6 +29,7 @@ pub struct Busy {
     pub(super) entry: &'static Entry,
     pub(super) multi: Option<Multi>,
     pub(super) db: u8,
+    pub(super) lacks_room: bool,
     pub(super) attempt: Attempt,
     pub(super) started: Instant,
 }
@@ -45,7 +46,16 @@ impl Busy {
         let args = request.args.iter().map(|arg| arg.to_vec()).collect();
         let entry = request.entry;
         let multi = request.multi.cloned();
-        Self { client, args, entry, multi, db, attempt, started: Instant::now() }
+        Self {
+            client,
+            args,
+            entry,
+            multi,
+            db,
+            lacks_room: request.lacks_room,
+            attempt,
+            started: Instant::now(),
+        }
     }
 
     pub fn is_of(&self, client: &ClientRef) -> bool {

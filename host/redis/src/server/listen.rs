@@ -265,7 +265,7 @@ impl Bound {
         };
         let unread::Start { dir: load_dir, load: to_load, unrecorded } =
             unread::plan(&*backend, &self.config)?;
-        let mut keys = open_keyspace(&backend, &mut self.config)?;
+        let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         // ORDER: an earlier write would count as that of another program, and end the replication position.
         if !backend.is_shared() && Known::of(&*backend)?.is_incomplete {
             Known::update(&backend, |known| {
@@ -543,6 +543,7 @@ impl Server {
         self.state.publish_standing(|_| {});
         self.publish_keyspace(size);
         self.state.publish_counters();
+        self.state.rest_idle_clients();
     }
 
     /// Samples memory usage only every 16 ticks, because the store has to sum many counters.
@@ -633,17 +634,4 @@ impl Server {
             self.keys.txn().backend().keep_expired_from(0);
         }
     }
-}
-
-/// Opens the keys, and takes the database's own default for chunks.
-fn open_keyspace(backend: &Arc<dyn Backend>, config: &mut Config) -> Result<Keyspace, ServeError> {
-    let is_new = start::is_new(&**backend)?;
-    let mut keys = Keyspace::open(backend.clone(), now_ms())?;
-    if is_new {
-        keys.format_new()?;
-    }
-    if !config.chunks_all_databases && keys.chunks_by_default()? {
-        config.chunk_by_default();
-    }
-    Ok(keys)
 }

@@ -1,5 +1,6 @@
 //! A unit that has left the inline route: it owns its arguments, and knows what it needs.
 
+use nokv_redis_data::cursors;
 use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
 use nokv_redis_executor::catalog::Needs;
 
@@ -67,6 +68,8 @@ pub struct Pending {
     pub lacks_room: bool,
     /// The shared state has changed since its admission.
     is_renewed: bool,
+    /// The cursor of the scan that it resumes.
+    pub cursor: Option<u64>,
     code: Vec<Code>,
     channels: Vec<(Listeners, Vec<u8>)>,
 }
@@ -90,6 +93,12 @@ impl Pending {
 
     pub fn is_watch(&self) -> bool {
         self.entry.command.name == "watch"
+    }
+
+    /// Returns whether the unit may read all keys of a database, and not only a page or a count of them.
+    pub fn scans_all(&self) -> bool {
+        self.flags.has(Flags::SCANS_KEYS)
+            && !matches!(self.entry.command.name, "scan" | "dbsize" | "randomkey")
     }
 
     /// Returns whether the unit runs nested commands: it is a transaction or a script.
@@ -193,6 +202,7 @@ impl Server {
             later_replies: Vec::new(),
             deferral,
             lacks_room: false,
+            cursor: None,
             code: Vec::new(),
             channels: Vec::new(),
         };
@@ -317,7 +327,9 @@ impl State {
         // Only the first unit of a batch passes admission again. A write that this server refuses now that it
         // is a replica must therefore not be batched.
         pending.needs_server |= self.is_replica() && self.is_gateway() && command.flags.has(Flags::WRITE);
-        pending.needs_transaction |= entry.at_leader.is_none();
+        pending.cursor = pending.cursor.or_else(|| cursors::resumed_by(command.name, args));
+        // A leader has no cursors.
+        pending.needs_transaction |= entry.at_leader.is_none() || pending.cursor.is_some();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
 
         match command.name {

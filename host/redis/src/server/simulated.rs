@@ -57,7 +57,7 @@ impl Driven {
         client.user = state.access.acl.at_start();
         let shared = self.0.clone();
         let client = ClientRef::new(client.into());
-        state.clients.by_id.insert(id, client.clone());
+        state.clients.insert(&client);
         self.0.spawn(async move {
             serve_requests(&shared, &client, stream).await;
             shared.server.borrow_mut().forget(&client);

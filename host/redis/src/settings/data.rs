@@ -1,8 +1,7 @@
 //! The settings of encodings, eviction and keyspace events.
 
-use super::values::{count, memory, number, one_of, parse_bool, show_bool};
+use super::values::{count, memory, number, one_of};
 use super::{Setting, also, live, shared};
-use crate::config::CHUNK_ALL_DATABASES;
 use crate::eviction::Policy;
 use crate::notify;
 
@@ -122,14 +121,6 @@ pub(super) const SETTINGS: &[Setting] = &[
             c.eviction.samples = number(v, 1, 64)? as usize;
             Ok(())
         },
-    ),
-    field!(
-        shared,
-        CHUNK_ALL_DATABASES,
-        "Whether large strings of database 0 are split into chunks too; not a setting of Redis",
-        chunks_all_databases,
-        parse_bool,
-        show_bool
     ),
     shared(
         "notify-keyspace-events",

@@ -237,6 +237,7 @@ pub const NOTED: &[Setting] = &[
     noted("no-appendfsync-on-rewrite", "no", Truth),
     noted("min-replicas-max-lag", "10", Number(0, INT)),
     also("min-slaves-to-write", noted("min-replicas-to-write", "0", Only("0", "there are no replicas"))),
+    noted("nokv-chunk-all-databases", "yes", Truth),
     at_start("nokv-optimized-format", "auto", OneOf(&["auto", "yes", "no"])),
     noted("oom-score-adj", "no", OneOf(&["no", "yes", "relative", "absolute"])),
     noted("oom-score-adj-values", "0 200 800", Numbers(3, -2000, 2000)),

@@ -130,7 +130,7 @@ fn unsent_replies_do_not_count_as_output() {
 #[test]
 fn a_refused_transaction_changes_nothing() {
     let mut bench = bench();
-    for command in ["GET k", "COPY k copy-N", "SETRANGE range-N 60000 x", "SETBIT bits-N 480000 1"] {
+    for command in ["GET k", "COPY k copy-N", "BITOP NOT not-N k", "BITOP OR or-N k k"] {
         bench.run("MULTI");
         bench.run("SET marker 1");
         (0..400).for_each(|n| drop(bench.run(&command.replace("-N", &n.to_string()))));

@@ -173,7 +173,8 @@ fn a_wrong_bit_in_any_byte_of_the_manifest_is_corrected() {
             assert_eq!(bench.run(&format!("SET large{tag}{n} {}", tag.repeat(3600))), "+OK");
         }
     });
-    assert_eq!(files(&source.fs, "db", ""), files(&Source::new().fs, "db", ""));
+    let listed = files(&source.fs, "db", "");
+    assert!(files(&Source::new().fs, "db", "").iter().all(|file| listed.contains(file)));
     let path = files(&source.fs, "db", "MANIFEST").remove(0);
     for at in 0..nokv_core::formats::bytes::used_len(&source.fs.contents(&path).expect("a file")) {
         let fs = source.fs.kill_clone();
@@ -216,7 +217,6 @@ fn after_a_repair_of_the_engine_alone_a_library_read_of_a_lost_chunk_fails() {
     let mut keys = keyspace_with(db.clone());
     keys.set_packing(true);
     let mut bench = Bench::on(keys);
-    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases yes"), "+OK");
     fill(&mut bench, "A");
     db.flush().expect("a flush");
     let fs = fs.kill_clone();

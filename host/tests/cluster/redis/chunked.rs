@@ -1,12 +1,10 @@
 //! Chunked strings of database 0, as other programs see them, and the promotion of chunked strings.
 
 use nokv::cluster::backup::{BackupError, promote};
-use nokv::core::formats::redis::{
-    FAMILY_ELEMENTS, FAMILY_SYSTEM, Kind, SYSTEM_CHUNKS, chunked, expiry_value,
-};
+use nokv::cluster::space::family_span;
+use nokv::core::formats::redis::FAMILY_ELEMENTS;
 use nokv::{CfId, CoreApi, Db, IterOptions, Options};
 use nokv_client::internal::Chunks;
-use nokv_client::space::front::{ELEMENTS, EXPIRIES};
 
 use super::colocated::RedisExt;
 use crate::fixture::{Server, World, key, ok};
@@ -14,9 +12,8 @@ use crate::fixture::{Server, World, key, ok};
 /// Writes a chunked string under another name, renames it to `s`, and returns its value.
 fn write_chunked(server: &Server) -> String {
     let text = "x".repeat(20_000);
-    let commands =
-        format!("CONFIG SET nokv-chunk-all-databases yes;SET old {text};APPEND old end;RENAME old s");
-    assert_eq!(server.connect().all(&commands), "+OK +OK :20003 +OK");
+    let commands = format!("SET old {text};APPEND old end;RENAME old s");
+    assert_eq!(server.connect().all(&commands), "+OK :20003 +OK");
     text + "end"
 }
 
@@ -48,8 +45,23 @@ fn clients_of_a_cluster_join_chunks() {
     let world = World::for_redis(1);
     let (server, client) = (world.packing_server(), &world.client);
     let text = write_chunked(&server);
-    let stored = client.wait(client.cluster().get(key("s"))).expect("a read").expect("a key");
-    assert!(Chunks::of(&key("s"), &stored).is_some());
+    let (cluster, keys) = (client.cluster(), [key("s")]);
+    let stored = client.wait(cluster.stored(0, &keys)).expect("a read");
+    assert!(Chunks::of(&keys[0], &stored[0]).is_some());
+
+    let mut txn = client.wait(cluster.begin()).expect("a transaction");
+    let all = family_span(CfId::DEFAULT, b"", b"", None).expect("a span");
+    for value in [
+        client.wait(cluster.get(key("s"))).expect("a read"),
+        client.wait(cluster.get_many(&keys)).expect("a read").remove(0),
+        client.wait(cluster.get_many_at(txn.start(), &keys)).expect("a read").remove(0),
+        client.wait(cluster.scan(0, &all, 0)).expect("a read").pairs.remove(0).value,
+        client.wait(txn.get(key("s"))).expect("a read"),
+        client.wait(txn.scan(&all, 0)).expect("a read").pairs.remove(0).value,
+    ] {
+        assert!(value.is_some_and(|value| value.meta == 0 && value.value == text.as_bytes()));
+    }
+
     assert_commands_join("--pd-addr", &world.addresses[0], &text);
     for value in [
         client.get(b"s").expect("a read").map(|entry| entry.value),
@@ -96,50 +108,13 @@ fn assert_library_joins(db: &Db, key: &[u8], len: usize) {
 }
 
 #[test]
-fn a_new_database_chunks_database_0_after_restarts_and_an_older_one_does_not() {
-    for (is_older, setting, chunks) in [(false, "yes", 1), (true, "no", 0)] {
-        let root = tempfile::tempdir().expect("a directory");
-        let dir = root.path().to_str().expect("text");
-        let run = |commands: &str| Server::start("--workdir", dir).connect().all(commands);
-        assert_eq!(run("SET small 1"), "+OK");
-        if is_older {
-            let db = Db::open(Options::new(dir)).expect("the database");
-            db.del_cf(db.cf(FAMILY_SYSTEM).expect("a family"), SYSTEM_CHUNKS).expect("a write");
-            db.close().expect("a close");
-        }
-
-        let replies = run("SETRANGE s 20000 x;CONFIG GET nokv-chunk-all-databases");
-        assert!(
-            replies.starts_with(":20001") && replies.contains(&format!("databases {setting}")),
-            "{replies}"
-        );
-        let db = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the database");
-        assert_eq!(count_rows(&db, FAMILY_ELEMENTS), chunks);
-        assert_library_joins(&db, b"s", 20_001);
-    }
-}
-
-#[test]
-fn promotion_stores_the_strings_that_were_chunked_by_default_whole() {
+fn database_0_is_chunked_whatever_the_setting_says() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().to_str().expect("text");
-    let commands =
-        "SETRANGE s 20000 x;SETRANGE expiring 20000 y;EXPIRE expiring 9000;SELECT 1;SETRANGE other 20000 z";
-    assert_eq!(Server::start("--workdir", dir).connect().all(commands), ":20001 :20001 :1 +OK :20001");
-    promote(&Options::new(dir), &mut |_| {}).expect("a promotion");
+    let commands = "CONFIG SET nokv-chunk-all-databases no;SETRANGE s 20000 x";
+    assert_eq!(Server::start("--workdir", dir).connect().all(commands), "+OK :20001");
 
-    let node = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the node");
-    let mut rows = node.iter_stored(IterOptions::default()).expect("an iterator");
-    rows.rewind().expect("a read");
-    let (mut strings, mut chunks, mut heads) = (0, 0, 0);
-    while let (Some(key), Some(entry)) = (rows.key(), rows.entry().expect("a read")) {
-        strings += usize::from(entry.value.len() > 20_000 && entry.meta == 0);
-        heads += usize::from(entry.meta == chunked::KIND as u8);
-        chunks += usize::from(ELEMENTS.strip(key).is_some());
-        if EXPIRIES.strip(key).is_some() {
-            assert!(entry.value.ends_with(&expiry_value(Kind::String, 0)), "{entry:?}");
-        }
-        rows.next_entry().expect("a read");
-    }
-    assert_eq!((strings, heads, chunks), (2, 1, 1));
+    let db = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the database");
+    assert_eq!(count_rows(&db, FAMILY_ELEMENTS), 1);
+    assert_library_joins(&db, b"s", 20_001);
 }

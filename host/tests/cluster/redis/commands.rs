@@ -262,3 +262,23 @@ fn an_idle_server_holds_no_snapshot() {
     });
     assert_eq!(server.connect().ask("APPEND a 1"), ":2");
 }
+
+#[test]
+fn the_steps_of_a_scan_write_nothing() {
+    const KEYS: u64 = 500;
+    let world = World::for_redis(1);
+    let server = world.server();
+    let mut redis = server.connect();
+    assert_eq!(redis.ask(&(0..KEYS).fold("MSET".to_owned(), |all, n| format!("{all} k{n} 1"))), "+OK");
+
+    let before = world.nodes[0].db().published_seq().0;
+    let (mut cursor, mut steps) = ("0".to_owned(), 0);
+    while cursor != "0" || steps == 0 {
+        let page = redis.ask(&format!("SCAN {cursor} COUNT 1"));
+        cursor = page[1..].split(' ').next().expect("a cursor").to_owned();
+        steps += 1;
+    }
+    assert_eq!(steps, KEYS);
+    // The gateway's lease and the timestamps are written now and then. A stored cursor takes several rows.
+    assert!(world.nodes[0].db().published_seq().0 - before < KEYS);
+}

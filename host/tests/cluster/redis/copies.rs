@@ -210,7 +210,7 @@ fn each_way_out_of_a_cluster_gives_all_data_or_nothing() {
         };
 
         let source = new_cluster(&mut nodes);
-        let server = Server::with_settings("--cluster", &source, &["--nokv-chunk-all-databases", "yes"]);
+        let server = Server::start("--cluster", &source);
         wait_until("the gateway has all features", || {
             server.connect().pipeline("HSET probe a 1\nHEXPIRE probe 9 FIELDS 1 a\nDEL probe")[1] == "[:1]"
         });

@@ -80,8 +80,7 @@ impl<B: Backend> Session<'_, B> {
 
         let progress = Progress::default();
         let replayed = with_meter(&progress, || {
-            let mut keys = Keyspace::open(on_files(db.clone()).map_err(Fail::from)?, now_ms())?;
-            keys.format_new()?;
+            let keys = Keyspace::open(on_files(db.clone()).map_err(Fail::from)?, now_ms())?;
             let config = Replay::import_config(args.skip_unsupported);
             let mut replay = Replay::new(keys, &config, limits(), &progress)?;
             read(&mut replay)?;

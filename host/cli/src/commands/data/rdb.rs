@@ -15,7 +15,6 @@ use nokv_redis::fail::Fail;
 use nokv_redis::rdb::file::{Record, Rest, Trouble, check_with, rest_of};
 use nokv_redis::rdb::known::Imported;
 use nokv_redis::rdb::load::{Expired, Loaded, load};
-use nokv_redis::rdb::start::is_new;
 use nokv_redis::rdb::{Target, dump};
 use nokv_redis::store::keyspace::Keyspace;
 
@@ -255,12 +254,8 @@ fn store_keys(
         return connector.import(&mut input, &reopen, now, loaded);
     }
 
-    let packs = is_new(&*backend)?;
     let mut keys = Keyspace::open(backend, now)?;
     nokv_redis::store::position::forget(keys.txn().backend()).map_err(Fail::from)?;
-    if packs {
-        keys.format_new()?;
-    }
 
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
 

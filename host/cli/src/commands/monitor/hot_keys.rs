@@ -15,7 +15,7 @@ pub(super) fn name_for_clients(vars: &mut Json) {
 }
 
 /// Rewrites the `hot` section of a node's statistics.
-pub(crate) fn name_section(hot: &mut Json) {
+fn name_section(hot: &mut Json) {
     for list in ["read_keys", "write_keys"] {
         let keys = hot.get_mut(list).and_then(Json::as_array_mut);
         for entry in keys.into_iter().flatten() {

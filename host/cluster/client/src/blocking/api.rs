@@ -100,7 +100,7 @@ impl CoreApi for Client {
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         let key = cluster_key(cf, key)?;
-        let found = plain(&key, self.wait(self.cluster.get_joined(0, &key))?)?;
+        let found = plain(&key, self.wait(self.cluster.get(key.clone()))?)?;
         Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 

@@ -6,7 +6,6 @@ use nokv_proto::v1;
 
 use super::Client;
 use crate::Wire;
-use crate::chunked::Chunks;
 use crate::cluster::{Page, SnapshotPin, Span};
 use crate::space::{cluster_key, family_span, redis_collection, user_key};
 
@@ -57,7 +56,11 @@ impl ClusterSnapshot {
 impl CoreSnapshot for ClusterSnapshot {
     fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         let key = cluster_key(cf, key)?;
-        let found = self.client.wait(self.client.cluster.get_joined(self.at, &key))?;
+        let found = self
+            .client
+            .wait(self.client.cluster.get_many_at(self.at, std::slice::from_ref(&key)))?
+            .pop()
+            .flatten();
         Ok(plain(&key, found)?.map(|found| Value::owned(found.value.into())))
     }
 
@@ -101,13 +104,7 @@ impl Iterator for Rows {
         let ClusterSnapshot { client, at, .. } = &self.snapshot;
         loop {
             if let Some(pair) = self.page.next() {
-                let mut value = pair.value.unwrap_or_default();
-                if Chunks::of(&pair.key, &value).is_some() {
-                    value = match client.wait(client.cluster.joined(*at, &pair.key, value)) {
-                        Ok(string) => string,
-                        Err(error) => return Some(Err(error.into())),
-                    };
-                }
+                let value = pair.value.unwrap_or_default();
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }

@@ -8,7 +8,6 @@ use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, IterOptions, R
 use super::Client;
 use super::snapshot::{ClusterSnapshot, plain, span_of};
 use crate::backoff::Backoff;
-use crate::chunked::Chunks;
 use crate::space::{cluster_key, family_span};
 use crate::{ClusterError, Txn, Wire};
 
@@ -55,11 +54,7 @@ impl<'c> ClusterTransaction<'c> {
 impl CoreTransaction for ClusterTransaction<'_> {
     fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         let key = cluster_key(cf, key)?;
-        let mut found = self.client.wait(self.txn.get(key.clone()))?;
-        // Every write of a chunk also writes the head, so the commit need not check the chunks.
-        if let Some(head) = found.take_if(|found| Chunks::of(&key, found).is_some()) {
-            found = Some(self.client.wait(self.client.cluster.joined(self.txn.start(), &key, head))?);
-        }
+        let found = self.client.wait(self.txn.get(key.clone()))?;
         Ok(plain(&key, found)?.map(|found| Value::owned(found.value.into())))
     }
 

@@ -22,6 +22,7 @@ use super::commit::range_check::RangeCheck;
 use super::commit::write::Conditions;
 use super::reads::point::is_visible;
 use super::{Cluster, Page, SnapshotPin, Span};
+use crate::chunked::Chunks;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
@@ -184,7 +185,11 @@ impl<N: Net> Txn<N> {
         }
         let others: Vec<Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).cloned().collect();
         let mut backoff = self.cluster.backoff();
-        let read = self.cluster.read(&others, &mut self.reader, &mut backoff).await?;
+        let mut read = self.cluster.read(&others, &mut self.reader, &mut backoff).await?;
+        // Every write of a chunk also writes the head, so the commit need not check the chunks.
+        if Chunks::are_among(&others, &read) {
+            read = Box::pin(self.cluster.join_values(self.reader.at, &others, read)).await?;
+        }
         for (key, value) in others.iter().zip(&read) {
             self.note_expiry(key, value.as_ref());
         }
@@ -204,7 +209,8 @@ impl<N: Net> Txn<N> {
     /// See [`Cluster::get_many_at`]. [`ClusterError::Invalid`] if a serializable transaction scans more than
     /// 4,096 separate ranges.
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
-        let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
+        let page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
+        let mut page = self.cluster.join_page(span, page).await?;
         for pair in &page.pairs {
             self.note_expiry(&pair.key, pair.value.as_ref());
         }

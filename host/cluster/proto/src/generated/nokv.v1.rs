@@ -2933,7 +2933,7 @@ pub struct RedisBatch {
     pub space: u32,
     #[prost(bool, tag = "4")]
     pub resp3: bool,
-    /// The classes of keyspace events to report. Bit 31 is the setting `nokv-chunk-all-databases`.
+    /// The classes of keyspace events to report. Bit 31 is set, and is no class.
     #[prost(uint32, tag = "5")]
     pub events: u32,
     #[prost(uint64, tag = "6")]

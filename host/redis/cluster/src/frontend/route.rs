@@ -130,6 +130,9 @@ impl Task {
         let mut is_current = None;
         let mut grace = Grace { units_left: 0, until_ms: 0 };
         let mut is_full = false;
+        if units.iter().any(|unit| unit.cursor.is_some()) && self.has_peers() {
+            Box::pin(self.fetch_cursors(&units)).await;
+        }
 
         while !units.is_empty() && client.borrow().close.is_none() {
             client.borrow_mut().set_expected_reply(Some(units[0].entry));
@@ -539,11 +542,15 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
 fn shareable(server: &Server, units: &[Pending]) -> usize {
     let mut bytes = 0;
     let mut follows_wake = false;
+    let mut flags = Flags(0);
     let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
         bytes += unit.bytes;
+        flags = flags.and(unit.flags);
         let is_simple = !unit.is_compound()
             && !unit.ends_batch()
-            && !unit.flags.has(Flags::SCANS_KEYS)
+            && !unit.scans_all()
+            // A commit would have to check the scanned range.
+            && !(flags.has(Flags::SCANS_KEYS) && flags.has(Flags::WRITE))
             && !unit.flags.has(Flags::KEYLESS);
         let may_share = !follows_wake && is_simple && bytes <= SHARED_BYTES_MAX;
         follows_wake = wakes_clients(server, unit);

@@ -283,8 +283,7 @@ impl Task {
         let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
 
         let first = &units[0];
-        let is_small =
-            !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
+        let is_small = !first.is_compound() && !first.scans_all() && first.bytes <= SHARED_BYTES_MAX;
         let (fork, units) = if is_small || first.needs_server {
             let ran = self.run_here(client, transaction, fork, units).await?;
             if client.borrow().lacks_memory() {

@@ -230,7 +230,7 @@ impl<N: BlockingNet> Reader<N> {
             return Err(Error::WouldBlock);
         }
         drop(cache);
-        Ok(self.wait(self.cluster.scan(at, span, limit))?)
+        Ok(self.wait(self.cluster.scan_stored(at, span, limit))?)
     }
 
     /// Up to `limit` rows of `span`, for a blocking reader. It reads at least `ahead` rows at a time, as far
@@ -267,7 +267,7 @@ impl<N: BlockingNet> Reader<N> {
 
             cache.forget_if_full();
             drop(cache);
-            let page = self.wait(self.cluster.scan(at, &wide, rows))?;
+            let page = self.wait(self.cluster.scan_stored(at, &wide, rows))?;
             self.cache.lock().add_range(wide, page);
         }
     }
@@ -292,7 +292,10 @@ impl<N: BlockingNet> Reader<N> {
                 values.map(|values| self.remember(at, keys.into_iter().zip(values.into_iter().map(Ok))))
             });
             let pages = ranges.by_ref().take(factor * ROUND_PAGES).map(async |(at, span, limit)| {
-                cluster.scan(at, &span, limit).await.map(|page| self.cache.lock().add_range(span, page))
+                cluster
+                    .scan_stored(at, &span, limit)
+                    .await
+                    .map(|page| self.cache.lock().add_range(span, page))
             });
             let (rows, pages) = join(join_all(rows), join_all(pages)).await;
             rows.into_iter().chain(pages).collect::<ClusterResult<()>>()?;
@@ -343,7 +346,7 @@ impl<N: BlockingNet> Reader<N> {
                 }
             });
             let pages = pages.into_iter().map(async |id| {
-                let page = cluster.scan(id.0, &id.1, id.2).await;
+                let page = cluster.scan_stored(id.0, &id.1, id.2).await;
                 reader.cache.lock().pages.push((id, page));
             });
             join(join_all(rows), join_all(pages)).await;

@@ -153,7 +153,8 @@ impl Bench {
             [0, 1].map(|more| attached::key(&key("board"), attached::SCORE + more, &[]).into());
         let span = nokv_client::Span { start, end, with_attached: true, ..Default::default() };
         let at = self.now();
-        let page = self.wait(async move |cluster| cluster.scan(at, &span, count).await).expect("a page");
+        let page =
+            self.wait(async move |cluster| cluster.scan_stored(at, &span, count).await).expect("a page");
         page.pairs.into_iter().map(|pair| pair.key).collect()
     }
 }
@@ -223,15 +224,18 @@ fn a_collection_is_never_written_ahead() {
     let start = key("a");
     let span = nokv_client::Span { start, end: key("b"), with_attached: true, ..Default::default() };
     let at = bench.now();
-    assert_eq!(bench.wait(async move |cluster| cluster.scan(at, &span, 0).await).expect("a page").pairs, []);
+    assert_eq!(
+        bench.wait(async move |cluster| cluster.scan_stored(at, &span, 0).await).expect("a page").pairs,
+        []
+    );
 }
 
 #[test]
 fn each_unit_has_the_whole_budget_and_one_that_spends_it_ends_the_request() {
     let mut bench = Bench::new(900_000);
     let exists = |count| (0..count).fold("EXISTS".to_owned(), |all, n| format!("{all} k{count}:{n}"));
-    assert_eq!(bench.run(&[exists(1900), exists(3900)]).1, 1);
-    let too_large = exists(4200);
+    assert_eq!(bench.run(&[exists(1900), exists(16_000)]).1, 1);
+    let too_large = exists(16_800);
     bench.request(false, move |region, _| {
         assert!(too_large.split(' ').any(|name| region.get(Table::Keys(0), name.as_bytes()).is_err()));
         assert!(!region.has_budget() && !region.is_postponed());

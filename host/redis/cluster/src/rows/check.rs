@@ -97,7 +97,7 @@ impl<N: BlockingNet> Snapshot<'_, N> {
         Box::new(std::iter::from_fn(move || {
             loop {
                 let Some(nokv_client::Pair { key, value }) = page.next() else {
-                    match self.client.wait(self.client.cluster().scan(self.at, &rest.take()?, 0)) {
+                    match self.client.wait(self.client.cluster().scan_stored(self.at, &rest.take()?, 0)) {
                         Ok(next) => {
                             rest = next.rest;
                             page = next.pairs.into_iter();
@@ -116,7 +116,7 @@ impl<N: BlockingNet> Snapshot<'_, N> {
     fn read(&self, key: Bytes) -> Result<Option<Value>> {
         let end = [&key[..], &[0]].concat().into();
         let span = Span { start: key, end, with_attached: true, with_expired: true, ..Span::default() };
-        let page = self.client.wait(self.client.cluster().scan(self.at, &span, 0))?;
+        let page = self.client.wait(self.client.cluster().scan_stored(self.at, &span, 0))?;
         Ok(page.pairs.into_iter().next().map(|pair| pair.value.unwrap_or_default()))
     }
 

@@ -22,7 +22,8 @@ use crate::messages::space;
 
 mod fields;
 
-/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`.
+/// This bit of `RedisBatch.events` is always set. Without it, a leader of 0.8.0 rewrites the strings of
+/// database 0 whole.
 const CHUNKS_ALL_DATABASES: u32 = 1 << 31;
 
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
@@ -67,7 +68,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
         db: db.into(),
         space: spaces[usize::from(db) % SPACES].into(),
         resp3: protocol == Protocol::V3,
-        events: events.0 | if settings.chunks_all_databases { CHUNKS_ALL_DATABASES } else { 0 },
+        events: events.0 | CHUNKS_ALL_DATABASES,
         hll_sparse_bytes_max: settings.hll_sparse_bytes_max as u64,
         stream_node_entries: settings.stream_node_entries,
         caller: Some(RedisCaller {
@@ -134,14 +135,11 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
             db,
             spaces,
             protocol: if batch.resp3 { Protocol::V3 } else { Protocol::V2 },
-            settings: Settings {
-                chunks_all_databases: batch.events & CHUNKS_ALL_DATABASES != 0,
-                ..Settings::for_leader(
-                    size(caller.bulk_bytes_max),
-                    size(batch.hll_sparse_bytes_max),
-                    batch.stream_node_entries,
-                )
-            },
+            settings: Settings::for_leader(
+                size(caller.bulk_bytes_max),
+                size(batch.hll_sparse_bytes_max),
+                batch.stream_node_entries,
+            ),
             events: Class(batch.events & !CHUNKS_ALL_DATABASES),
             user: (!caller.user.is_empty()).then(|| each(caller.user)),
             code: Vec::new(),

@@ -99,6 +99,9 @@ fn piece(
 ) -> Answer<(Vec<Reply>, Option<Vec<u8>>)> {
     let mut found = Vec::new();
     let mut matcher = Matcher::within(call.keys.budget());
+    if !of.is_packed() {
+        call.keys.expect_scan(limit.min(of.head.count) + 1);
+    }
     let mut cursor = walk(call.keys, of, from)?;
     let mut looked = 0;
 

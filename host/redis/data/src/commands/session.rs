@@ -26,13 +26,10 @@ pub struct Settings {
     pub eviction: Eviction,
     /// `nokv-rdb-target`.
     pub rdb_target: Target,
-    /// `nokv-chunk-all-databases`.
-    pub chunks_all_databases: bool,
 }
 
 impl Settings {
-    /// Builds the settings for a region leader, whose commands depend only on these three and on
-    /// `chunks_all_databases`.
+    /// Builds the settings for a region leader, whose commands depend only on these three.
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
         let request_bytes_max = crate::budget::REQUEST_BYTES;
         let small = Encodings::default();
@@ -46,7 +43,6 @@ impl Settings {
             small,
             eviction,
             rdb_target,
-            chunks_all_databases: false,
         }
     }
 }

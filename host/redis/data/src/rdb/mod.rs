@@ -33,7 +33,7 @@
 pub mod crc;
 pub mod dialect;
 pub mod hash_expiry;
-mod lzf;
+pub mod lzf;
 pub mod module;
 mod packed;
 pub mod producers;

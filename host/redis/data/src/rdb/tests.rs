@@ -34,7 +34,7 @@ fn load(body: &[u8]) -> Option<Loaded> {
             | Element::Part(field, value) => {
                 pairs.push((field.to_vec(), value.to_vec()));
             }
-            Element::State(_) => {}
+            Element::State(_) | Element::Piece { .. } => {}
         }
         Ok(())
     });

@@ -24,6 +24,15 @@ use crate::fail::{Answer, Fail};
 pub enum Element<'e> {
     /// The string, an element of a list, or a member of a set.
     Single(&'e [u8]),
+    /// A part of a long string in a file. The pieces come in order, and each begins where a chunk does.
+    Piece {
+        /// The length of the whole string.
+        len: usize,
+        /// The offset of this piece.
+        at: usize,
+        /// Its bytes.
+        bytes: &'e [u8],
+    },
     /// A member of a sorted set.
     Scored(&'e [u8], f64),
     /// A field of a hash, and its value.
@@ -104,7 +113,9 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
     each(body, |element| {
         count += 1;
         match (kind, element) {
-            (Kind::String | Kind::List | Kind::Json, _) | (_, Element::State(_)) => Ok(()),
+            (Kind::String | Kind::List | Kind::Json, _) | (_, Element::State(_) | Element::Piece { .. }) => {
+                Ok(())
+            }
             (Kind::Stream, Element::Part(part, _)) if stream::is_of_producers(part) => Ok(()),
             (_, Element::Part(part, _)) => match Part::decode(part)? {
                 Part::Group(new) | Part::Consumer(_, new) => name(new),

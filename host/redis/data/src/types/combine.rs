@@ -5,7 +5,7 @@
 
 use nokv_core::formats::redis::Kind;
 
-use super::join::{STEPS_OF_A_LOOK, Walk};
+use super::join::{Merge, STEPS_OF_A_LOOK, Walk};
 use super::zset::decode;
 use crate::fail::Answer;
 use crate::store::keyspace::{Collection, Keyspace};
@@ -158,8 +158,10 @@ fn join(
         union(keys, aggregate, &inputs, each)
     } else if looks.saturating_mul(STEPS_OF_A_LOOK) <= total {
         by_lookups(keys, how, aggregate, first, others, each)
+    } else if how == Combine::Inter {
+        intersection(keys, aggregate, first, others, each)
     } else {
-        side_by_side(keys, how, aggregate, first, others, each)
+        difference(keys, first, others, each)
     }
 }
 
@@ -194,10 +196,8 @@ fn by_lookups(
     Ok(())
 }
 
-/// Merge-joins the first input with the others, for an intersection or a difference.
-fn side_by_side(
+fn intersection(
     keys: &mut Keyspace,
-    how: Combine,
     aggregate: Aggregate,
     first: &Input<'_, '_>,
     others: &[Input<'_, '_>],
@@ -206,27 +206,37 @@ fn side_by_side(
     let mut leader = Walk::new(keys, first.set)?;
     let mut walks = open_walks(keys, others)?;
     'members: while let Some(member) = leader.member() {
-        for (_, walk) in &mut walks {
-            match (how, walk.seek(keys, member)?) {
-                (Combine::Inter, false) => leader.catch_up_with(keys, walk)?,
-                (Combine::Diff, true) => leader.advance()?,
-                _ => continue,
+        for walk in &mut walks {
+            if !walk.seek(keys, member)? {
+                leader.catch_up_with(keys, walk)?;
+                continue 'members;
             }
-            continue 'members;
         }
 
         let mut score = number(first.score_at(&leader)?);
-        if how == Combine::Inter {
-            for (input, walk) in &walks {
-                score = aggregate.of(score, input.score_at(walk)?);
-            }
+        for (input, walk) in others.iter().zip(&walks) {
+            score = aggregate.of(score, input.score_at(walk)?);
         }
         if !each(keys, member, score)? {
             break;
         }
+        leader.advance()?;
+    }
+    Ok(())
+}
 
-        // A difference may name thousands of small sets.
-        walks.retain(|(_, walk)| !walk.is_exhausted());
+fn difference(
+    keys: &mut Keyspace,
+    first: &Input<'_, '_>,
+    others: &[Input<'_, '_>],
+    each: &mut impl FnMut(&mut Keyspace, &[u8], f64) -> Answer<bool>,
+) -> Answer<()> {
+    let mut leader = Walk::new(keys, first.set)?;
+    let mut others = Merge::new(open_walks(keys, others)?);
+    while let Some(member) = leader.member() {
+        if !others.seek(keys, member)? && !each(keys, member, number(first.score_at(&leader)?))? {
+            break;
+        }
         leader.advance()?;
     }
     Ok(())
@@ -238,18 +248,17 @@ fn union(
     inputs: &[Input<'_, '_>],
     each: &mut impl FnMut(&mut Keyspace, &[u8], f64) -> Answer<bool>,
 ) -> Answer<()> {
-    let mut walks = open_walks(keys, inputs)?;
+    let mut all = Merge::new(open_walks(keys, inputs)?);
     let mut least = Vec::new();
-    while let Some(member) = walks.iter().filter_map(|(_, walk)| walk.member()).min() {
+    while let Some((member, ..)) = all.first() {
         member.clone_into(&mut least);
         let mut score: Option<f64> = None;
-        for (input, walk) in walks.iter_mut().filter(|(_, walk)| walk.member() == Some(&least)) {
-            let found = number(input.score_at(walk)?);
+        while let Some((_, at, walk)) = all.first().filter(|(member, ..)| *member == least) {
+            let found = number(inputs[at].score_at(walk)?);
             score = Some(score.map_or(found, |score| aggregate.of(score, found)));
-            walk.advance()?;
+            all.move_first(Walk::advance)?;
         }
 
-        walks.retain(|(_, walk)| !walk.is_exhausted());
         if !each(keys, &least, score.unwrap_or_default())? {
             break;
         }
@@ -257,9 +266,6 @@ fn union(
     Ok(())
 }
 
-fn open_walks<'a, 'k>(
-    keys: &mut Keyspace,
-    inputs: &[Input<'a, 'k>],
-) -> Answer<Vec<(Input<'a, 'k>, Walk<'a, 'k>)>> {
-    inputs.iter().map(|input| Ok((*input, Walk::new(keys, input.set)?))).collect()
+fn open_walks<'a, 'k>(keys: &mut Keyspace, inputs: &[Input<'a, 'k>]) -> Answer<Vec<Walk<'a, 'k>>> {
+    inputs.iter().map(|input| Walk::new(keys, input.set)).collect()
 }

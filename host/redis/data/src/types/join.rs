@@ -1,6 +1,8 @@
-//! One input of a merge join. Sets and sorted sets both store their members in byte order.
+//! The inputs of a merge join. Sets and sorted sets both store their members in byte order.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 
 use super::elements::walk;
 use crate::fail::Answer;
@@ -51,10 +53,6 @@ impl<'a, 'k> Walk<'a, 'k> {
         self.open.as_ref().map(|(_, cursor)| part_of(cursor.key()))
     }
 
-    pub(super) const fn is_exhausted(&self) -> bool {
-        self.open.is_none()
-    }
-
     /// Reads the row of the current member.
     pub(super) fn entry(&self) -> Answer<Option<Stored>> {
         Ok(self.open.as_ref().map(|(_, cursor)| cursor.entry()).transpose()?)
@@ -95,5 +93,47 @@ impl<'a, 'k> Walk<'a, 'k> {
             None => self.open = None,
         }
         Ok(())
+    }
+}
+
+/// Several walks as one. A step costs the logarithm of their number.
+pub(super) struct Merge<'a, 'k> {
+    walks: Vec<Walk<'a, 'k>>,
+    /// The member and the index of each walk that is not exhausted.
+    members: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
+}
+
+impl<'a, 'k> Merge<'a, 'k> {
+    pub(super) fn new(walks: Vec<Walk<'a, 'k>>) -> Self {
+        let first = |(at, walk): (usize, &Walk<'_, '_>)| Some(Reverse((walk.member()?.to_vec(), at)));
+        Self { members: walks.iter().enumerate().filter_map(first).collect(), walks }
+    }
+
+    /// The least member, and the first walk that is on it, with its index.
+    pub(super) fn first(&self) -> Option<(&[u8], usize, &Walk<'a, 'k>)> {
+        self.members.peek().map(|Reverse((member, at))| (&member[..], *at, &self.walks[*at]))
+    }
+
+    /// Moves the walk of [`Merge::first`] with `step`.
+    pub(super) fn move_first(&mut self, step: impl FnOnce(&mut Walk<'a, 'k>) -> Answer<()>) -> Answer<()> {
+        let Some(mut first) = self.members.peek_mut() else { return Ok(()) };
+        let walk = &mut self.walks[first.0.1];
+        step(walk)?;
+        match walk.member() {
+            Some(member) => member.clone_into(&mut first.0.0),
+            None => drop(PeekMut::pop(first)),
+        }
+        Ok(())
+    }
+
+    /// Returns whether any walk has `member`. The members of successive calls must ascend.
+    pub(super) fn seek(&mut self, keys: &mut Keyspace, member: &[u8]) -> Answer<bool> {
+        while let Some((least, ..)) = self.first() {
+            if least >= member {
+                return Ok(least == member);
+            }
+            self.move_first(|walk| walk.seek(keys, member).map(drop))?;
+        }
+        Ok(false)
     }
 }

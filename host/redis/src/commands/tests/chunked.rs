@@ -8,6 +8,7 @@ use nokv_core::formats::redis::value::StoredValue;
 use nokv_vfs_mem::MemFs;
 
 use super::stale_rows::{optimized, rdb_file, rows};
+use crate::rdb::load::{Expired, Loaded, load};
 use crate::store::backend::{Admin, Clock, Placement};
 use crate::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
 use crate::store::changes::Changes;
@@ -33,8 +34,8 @@ fn text(len: usize) -> String {
 }
 
 #[test]
-fn only_a_large_string_outside_database_0_is_split_and_only_when_it_changes() {
-    for (db, len, is_split) in [(1, WHOLE_MAX, true), (1, WHOLE_MAX - 1, false), (0, WHOLE_MAX, false)] {
+fn only_a_large_string_is_split_and_only_when_it_changes() {
+    for (db, len, is_split) in [(1, WHOLE_MAX, true), (1, WHOLE_MAX - 1, false), (0, WHOLE_MAX, true)] {
         let mut bench = optimized(&MemFs::new());
         bench.run(&format!("SELECT {db}"));
         bench.run(&format!("SET s {}", text(len)));
@@ -45,17 +46,6 @@ fn only_a_large_string_outside_database_0_is_split_and_only_when_it_changes() {
         assert_eq!(bench.run("EXPIRE s 100"), ":1");
         assert_eq!((is_chunked(&mut bench, db, "s"), rows(&mut bench, Table::Elements, b"")), (false, 0));
     }
-}
-
-#[test]
-fn a_string_that_moves_to_database_0_is_a_plain_value() {
-    let mut bench = in_database_1(optimized(&MemFs::new()));
-    bench.run("SETRANGE s 20000 x");
-    assert!(is_chunked(&mut bench, 1, "s"));
-    assert_eq!(bench.run("MOVE s 0"), ":1");
-    let stored = bench.server.keys.txn().backend().get(Table::Keys(0), b"s").expect("a read").expect("a key");
-    assert_eq!((stored.kind, stored.value.into_vec()), (0, [vec![0; 20_000], b"x".to_vec()].concat()));
-    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
 }
 
 /// Counts the bytes of point reads and commits.
@@ -232,34 +222,50 @@ fn chunked_and_plain_strings_give_the_same_replies() {
 }
 
 #[test]
-fn swapping_databases_keeps_chunks_out_of_the_default_family() {
+fn swapped_databases_keep_their_chunks_apart() {
     let mut bench = in_database_1(optimized(&MemFs::new()));
     bench.run("SETRANGE s 20000 x");
     assert_eq!(bench.run("SWAPDB 0 1"), "+OK");
     bench.run("SETRANGE s 20000 y");
     bench.run("SELECT 0");
     assert_eq!(bench.run("GETRANGE s -1 -1"), "x");
-    assert_eq!((is_chunked(&mut bench, 0, "s"), is_chunked(&mut bench, 1, "s")), (false, true));
+    assert_eq!((is_chunked(&mut bench, 0, "s"), is_chunked(&mut bench, 1, "s")), (true, true));
     bench.run("FLUSHDB");
-    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
+    assert_eq!(rows(&mut bench, Table::Elements, b""), 1);
+    bench.run("SELECT 1");
+    assert_eq!(bench.run("GETRANGE s -1 -1"), "y");
 }
 
 #[test]
-fn the_setting_splits_strings_of_database_0_which_stay_usable_without_it() {
-    let mut bench = optimized(&MemFs::new());
-    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases yes"), "+OK");
-    bench.run("SETRANGE s 20000 x");
-    bench.run(r#"EVAL "return redis.call('SETRANGE', KEYS[1], 20000, 'x')" 1 scripted"#);
-    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases no"), "+OK");
-    for command in ["APPEND s y", "GETEX s EX 100", "RENAME s t", "SETRANGE whole 20000 x"] {
-        bench.run(command);
+fn a_sparse_string_is_copied_moved_dumped_and_loaded_as_its_chunks() {
+    for len in [10 << 20, 100 << 20] {
+        let mut bench = optimized(&MemFs::new());
+        for command in [
+            &format!("SETRANGE s {} x", len - 1),
+            "SETRANGE s 5000 y",
+            "EXPIRE s 100",
+            "COPY s t",
+            "MOVE s 1",
+        ] {
+            assert!(!bench.run(command).starts_with('-'), "{command}");
+        }
+        assert_eq!(rows(&mut bench, Table::Elements, b""), 4);
+        assert_eq!(
+            [bench.run("STRLEN t"), bench.run("GETRANGE t 5000 5000")],
+            [format!(":{len}"), "y".into()]
+        );
+        assert_ne!(bench.run("TTL t"), ":-1");
+        bench.check_counters();
+
+        let dump = rdb_file(&mut bench);
+        let mut loaded = optimized(&MemFs::new());
+        let keys = &mut loaded.server.keys;
+        load(&dump[..], keys, 1_000, Expired::LeftOut, &mut Loaded::default(), &mut |_| Ok(()))
+            .expect("a load");
+        assert_eq!(rows(&mut loaded, Table::Elements, b""), 4);
+        assert_eq!([loaded.run("BITCOUNT t"), loaded.run("GETRANGE t -1 -1")], [":9", "x"]);
+        loaded.check_counters();
     }
-    assert_eq!(["t", "scripted", "whole"].map(|key| is_chunked(&mut bench, 0, key)), [true, true, false]);
-    assert_eq!(bench.run("GETRANGE t -2 -1"), "xy");
-    bench.run("GETSET t short");
-    bench.run("GETDEL scripted");
-    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
-    bench.check_counters();
 }
 
 #[test]

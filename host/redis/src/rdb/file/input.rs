@@ -115,12 +115,18 @@ impl<R: Read> FileReader<R> {
     }
 
     /// Copies the rest of the string that began at `at` with `start`.
-    pub(super) fn copy_contents(
+    pub(super) fn copy_contents(&mut self, at: u64, start: Length, limit: Limit) -> Outcome<()> {
+        let (stored, _) = self.string_lengths(at, start, limit)?;
+        self.copy(stored)
+    }
+
+    /// Copies the rest of a string's header. Returns its length in the file, and without compression.
+    pub(super) fn string_lengths(
         &mut self,
         at: u64,
         start: Length,
         Limit(bytes_max, too_long): Limit,
-    ) -> Outcome<()> {
+    ) -> Outcome<(u64, u64)> {
         let (stored, len) = match start {
             Length::Bytes(len) => (len, len),
             Length::Form(form @ 0..=2) => (1 << form, 0),
@@ -130,7 +136,7 @@ impl<R: Read> FileReader<R> {
         if stored.max(len) > bytes_max {
             return Err(self.damaged(at, too_long));
         }
-        self.copy(stored)
+        Ok((stored, len))
     }
 
     pub(super) fn length(&mut self) -> Outcome<u64> {

@@ -36,6 +36,7 @@ use crate::fail::{Answer, Fail};
 
 mod hash_expiry;
 mod input;
+mod long_string;
 mod module;
 mod pieces;
 mod records;

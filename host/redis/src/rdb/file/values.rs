@@ -9,7 +9,7 @@ use nokv_redis_data::rdb::unsupported::{TYPE_ARRAY, shown};
 use nokv_redis_data::rdb::value::{Element, TOO_MANY, elements_max, exceeded_limit, kind_of, one};
 use nokv_redis_data::rdb::{
     TYPE_HASH, TYPE_LIST, TYPE_LIST_QUICKLIST, TYPE_LIST_QUICKLIST_2, TYPE_MODULE, TYPE_SET, TYPE_SORTED_SET,
-    TYPE_SORTED_SET_TEXT,
+    TYPE_SORTED_SET_TEXT, TYPE_STRING,
 };
 
 use super::{FileReader, Key, Limit, Outcome, PIECE_BYTES, Taker, Trouble};
@@ -55,6 +55,11 @@ impl<R: Read> FileReader<R> {
             let at = self.offset;
             self.raw.clear();
             match key.of {
+                TYPE_STRING => {
+                    if self.long_string(take)? {
+                        break;
+                    }
+                }
                 TYPE_SET => self.copy_limited(Limit::NAME)?,
                 TYPE_HASH => {
                     self.copy_limited(Limit::NAME)?;

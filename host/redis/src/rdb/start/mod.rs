@@ -6,7 +6,8 @@
 //! a. the file is complete and durable                    crash: the keys are unchanged
 //! b. one batch: delete all keys, functions and the       crash from here: the next start
 //!    replication position; row `load` names the file     repeats from b before it serves
-//! c. store the keys, batch by batch
+//! c. store the keys, batch by batch, and flush those
+//!    that have bypassed the log
 //! d. one batch: delete row `load`, write row `started`   crash: the load is complete
 //!    and the caller's rows
 //! e. sync; only then may the file be deleted

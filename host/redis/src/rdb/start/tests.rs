@@ -1,6 +1,6 @@
 //! A database that is filled from a file, and the crash table.
 
-use nokv_vfs_mem::MemFs;
+use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::*;
 use crate::store::embedded::Embedded;
@@ -67,6 +67,35 @@ fn dump_is_loaded_once_and_completely() {
     keys.flush_all();
     committed(keys.commit()).expect("a commit");
     assert_eq!((count(&*backend), wanted(dir.path())), (0, None));
+}
+
+#[test]
+fn a_large_dump_bypasses_the_log_and_is_whole_or_marked_after_a_crash() {
+    const VALUE_BYTES: usize = 500;
+    let dir = tempfile::tempdir().expect("a directory");
+    let after_crash = |fs: &MemFs| {
+        let fs = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
+        let backend = Embedded::new(database(&fs)).expect("families");
+        (count(&backend), wanted(&backend, dir.path(), "dump.rdb").expect("an answer").is_some())
+    };
+
+    let logged = [4_000_u32, 40_000].map(|keys| {
+        let row = |key: u32| [&[0, 4], &key.to_be_bytes()[..], &[0x41, 0xf4], &[b'v'; VALUE_BYTES]].concat();
+        let rows: Vec<u8> = (0..keys).flat_map(row).collect();
+        std::fs::write(dir.path().join("dump.rdb"), [b"REDIS0004", &rows[..], &[0xff]].concat())
+            .expect("a file");
+
+        let fs = MemFs::new();
+        let db = database(&fs);
+        let backend: Arc<dyn Backend> = Arc::new(Embedded::new(db.clone()).expect("families"));
+        let before_end = |_: &mut Keyspace, _: &Loaded| assert_eq!(after_crash(&fs), (u64::from(keys), true));
+        let name = (dir.path(), "dump.rdb");
+        fill(backend, name, 1_000, Expired::LeftOut, &Progress::default(), before_end).expect("a load");
+        assert_eq!(after_crash(&fs), (u64::from(keys), false));
+        db.wal().end().expect("a log")
+    });
+    assert_eq!(logged[0].segment, logged[1].segment);
+    assert!(logged[1].offset < logged[0].offset + 1_000, "{logged:?}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ pub mod client;
 pub mod monitor;
 pub mod parts;
 pub mod pubsub;
+mod resting;
 pub mod subscriptions;
 pub mod tracking;
 pub mod wait_queues;

@@ -32,6 +32,8 @@ pub struct Link {
     pub active: Instant,
     /// When the close was first requested.
     pub closing: Option<Instant>,
+    /// The tick may pass this client over.
+    pub(in crate::server) is_resting: bool,
 }
 
 impl Link {
@@ -48,6 +50,7 @@ impl Link {
             created: now,
             active: now,
             closing: None,
+            is_resting: false,
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::resp::reply::Reply;
 use crate::resp::request::{Limits, ProtocolError};
 use crate::server::clients::client::{ClientRef, Close};
 use crate::server::dispatch::Deferred;
+use crate::server::parsed::Parsed;
 use crate::server::pending::Deferral;
 use crate::server::pipeline::Apart;
 use crate::server::prefetch::prefetch;
@@ -58,6 +59,7 @@ enum Commit {
 impl Connection<'_> {
     /// Runs the complete requests in the buffer.
     pub(in crate::server) fn take_requests(&mut self) -> Progress {
+        self.shared.server.borrow_mut().state.clients.awaken(self.client);
         if std::mem::take(&mut self.client.borrow_mut().input.is_idle) {
             self.free_input(0);
         }
@@ -407,11 +409,16 @@ impl Connection<'_> {
 
     /// Commits the pipeline, or rolls it back.
     fn commit_pipeline(&mut self, server: &mut Server) -> Commit {
-        if server.commit(&mut self.pipeline, self.client) {
-            return Commit::Done;
+        if !server.commit(&mut self.pipeline, self.client) {
+            self.undo(server);
+            return Commit::RolledBack;
         }
-        self.undo(server);
-        Commit::RolledBack
+        if let Some(waited) = self.pipeline.slow_commit.take()
+            && let last @ Parsed { entry: Some(entry), .. } = &self.queue.list[self.next - 1]
+        {
+            server.state.note_slow(self.client, entry.command, &self.queue.args(last, &self.input), waited);
+        }
+        Commit::Done
     }
 
     /// Rolls back the pipeline. Its requests run again, one by one.

@@ -52,10 +52,15 @@ impl State {
                 .denies_writes()
                 .map(|_| Condition::new("replicas", Severity::Warning, cause, action));
         };
-        (self.replication.link.state != LinkState::Up).then(|| {
-            let cause = format!("this replica is not in sync with its master at {host}:{port}");
-            Condition::new("master_link", severity, cause, "see INFO replication, and check the master")
-        })
+        let link = &self.replication.link;
+        let (why, action) = match (link.state, &link.outage) {
+            (LinkState::Up, _) => return None,
+            (_, Some(outage)) => outage.cause_and_action(),
+            (LinkState::Syncing, None) => ("a full sync is running", "wait"),
+            (_, None) => ("it is connecting", "check the master and the network"),
+        };
+        let cause = format!("this replica is not in sync with its master at {host}:{port}: {why}");
+        Some(Condition::new("master_link", severity, cause, action))
     }
 
     fn shard_condition(&self) -> Option<Condition> {

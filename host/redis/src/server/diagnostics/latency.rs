@@ -112,17 +112,24 @@ fn cut_one(arg: &[u8]) -> Vec<u8> {
 }
 
 /// A slow command as the statistics show it: its name and keys, never its values.
-pub fn without_values(table: &Table, args: &[&[u8]], at_unix: u64, micros: u64) -> SlowCommand {
-    let (command, keys) = match table.resolve(args) {
-        Ok(entry) => (entry.full.clone(), entry.command.keys.positions(args).unwrap_or_default()),
-        // A pipeline commit is logged with only a command name.
-        Err(_) => (args.first().map_or_else(String::new, |name| Shown(name).to_string()), Vec::new()),
-    };
+pub fn without_values(table: &Table, db: u8, args: &[&[u8]], at_unix: u64, micros: u64) -> SlowCommand {
+    let (command, keys) = table.resolve(args).map_or_else(
+        |_| Default::default(),
+        |entry| (entry.full.clone(), entry.command.keys.positions(args).unwrap_or_default()),
+    );
     let name = 1 + command.matches('|').count();
     let keys = keys.into_iter().filter_map(|at| args.get(at)).take(SHOWN_KEYS_MAX);
-    let keys: Vec<String> = keys.map(|key| Shown(&cut_one(key)).to_string()).collect();
+    let keys: Vec<String> = keys.map(|key| shown_key(db, key)).collect();
     let hidden = args.len().saturating_sub(name + keys.len()) as u64;
     SlowCommand { at_unix, micros, command, keys, hidden }
+}
+
+/// A key as the status page spells it. A long one ends between two characters.
+fn shown_key(db: u8, key: &[u8]) -> String {
+    let database = if db == 0 { String::new() } else { format!("db {db}: ") };
+    let text = Shown(&key[..key.len().min(2 * SLOW_ARG_BYTES_MAX)]).to_string();
+    let kept = &text[..text.floor_char_boundary(SLOW_ARG_BYTES_MAX)];
+    format!("{database}{kept}{}", if kept.len() < text.len() { "…" } else { "" })
 }
 
 /// The latency spikes of one event.
@@ -232,14 +239,18 @@ mod tests {
     fn the_statistics_show_keys_and_no_values() {
         let shown = |line: &str| {
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let SlowCommand { command, keys, hidden, .. } = without_values(Table::shared(), &args, 0, 0);
+            let SlowCommand { command, keys, hidden, .. } = without_values(Table::shared(), 0, &args, 0, 0);
             format!("{command} {} +{hidden}", keys.join(","))
         };
         assert_eq!(shown("SET user:1 secret EX 5"), "set user:1 +3");
         assert_eq!(shown("MSET a secret b secret"), "mset a,b +2");
         assert_eq!(shown("CONFIG SET requirepass secret"), "config|set  +2");
         assert_eq!(shown("AUTH secret"), "auth  +1");
-        assert_eq!(shown("set"), "set  +0");
+        assert_eq!(shown_key(3, b"a\xff"), "db 3: a\\xff");
+        assert_eq!(
+            shown_key(0, format!("a{}", "🙂".repeat(99)).as_bytes()),
+            format!("a{}…", "🙂".repeat(31))
+        );
     }
 
     #[test]

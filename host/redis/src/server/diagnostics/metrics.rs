@@ -153,6 +153,7 @@ impl Server {
             evicted: counters.evicted,
             maxmemory_bytes: self.state.config.eviction.bytes_max,
             maxmemory_used_bytes: size,
+            spaces: self.keys.spaces(),
         });
     }
 

@@ -146,7 +146,11 @@ impl Server {
         let Some(mut busy) = self.state.busy.take() else { return };
         debug_assert!(busy.is_of(client) && !self.keys.is_shared(), "another task drives this script");
         let args = borrowed(&busy.args);
-        let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
+        let request = Request {
+            multi: busy.multi.as_ref(),
+            lacks_room: busy.lacks_room,
+            ..Request::command(busy.entry, &args)
+        };
         let answer = match self.run_with_retries(client, request, Mode::default(), &mut busy.attempt) {
             Outcome::Replied(answer) => answer,
             Outcome::Paused => {

@@ -101,7 +101,7 @@ pub(in crate::server) fn start(
     client.link.socket = (tls.is_none() && thread.is_none()).then(|| socket.clone());
     client.request.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));
-    state.clients.by_id.insert(id, client.clone());
+    state.clients.insert(&client);
 
     match tls.cloned() {
         None => serve(shared.clone(), client.clone(), socket, thread),

@@ -59,6 +59,8 @@ pub struct Pipeline {
     replies_from: usize,
     /// The attempt that they share. Boxed, because most connections never pipeline.
     attempt: Option<Box<Attempt>>,
+    /// The duration of the last commit, if the slow log wants it. The caller has the arguments for that.
+    pub(super) slow_commit: Option<Duration>,
 }
 
 impl Pipeline {
@@ -301,10 +303,10 @@ impl Server {
 
         // Attribute the commit time to the last command.
         let waited = self.clock.step();
-        if let Some((entry, spent)) = pipeline.ran.last_mut() {
+        if let Some((_, spent)) = pipeline.ran.last_mut() {
             *spent += waited;
-            self.state.note_slow(client, entry.command, &[entry.full.as_bytes()], waited);
         }
+        pipeline.slow_commit = attempt.journal.slow_from.is_some_and(|from| waited >= from).then_some(waited);
 
         for (entry, spent) in pipeline.ran.drain(..) {
             self.state.count_run(entry, spent, false);

@@ -31,7 +31,8 @@ impl Pipes {
         // As every turn of the clock does: nothing is due.
         bench.server.expire_due(1).expect("no keys");
         // The first commit carries the mark of the format.
-        bench.server.keys.format_new().expect("a commit");
+        assert_eq!([bench.run("SET first 1"), bench.run("DEL first")], ["+OK", ":1"]);
+        bench.server.state.diagnostics.counters.commands = 0;
         let backend = bench.server.keys.txn().backend().clone();
         let syncer = Syncer::start(backend, SyncPolicy::No).expect("a thread");
         let shared = Shared::new(bench.server, syncer.handle(), drop);
@@ -193,7 +194,7 @@ fn blocked_and_watching_clients_are_notified_between_pipelined_commands() {
             crate::server::clients::client::Client::new(id, String::new(), String::new(), common);
         client.user = server.state.access.acl.at_start();
         let client = ClientRef::new(client.into());
-        server.state.clients.by_id.insert(id, client.clone());
+        server.state.clients.insert(&client);
         server.request(&client, &[b"blpop", b"q", b"0"]);
         client
     };

@@ -7,8 +7,10 @@
 //! | `list ...`, as for `CLIENT` | the lines |
 //! | `kill ...`, `unblock ...`, as for `CLIENT` | the number of matching clients |
 //! | `counts` | the numbers of `INFO clients`, separated by spaces |
+//! | `cursor NUMBER` | the position of that `SCAN` cursor, in hexadecimal |
 //! | `named RUN_ID` | none; a Sentinel has named that server as the master |
 
+use nokv_redis_data::cursors;
 use nokv_redis_data::unit::Args;
 
 use crate::commands::{Call, Entry, clients, info};
@@ -33,10 +35,22 @@ impl State {
             b"list" => clients::list_own(self, args),
             b"kill" => clients::kill_own(self, args, None, acts).map(|count| count.to_string()),
             b"unblock" => clients::unblock_own(self, args, acts).map(|found| u8::from(found).to_string()),
+            b"cursor" => cursors::parse(args.first().unwrap_or(name)).map(|cursor| {
+                base16ct::lower::encode_string(&self.cursors.share(cursor).unwrap_or_default())
+            }),
             b"counts" => Ok(info::client_counts(self).map(|count| count.to_string()).join(" ")),
             _ => Ok(String::new()),
         };
         answer.unwrap_or_default()
+    }
+
+    /// Caches the position that a peer has answered for a cursor.
+    pub fn adopt_cursor(&self, cursor: u64, answer: &str) {
+        if let Ok(position) = base16ct::lower::decode_vec(answer)
+            && !position.is_empty()
+        {
+            self.cursors.adopt(cursor, position);
+        }
     }
 }
 

@@ -220,7 +220,7 @@ impl State {
     pub(super) fn watch_memory(&mut self) {
         let mut stuck = Vec::new();
         let mut aside_bytes = 0;
-        for shared in self.clients.by_id.values() {
+        for shared in self.clients.awake.values() {
             let client = &mut *shared.borrow_mut();
             let owes_input = (client.input.bytes > 0 || client.queue.is_some())
                 && !(client.is_in_flight() || client.is_postponed || client.request.memory.is_waiting())

@@ -119,6 +119,16 @@ impl RequestState {
 }
 
 impl Client {
+    /// Returns whether the client has no request in progress, and no reply.
+    pub(in crate::server) fn is_between_requests(&self) -> bool {
+        self.held_up_by(false).is_none()
+            && matches!(self.request.transfer, Transfer::Idle | Transfer::Reading)
+            && self.input.bytes == 0
+            && self.queue.is_none()
+            && self.waiting_bytes() == 0
+            && self.output.rest.is_none()
+    }
+
     #[inline]
     pub(super) fn enter(&mut self, next: Phase) {
         use Phase::{Draining, InFlight, Paused, Postponed, Ready};

@@ -74,7 +74,7 @@ impl State {
             watch.resumed_ms.filter(|ms| now_ms < ms + AFTER_PAUSE_MS)
         };
 
-        for client in self.clients.by_id.values() {
+        for client in self.clients.awake.values() {
             let client = &mut *client.borrow_mut();
             let has_moved = std::mem::take(&mut client.request.has_moved);
             if has_moved {
@@ -123,7 +123,7 @@ impl State {
             Vec::from_iter(causes.map(|(cause, total_ms)| RedisWait { cause, clients: 0, total_ms }));
         for cause in self
             .clients
-            .by_id
+            .awake
             .values()
             .filter_map(|client| counted_cause(&client.borrow(), self.is_gateway()))
         {

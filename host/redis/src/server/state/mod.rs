@@ -245,7 +245,7 @@ impl State {
             let peer = client.link.peer.clone();
             let name = client.profile.name.clone();
             let at_unix = now_ms() / 1000;
-            let shown = without_values(self.table, args, at_unix, micros);
+            let shown = without_values(self.table, client.db, args, at_unix, micros);
             let args = cut(&monitor::shown(self.table, args));
             let slow = Slow { id: 0, at_unix, micros, args, peer, name, shown };
             self.diagnostics.slow.note(slow, self.config.slow_kept);
@@ -301,7 +301,7 @@ impl State {
     /// Periodic client checks: idle timeout, buffer limits, memory accounting and the end of `CLIENT PAUSE`.
     pub fn look_at_clients(&mut self) {
         let timeout = self.config.timeout;
-        let clients: Vec<ClientRef> = self.clients.by_id.values().cloned().collect();
+        let clients: Vec<ClientRef> = self.clients.awake.values().cloned().collect();
         for client in &clients {
             let mut client = client.borrow_mut();
             client.hold_to_limits();
@@ -397,6 +397,8 @@ impl State {
         self.clients.tracking.stop(client);
         self.replication.take_waiting(client);
         self.clients.by_id.remove(&client.id);
+        self.clients.awake.remove(&client.id);
+        client.link.is_resting = false;
         self.forget_replica(client.id);
         self.release_buffers(client);
         if client.subscribed.is_monitor {
@@ -416,7 +418,7 @@ mod tests {
         for (id, bytes) in [(1, 40), (2, 60)] {
             let mut client = Client::new(id, String::new(), String::new(), state.clients.common.clone());
             client.input.bytes = bytes;
-            state.clients.by_id.insert(id, Rc::new(RefCell::new(client)));
+            state.clients.insert(&Rc::new(RefCell::new(client)));
         }
         state.look_at_clients();
         assert_eq!((state.clients.bytes, state.diagnostics.counters.evicted_clients), (100, 0));

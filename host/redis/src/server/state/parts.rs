@@ -37,6 +37,9 @@ pub struct Pause {
 pub struct Clients {
     /// Connected clients by id.
     pub by_id: BTreeMap<u64, ClientRef>,
+    /// The clients that the next tick visits: see `clients::resting`.
+    pub(in crate::server) awake: BTreeMap<u64, ClientRef>,
+    pub(in crate::server) ticks_since_sweep: u8,
     pub(super) last_id: u64,
     /// State that every client references: output limits, wait queues and the last commit's seq.
     pub common: Rc<Common>,
@@ -61,6 +64,8 @@ impl Clients {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             by_id: BTreeMap::new(),
+            awake: BTreeMap::new(),
+            ticks_since_sweep: 0,
             last_id: 0,
             common: Common::new(config.output_limits()),
             pubsub: PubSub::default(),

@@ -57,6 +57,7 @@ const WARNED: &[(&[&str], &str)] = &[
     (&["locale-collate"], "SORT ALPHA and scripts compare bytes"),
     (&["log-format", "log-timestamp-format"], "the flag --log-format chooses the format of the log"),
     (&["lua-enable-insecure-api"], "the set of Lua functions is fixed"),
+    (&["nokv-chunk-all-databases"], "a large string of any database is split once a part of it changes"),
     (
         &["propagation-error-behavior", "replica-ignore-disk-write-errors"],
         "a replica stops following at a command that fails, and serves its older data",

@@ -6,12 +6,12 @@ use nokv_backup_embedded::{Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
 use nokv_location::Location;
-use nokv_metrics::internal::{Source, gauge, total};
+use nokv_metrics::internal::{BACKUP_KEY, Source, gauge, total};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use nokv_net::internal::units::{exact_bytes, whole_seconds};
 use nokv_redis::server::diagnostics::role_status::{self, SharedStanding};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use crate::Error;
 use crate::backup::{BackupTarget, now_unix_ms};
@@ -81,6 +81,10 @@ impl Facts {
         );
     }
 
+    fn error(&self) -> Option<String> {
+        self.lag_warning().or_else(|| self.prune_failure.clone())
+    }
+
     fn lag_warning(&self) -> Option<String> {
         if let Some(exclusion) = &self.exclusion {
             return Some(format!("this server is not backed up: {exclusion}"));
@@ -123,6 +127,16 @@ impl Status {
         facts.stands_by && self.standing().is_replica
     }
 
+    /// The value of `nokv_backup_status`.
+    fn name(&self, facts: &Facts) -> &'static str {
+        match facts.error() {
+            Some(_) => "err",
+            None if self.stands_by(facts) => "standby",
+            None if facts.is_continuous => "ok",
+            None => "starting",
+        }
+    }
+
     /// Records that the server does not have the address. `exclusion` is the reason; without one, the server
     /// stands by.
     pub(super) fn wait(&self, exclusion: Option<String>) {
@@ -158,22 +172,17 @@ impl Status {
     /// reports nothing.
     pub(super) fn report(&self) {
         let mut facts = self.facts.lock();
-        let stands_by = self.stands_by(&facts);
-        if stands_by {
+        if self.stands_by(&facts) {
             facts.started_ms = now_unix_ms();
         }
         facts.report();
-        let error = facts.lag_warning().or(facts.prune_failure.clone());
-        let status = match error {
-            Some(_) => "err",
-            None if stands_by => "standby",
-            None if facts.is_continuous => "ok",
-            None => "starting",
-        };
 
+        let status = self.name(&facts);
         let mut info =
             format!("nokv_backup_status:{status}\r\nnokv_backup_age_seconds:{}\r\n", facts.age_ms() / 1000);
-        info.extend(error.map(|error| format!("nokv_backup_error:{}\r\n", error.replace(['\r', '\n'], " "))));
+        info.extend(
+            facts.error().map(|error| format!("nokv_backup_error:{}\r\n", error.replace(['\r', '\n'], " "))),
+        );
         if let Ok(mut lines) = self.info.lock() {
             lines.clone_from(&info);
         }
@@ -268,6 +277,11 @@ impl<S: Source> Source for WithBackup<S> {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        self.source.more()
+        let backup = self.backup.as_ref().map(|status| {
+            let facts = status.facts.lock();
+            let age_seconds = facts.restorable_ms.map(|_| facts.age_ms() / 1000);
+            (BACKUP_KEY, json!({"status": status.name(&facts), "age_seconds": age_seconds}))
+        });
+        self.source.more().into_iter().chain(backup).collect()
     }
 }

@@ -280,11 +280,12 @@ fn cold_keys_expire_on_a_worker() {
 #[test]
 fn reads_go_on_during_a_commit_on_a_worker_and_counts_wait_for_it() {
     let server = server("");
-    assert_eq!(server.ask("CONFIG SET nokv-chunk-all-databases no"), "OK");
     let replica = server.replica();
     server.close(&[Op::Create, Op::Write, Op::Allocate, Op::SetLen, Op::Map]);
     // The first large value creates the value log.
-    let mut large = server.pending("SETRANGE large 2000000 x");
+    let mut large = server.pending(
+        r#"EVAL "redis.call('SET', 'large', string.rep('x', 2000001)) return redis.call('STRLEN', 'large')" 0"#,
+    );
     server.until_held(1);
     assert_eq!([server.ask("GET hot"), server.ask("GET cold")], ["0", "c"]);
     let mut waiting = ["DBSIZE", "INCR hot"].map(|command| server.pending(command));

@@ -106,6 +106,18 @@ fn a_writing_script_that_lists_or_counts_keys_is_atomic() {
 }
 
 #[test]
+fn a_transaction_that_pauses_in_a_script_is_still_above_maxmemory() {
+    let server = server("");
+    assert_eq!(server.ask("CONFIG SET maxmemory 1"), "OK");
+    server.until("SET more 1", "OOM");
+    let mut client = server.client();
+    let long = "EVAL \"for i = 1, 3000000 do end return 7\" 0";
+    let grows = "EVAL \"return redis.call('SET', 'more', 1)\" 0";
+    let replies = ["MULTI", "CLIENT ID", long, grows, "EXEC"].map(|command| client.ask(command));
+    assert!(replies[4].contains(" 7 ") && replies[4].contains("OOM"), "{replies:?}");
+}
+
+#[test]
 fn a_script_that_needs_the_disk_and_the_server_runs_once() {
     let server = server("");
     let script = "EVAL \"redis.call('APPEND', 'cold', 'd'); return #redis.call('INFO', 'server') > 0\" 0";

@@ -317,7 +317,10 @@ impl ClusterStore {
 impl Store for ClusterStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let stored_key = self.key(key)?;
-        let found = self.wait(self.client.cluster().get_joined(self.at(), &stored_key))?;
+        let found = self
+            .wait(self.client.cluster().get_many_at(self.at(), std::slice::from_ref(&stored_key)))?
+            .pop()
+            .flatten();
         let Some(found) = found else { return Ok(None) };
         if let Some(name) = space::redis_collection(&stored_key, &found) {
             return Err(Failure::new(
@@ -397,7 +400,7 @@ impl Store for ClusterStore {
 
         let mut rest = Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span });
         while let Some(span) = rest {
-            let page = self.wait(cluster.scan(at, &span, 0))?;
+            let page = self.wait(cluster.scan_stored(at, &span, 0))?;
             // Only its head tells a collection from a chunked string, or from another program's value.
             let needs_head = |value: &Option<nokv_client::Value>| {
                 range.key_only && value.as_ref().is_some_and(|value| value.meta != 0)
@@ -429,7 +432,7 @@ impl Store for ClusterStore {
         let others = of_cluster::others("nokv cluster export", |span| {
             let mut rest = Some(Span { keys_only: true, ..span });
             while let Some(span) = rest {
-                let page = match self.client.wait(self.client.cluster().scan(self.at(), &span, 1)) {
+                let page = match self.client.wait(self.client.cluster().scan_stored(self.at(), &span, 1)) {
                     // Data that the caller may not read is not its own to copy.
                     Err(ClusterError::Denied { .. }) => break,
                     page => page.map_err(|error| self.fail(error))?,

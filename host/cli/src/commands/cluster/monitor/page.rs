@@ -11,7 +11,7 @@ use nokv_client::{Client, ClusterError};
 use nokv_db::BuiltinIndex;
 use nokv_db::stats::RedisMetrics;
 use nokv_metrics::internal::{Handle, Listener, Need, Source, process, render_redis, total};
-use nokv_metrics::{CLUSTER_KEY, MetricsOptions, MetricsServer, REDIS_KEY};
+use nokv_metrics::{MetricsOptions, MetricsServer, REDIS_KEY};
 use nokv_net::conditions::{Condition, Severity};
 use nokv_node::Node;
 use nokv_node::internal::survey::Survey;
@@ -230,9 +230,8 @@ impl Source for NodeSource {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let mut cluster = self.view.to_json();
-        cluster["hot"] = self.own.stats().map(|stats| hot(&stats)).into();
-        self.own.more().into_iter().chain([(CLUSTER_KEY, cluster)]).collect()
+        let hot = self.own.stats().map(|stats| hot(&stats));
+        self.own.more().into_iter().chain(self.view.vars(hot)).collect()
     }
 }
 
@@ -284,6 +283,6 @@ impl Source for ClusterSource {
     fn more(&self) -> Vec<(&'static str, Json)> {
         let redis = (self.redis)()
             .map(|redis| (REDIS_KEY, nokv_metrics::internal::redis_json(&*redis, self.view.shows_keys)));
-        redis.into_iter().chain([(CLUSTER_KEY, self.view.to_json())]).collect()
+        redis.into_iter().chain(self.view.vars(None)).collect()
     }
 }

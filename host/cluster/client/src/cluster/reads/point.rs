@@ -15,6 +15,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, Value, Values};
 
 use crate::backoff::Backoff;
+use crate::chunked::Chunks;
 use crate::cluster::Cluster;
 use crate::cluster::commit::lock_resolver::Reader;
 use crate::cluster::routing::group::{Group, check_key};
@@ -40,6 +41,15 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
     pub async fn get(&self, key: Bytes) -> Result<Option<Value>> {
+        match self.get_latest(key.clone()).await? {
+            Some(head) if Chunks::of(&key, &head).is_some() => {
+                Ok(Box::pin(self.get_many_at(0, &[key])).await?.pop().flatten())
+            }
+            found => Ok(found),
+        }
+    }
+
+    async fn get_latest(&self, key: Bytes) -> Result<Option<Value>> {
         let mut reader = Reader::default();
         let mut backoff = self.backoff();
         if let Some((value, pass)) = self.find_one(&key, &mut reader, &mut backoff).await? {
@@ -96,7 +106,7 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// See [`Cluster::get`].
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        self.read(keys, &mut Reader::default(), &mut self.backoff()).await
+        self.get_many_at(0, keys).await
     }
 
     /// Returns the values of `keys`, in the same order, at a timestamp from [`Cluster::timestamps`] or from a
@@ -106,7 +116,18 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError::RolledBack`](crate::ClusterError::RolledBack) if `at` is below the GC safe point. See
     /// also [`Cluster::get`].
     pub async fn get_many_at(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        self.read(keys, &mut Reader::at(at), &mut self.backoff()).await
+        let mut reader = Reader::at(at);
+        let mut values = self.read(keys, &mut reader, &mut self.backoff()).await?;
+        if !Chunks::are_among(keys, &values) {
+            return Ok(values);
+        }
+
+        // A head and its chunks must come from one snapshot.
+        if reader.at == 0 {
+            reader.at = self.timestamps(1).await?;
+            values = Box::pin(self.read(keys, &mut reader, &mut self.backoff())).await?;
+        }
+        Box::pin(self.join_values(reader.at, keys, values)).await
     }
 
     /// Returns the stored versions of `keys` at timestamp `at` (0: latest), including tombstones and expired

@@ -61,7 +61,7 @@ impl Span {
     }
 
     /// Returns the range that remains after scanning up to `boundary`, if any.
-    fn beyond(&self, boundary: Bytes) -> Option<Self> {
+    pub(crate) fn beyond(&self, boundary: Bytes) -> Option<Self> {
         // An empty boundary key means the end of the key space.
         let at_the_end = boundary.is_empty();
         let rest = if self.reverse {
@@ -91,6 +91,12 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// See [`Cluster::get_many_at`].
     pub async fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
+        self.join_page(span, self.scan_stored(at, span, limit).await?).await
+    }
+
+    /// As [`Cluster::scan`], but a chunked string of the Redis server appears as its head.
+    #[doc(hidden)]
+    pub async fn scan_stored(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let at = if at == 0 { self.get_timestamps(1, 0, &self.backoff()).await? } else { at };
         self.scan_page(&mut Reader::at(at), span, limit).await
     }

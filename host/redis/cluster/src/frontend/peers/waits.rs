@@ -86,6 +86,18 @@ impl Task {
         }
     }
 
+    /// Asks the peers for the cursors of `units` that this gateway does not know. That is cheaper than the
+    /// search for their positions, which follows if no peer answers.
+    pub(in crate::frontend) async fn fetch_cursors(&self, units: &[Pending]) {
+        let is_unknown = |cursor: &u64| !self.server().state.cursors.knows(*cursor);
+        for cursor in units.iter().filter_map(|unit| unit.cursor).filter(is_unknown).take(QUERIES_MAX) {
+            let answers = self.ask_peers(&[b"cursor", cursor.to_string().as_bytes()], FRESH_WAIT_MS).await;
+            for answer in answers.unwrap_or_default() {
+                self.server().state.adopt_cursor(cursor, &answer);
+            }
+        }
+    }
+
     /// Sends a query to the peers. Returns the answers that arrive within `wait_ms`, or `None` if the query
     /// was not sent.
     pub(super) async fn ask_peers(&self, query: &[&[u8]], wait_ms: u64) -> Option<Vec<String>> {

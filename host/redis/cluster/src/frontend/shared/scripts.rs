@@ -107,7 +107,7 @@ fn read_scripts(
 ) -> Answer<Option<Vec<Vec<u8>>>> {
     let read = |name| {
         let row = transaction.get(Table::System, &row_key(name));
-        let note = transaction.clone().read_note(&note_key(epoch, name));
+        let note = transaction.read_note(&note_key(epoch, name));
         row?.map_or(note, |row| Ok(Some(row.value.to_vec())))
     };
     // All reads are tried before one fails, so that one round fetches all that they miss.

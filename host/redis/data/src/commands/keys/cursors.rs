@@ -1,17 +1,11 @@
-//! Resolves a `SCAN` cursor to its position: from the server's cache, from a record in the cluster, or by a
-//! search.
+//! Resolves a `SCAN` cursor to its position: from the server's cache, or by a search.
 //!
 //! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If
 //! none has, the name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip
 //! any.
 //!
-//! On a cluster each position is also stored as a note (a small non-transactional record), so that a client
-//! can change gateways without a search.
-//!
-//! ```text
-//! name := cursor u64 big-endian, (2, space u8 | 1, db u8, key)      note := position
-//! ```
-//! Tag 0 is retired: its position was the last key that had been returned.
+//! A gateway first asks its peers for a cursor that it does not know, so a client can change gateways without
+//! a search.
 
 use crate::commands::Call;
 use crate::cursors::{CURSORS, Scope};
@@ -19,39 +13,13 @@ use crate::fail::Answer;
 use crate::store::backend::Cursor;
 use crate::store::keyspace::{Keyspace, part_of};
 
-/// How long the cluster keeps a cursor's position.
-const KEPT_MS: u64 = 3_600_000;
 /// Maximum names that one call searches.
 const SEARCHED_MAX: usize = if cfg!(test) { 500 } else { 100_000 };
-
-/// Returns the name of the note that stores a cursor's position.
-fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
-    match scope {
-        Scope::Keys { space } => [&cursor.to_be_bytes()[..], &[2, *space]].concat(),
-        Scope::Elements { db, key } => [&cursor.to_be_bytes()[..], &[1, *db], key].concat(),
-    }
-}
 
 impl Call<'_> {
     /// Saves the position reached by a call with cursor `from`. Returns the new cursor.
     pub(crate) fn hold_cursor(&self, scope: Scope, from: u64, position: Vec<u8>) -> Answer<u64> {
-        let cursors = self.host.cursors()?;
-        if !self.keys.is_shared() {
-            return Ok(cursors.hold(scope, from, position));
-        }
-
-        // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a
-        // worker.
-        self.keys.budget_ref().check_tentative(usize::MAX)?;
-
-        let cursor = cursors.hold(scope.clone(), from, position.clone());
-
-        // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
-        if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)
-        {
-            tracing::debug!(%error, "other servers will have to search for a cursor");
-        }
-        Ok(cursor)
+        Ok(self.host.cursors()?.hold(scope, from, position))
     }
 
     /// Marks cursor `from` as consumed after its scan has finished.
@@ -78,11 +46,8 @@ impl Call<'_> {
         if let Some(position) = cursors.position(scope, cursor) {
             return Ok(Some(position));
         }
-        if let Some(position) = self.keys.read_note(&name(scope, cursor))? {
-            return Ok(Some(position));
-        }
 
-        // No position is stored, so search for the name that has this cursor.
+        // No position is known, so search for the name that has this cursor.
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
         let cursor_of = scope.cursor_of();
         let mut searched = 0;

@@ -223,7 +223,7 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(SAME);
     }
 
-    let slot = call.keys.slot(call.db, from)?;
+    let slot = call.keys.stored_slot(call.db, from)?;
     call.note_read(from, slot.found.is_some());
     let Some(found) = slot.found else { return Ok(Reply::Int(0)) };
     let target = call.keys.metadata_slot(db, to)?;
@@ -245,7 +245,7 @@ fn move_key(call: &mut Call<'_>) -> Answer<Reply> {
     if db == call.db {
         return Err(SAME);
     }
-    let slot = call.keys.slot(call.db, key)?;
+    let slot = call.keys.stored_slot(call.db, key)?;
     let Some(found) = slot.found.clone() else { return Ok(Reply::Int(0)) };
     if call.keys.find_metadata(db, key)?.is_some() {
         return Ok(Reply::Int(0));

@@ -47,7 +47,7 @@ pub const COMMANDS: &[Command] = &[
 
 /// The default `COUNT`.
 const COUNT: i64 = 10;
-/// The default `COUNT` of `SCAN` on a cluster, where each step stores its cursor in a replicated write.
+/// The default `COUNT` of `SCAN` on a cluster, where each step is a round trip.
 const SHARED_COUNT: i64 = 100;
 /// Key bytes after which a reply ends, even if `COUNT` is not reached.
 const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -117,6 +117,8 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Array(vec![Reply::bulk(number.to_string()), Reply::Array(Vec::new())]));
     };
 
+    // One more key is the position of the next call.
+    call.keys.expect_scan(wanted.count as u64 + 1);
     let mut cursor = call.keys.all_keys_with(call.db, prefix, &from, wanted.kind.is_some())?;
     let mut given = Vec::new();
     let mut bytes = 0;
@@ -194,10 +196,17 @@ const WALKED_MAX: u64 = 256;
 const SURVEYED_MAX: u64 = 4096;
 
 fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {
+    // On a cluster, the size costs round trips, and a draw fails at once if there are few keys.
+    if call.keys.is_shared()
+        && let Some(key) = call.keys.sampled_key(call.db)?
+    {
+        return Ok(Reply::Bulk(key));
+    }
+
     let key = match databases::size(call.keys, call.db, WALKED_MAX + 1)? {
         Some(0) => None,
         Some(size) if size <= WALKED_MAX => call.keys.key_after(call.db, b"", random::below(size))?,
-        Some(size) if size <= SURVEYED_MAX && !call.keys.is_shared() => call.keys.random_key(call.db)?,
+        Some(size) if size <= SURVEYED_MAX || call.keys.is_shared() => call.keys.random_key(call.db)?,
         _ => match call.keys.sampled_key(call.db)? {
             None => call.keys.random_key(call.db)?,
             key => key,

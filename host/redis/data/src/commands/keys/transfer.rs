@@ -3,7 +3,7 @@
 use crate::commands::Answer;
 use crate::rdb::Element;
 use crate::store::build::Build;
-use crate::store::keyspace::{Found, Keyspace, part_of};
+use crate::store::keyspace::{Found, Keyspace, is_chunked, part_of};
 use crate::types::hash;
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::stream::Part;
@@ -29,6 +29,9 @@ pub fn score(stored: &[u8]) -> Answer<f64> {
 /// Returns an error if a storage operation fails.
 pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8])) -> Answer<()> {
     let expires_at = found.expires_at;
+    if is_chunked(&found) {
+        return keys.copy_chunks(from, &found, to);
+    }
     if found.kind.is_single() {
         let slot = keys.slot(to.0, to.1)?;
         return keys.put_as(slot, found.kind, found.value.into_vec(), expires_at);
@@ -151,6 +154,7 @@ impl<'k> Filling<'k> {
                 }
                 self.0.part(keys, part, value.to_vec())
             }
+            Element::Piece { .. } => unreachable!("only a string comes in pieces"),
             Element::State(state) => {
                 self.0.collection.stream = state;
                 Ok(())

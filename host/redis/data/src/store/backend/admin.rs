@@ -19,6 +19,18 @@ pub trait Admin {
     /// The sync failed. The backend rejects all further writes.
     fn sync(&self) -> Result<u64>;
 
+    /// Lets commits bypass the log, so that their rows are sorted in memory and written once, as tables. A crash
+    /// keeps a prefix of them.
+    fn begin_bulk(&self) {}
+
+    /// Makes the commits since [`Admin::begin_bulk`] durable, and logs the following ones again.
+    ///
+    /// # Errors
+    /// The tables could not be written.
+    fn end_bulk(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// The reason why the backend rejects writes, if it does.
     fn failure(&self) -> Option<String>;
 

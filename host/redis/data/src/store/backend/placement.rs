@@ -68,16 +68,8 @@ pub trait Placement {
         false
     }
 
-    /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor.
-    /// All servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
-    fn store_note(&self, _name: &[u8], _note: &[u8], _expires_at: u64) -> Result<()> {
-        Ok(())
-    }
-
-    /// Reads a record that [`Placement::store_note`] has stored.
-    fn read_note(&self, _name: &[u8]) -> Result<Option<Vec<u8>>> {
-        Ok(None)
-    }
+    /// Hints that the next cursor will read about this many rows, so that one round trip can fetch them.
+    fn expect_scan(&self, _rows: u64) {}
 
     /// Compresses a value ahead of its write, if the backend would compress it then.
     fn compress_ahead(&self, _table: Table, _value: &[u8]) -> Option<nokv_core::engine::CompressedValue> {

@@ -119,17 +119,6 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_database_with_the_mark_is_not_formatted_again() {
-        let (backend, _) = old_database();
-        let mut keys = Keyspace::open(backend.clone(), 1_000).unwrap();
-        keys.begin(1_000);
-        keys.swap(0, 1);
-        keys.commit().unwrap();
-        keys.format_new().unwrap();
-        assert!(!keys.chunks_by_default().unwrap());
-    }
-
-    #[test]
     fn the_mark_does_not_undo_a_swap_in_the_first_commit() {
         let (backend, mut spaces) = old_database();
         let mut keys = Keyspace::open(backend.clone(), 1_000).unwrap();

@@ -9,17 +9,21 @@
 //!    server makes such commits one at a time anyway.
 //! 2. Any other commit borrows a *lane*: a row without totals that nobody else is writing. So it waits for no
 //!    other commit.
-//! 3. A crash keeps a prefix of the commits, and the rows add up after each of them.
+//! 3. A crash keeps a prefix of the commits, and the rows add up after each of them. So a logged commit follows
+//!    one that has bypassed the log only after a flush.
 //! 4. A recount closes the gap that existed when it began, in one batch. A crash before that batch repeats
 //!    the recount.
 //!
 //! Lock order: `gate`, then `spaces` or `lanes`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::CfId;
 use nokv_core::formats::redis::SPACES;
 use nokv_core::formats::redis::counters::{PREFIX, Row, Totals};
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
+use nokv_db::WriteOptions;
 use nokv_db::internal::WritePace;
 use parking_lot::{Mutex, RwLock};
 
@@ -39,6 +43,8 @@ pub(super) struct Ledger {
     spaces: Mutex<Spaces>,
     /// The lanes that are not in use.
     lanes: Mutex<Vec<Lane>>,
+    /// Commits bypass the log. It changes only while `gate` is held exclusively.
+    is_bulk: AtomicBool,
 }
 
 /// The totals and the gap when a recount began.
@@ -110,6 +116,22 @@ impl Ledger {
         }
         self.lanes.lock().push(lane);
         written
+    }
+
+    /// How to write a commit. The caller holds `gate`.
+    pub(super) fn write_options(&self) -> WriteOptions {
+        WriteOptions { disable_wal: self.is_bulk.load(Ordering::Relaxed), ..UNSYNCED }
+    }
+
+    pub(super) fn begin_bulk(&self) {
+        let _no_commit = self.gate.write();
+        self.is_bulk.store(true, Ordering::Relaxed);
+    }
+
+    /// Also after a failed `flush`, commits are logged: one of them may have to empty the database durably.
+    pub(super) fn end_bulk(&self, flush: impl FnOnce() -> Result<()>) -> Result<()> {
+        let _no_commit = self.gate.write();
+        if self.is_bulk.swap(false, Ordering::Relaxed) { flush() } else { Ok(()) }
     }
 
     /// The writes that the rows account for. The caller holds `gate` exclusively.
@@ -221,7 +243,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         }
 
         batch.use_reserve(true);
-        self.db.write_paced(batch, &UNSYNCED)?;
+        self.db.write_paced(batch, &self.ledger.write_options())?;
         spaces.rows = rows;
         Ok(())
     }

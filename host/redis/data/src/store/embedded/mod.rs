@@ -313,10 +313,11 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         let is_exempt =
             self.db.options().write_hot_key_limit > 0 && changes.has_put(Table::System, SYSTEM_MASTER);
         let write = |batch| {
+            let options = &self.ledger.write_options();
             if is_exempt {
-                self.db.write_replicated(batch, &UNSYNCED)
+                self.db.write_replicated(batch, options)
             } else {
-                self.db.write_paced(batch, &UNSYNCED)
+                self.db.write_paced(batch, options)
             }
         };
 
@@ -403,6 +404,14 @@ impl<V: Vfs, I: MemIndex> Admin for Embedded<V, I> {
 
     fn sync(&self) -> Result<u64> {
         self.db.sync().map(|seq| seq.0)
+    }
+
+    fn begin_bulk(&self) {
+        self.ledger.begin_bulk();
+    }
+
+    fn end_bulk(&self) -> Result<()> {
+        self.ledger.end_bulk(|| self.db.flush())
     }
 
     fn failure(&self) -> Option<String> {

@@ -4,6 +4,7 @@ use nokv_core::formats::redis::packed::is_packed;
 use nokv_core::formats::redis::{Head, Kind};
 use nokv_core::read::point::Value;
 
+use super::strings::is_split;
 use super::{Found, Keyspace, Slot, has_scores};
 use crate::fail::Answer;
 use crate::store::backend::{READ_BYTES_MAX, Table};
@@ -29,7 +30,6 @@ impl Keyspace {
     pub fn put_in_place(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
         let space = self.space(slot.db);
         let key = slot.key;
-        self.note_rewrite(space, slot.found.as_ref().map_or(0, |_| value.len()));
         let tag = self.in_place.tag(space, key, &value);
         self.put(slot, value, expires_at)?;
         self.in_place.note(space, key, tag);
@@ -119,15 +119,12 @@ impl Keyspace {
 
         let found = self.unpack_oversized(slot.db, slot.key, found)?;
         // Most expiries are set once. One that changes will probably change again.
-        if found.kind == Kind::String && found.expires_at != 0 && self.may_split(slot.db, found.value.len()) {
+        if found.kind == Kind::String && found.expires_at != 0 && is_split(found.value.len()) {
             let old = Found { value: Value::owned(Vec::new()), ..found };
             let slot = Slot { db: slot.db, key: slot.key, found: Some(old) };
             return self.split(&slot, &found.value, expires_at).map(drop);
         }
 
-        if found.kind == Kind::String && found.expires_at != 0 {
-            self.note_rewrite(space, found.value.len());
-        }
         self.leave(space, slot.key, &found, false)?;
         let collection = collection_number(&found)?;
         self.write(slot.db, slot.key, (found.kind, collection), found.value.into_vec(), expires_at);

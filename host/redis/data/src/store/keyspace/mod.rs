@@ -31,7 +31,6 @@ use crate::budget::Budget;
 use crate::fail::Answer;
 
 mod charges;
-mod chunking;
 mod collections;
 mod counters;
 mod databases;
@@ -59,7 +58,8 @@ pub use order::in_redis_order;
 pub use packed::packed_elements;
 pub use prepared::Footprint;
 pub use sampler::{SampleSpec, Sampler};
-pub use strings::join_chunks;
+pub(crate) use strings::is_chunked;
+pub use strings::{ChunkWriter, in_order};
 pub(crate) use strings::{Parts, pad};
 
 /// What applies to one command of a transaction.
@@ -71,8 +71,6 @@ struct RunningCommand {
     spares_uses: bool,
     /// A key that was removed only to be overwritten, so it gets no `new` event.
     replaced: Option<(u8, Vec<u8>)>,
-    /// The current command's `nokv-chunk-all-databases`.
-    chunks_all_databases: bool,
 }
 
 /// The keys of all databases, and the current transaction on them.

@@ -1,6 +1,5 @@
 //! What commands may ask of the store besides its rows: clocks, limits and shared notes.
 
-use nokv_core::Result;
 use nokv_db::internal::WritePace;
 
 use super::Keyspace;
@@ -52,13 +51,8 @@ impl Keyspace {
         self.txn.backend().reads_ahead()
     }
 
-    /// Stores a record outside the transaction, which all servers of a cluster can read until `expires_at`.
-    pub(crate) fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        self.txn.backend().clone().store_note(name, note, expires_at)
-    }
-
-    /// Reads a record of [`Keyspace::store_note`].
-    pub(crate) fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.txn.backend().clone().read_note(name)
+    /// Hints that the next cursor will read about this many rows.
+    pub(crate) fn expect_scan(&self, rows: u64) {
+        self.txn.backend().expect_scan(rows);
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its
 //!    expiry changes again. The split is part of the command's commit.
-//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all readers of a cluster can
-//!    join them.
+//! 2. A chunk of zeros need not be stored, so a sparse bitmap costs only its bits, also when it is copied.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
 
 use std::borrow::Cow;
@@ -16,6 +15,7 @@ use nokv_core::read::point::Value;
 use super::{Collection, Found, Keyspace, Slot, found, part_of};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Cursor, Table};
+use crate::store::build::Build;
 
 /// Strings up to this length stay whole.
 const WHOLE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
@@ -25,7 +25,12 @@ const BYTES_PER_EFFORT: usize = 2;
 
 const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or chunk");
 
-fn is_chunked(found: &Found) -> bool {
+/// Returns whether a change to a part of a string of this length splits it.
+pub(super) const fn is_split(len: usize) -> bool {
+    len > WHOLE_BYTES_MAX
+}
+
+pub(crate) fn is_chunked(found: &Found) -> bool {
     found.kind == chunked::KIND && found.visible_kind() == Kind::String
 }
 
@@ -52,12 +57,38 @@ fn gather(chunks: &mut dyn Cursor, range: Range<usize>) -> Answer<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The value of a chunked string, given its head and a cursor over its rows.
+/// Passes the length of a chunked string to `begin`, and then all its bytes to `take`, a chunk at a time.
 ///
 /// # Errors
-/// A storage operation failed, or the string is corrupt.
-pub fn join_chunks(head: &Head, chunks: &mut dyn Cursor) -> Answer<Vec<u8>> {
-    gather(chunks, 0..length_of(head)?)
+/// A storage operation or a callback failed, or the string is corrupt.
+pub fn in_order<T>(
+    head: &Head,
+    chunks: &mut dyn Cursor,
+    to: &mut T,
+    begin: impl FnOnce(&mut T, usize) -> Answer<()>,
+    mut take: impl FnMut(&mut T, &[u8]) -> Answer<()>,
+) -> Answer<()> {
+    const ZEROS: &[u8] = &[0; CHUNK_BYTES];
+    let len = length_of(head)?;
+    begin(to, len)?;
+
+    let mut done = 0;
+    loop {
+        let has_chunk = chunks.advance()?;
+        let at = if has_chunk { chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)? } else { len };
+        if !(done..=len).contains(&at) {
+            return Err(CORRUPT);
+        }
+        for start in (done..at).step_by(CHUNK_BYTES) {
+            take(to, &ZEROS[..CHUNK_BYTES.min(at - start)])?;
+        }
+        if !has_chunk {
+            return Ok(());
+        }
+        let chunk = chunks.entry()?.value;
+        take(to, &chunk)?;
+        done = at + chunk.len();
+    }
 }
 
 /// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its
@@ -147,7 +178,7 @@ impl<'k> Parts<'k> {
         self.len = self.len.max(len);
         // After a flush, chunks cannot be written ahead, and would count toward the size of the commit.
         let is_flushed = || keys.txn.changes().hides(Table::Keys(keys.space(self.slot.db)), self.slot.key);
-        if self.chunks.is_none() && keys.may_split(self.slot.db, self.len) && !is_flushed() {
+        if self.chunks.is_none() && is_split(self.len) && !is_flushed() {
             let whole = self.take_whole();
             self.chunks = Some(keys.split(&self.slot, &whole, self.slot.expires_at())?);
         }
@@ -230,9 +261,10 @@ impl Keyspace {
             return Ok(found);
         }
         let of = self.collection_of(db, key, &found)?;
-        self.budget.check_tentative(length_of(&of.head)?)?;
+        let len = length_of(&of.head)?;
+        self.budget.check_tentative(len)?;
         let mut chunks = self.all_elements(&of)?;
-        let value = Value::owned(join_chunks(&of.head, &mut *chunks)?);
+        let value = Value::owned(gather(&mut *chunks, 0..len)?);
         Ok(Found { kind: Kind::String, value, ..found })
     }
 
@@ -248,11 +280,6 @@ impl Keyspace {
         self.txn.get(table, key)?.map(found).transpose()
     }
 
-    /// Returns whether a string of this length may be stored in chunks.
-    pub(super) fn may_split(&self, db: u8, len: usize) -> bool {
-        len > WHOLE_BYTES_MAX && (self.command.chunks_all_databases || self.space(db) != 0)
-    }
-
     /// Replaces a key by `value` in chunks.
     pub(super) fn split<'k>(
         &mut self,
@@ -263,15 +290,64 @@ impl Keyspace {
         self.budget.check_tentative(value.len())?;
         self.budget.note_value(value.len());
         self.replace(slot)?;
-        let mut build = self.build(slot.db, slot.key, chunked::KIND);
+        let mut string = ChunkWriter::new(self, slot.db, slot.key, value.len());
+        string.write(self, 0, value)?;
+        string.finish(self, expires_at)
+    }
+
+    /// Copies the chunked string `found` to a key that does not exist, a chunk at a time.
+    pub(crate) fn copy_chunks(&mut self, from: (u8, &[u8]), found: &Found, to: (u8, &[u8])) -> Answer<()> {
+        let source = self.collection_of(from.0, from.1, found)?;
+        let mut string = ChunkWriter::new(self, to.0, to.1, length_of(&source.head)?);
+        let mut chunks = self.all_elements(&source)?;
+        while chunks.advance()? {
+            let at = chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)?;
+            string.write(self, at, &chunks.entry()?.value)?;
+        }
+        drop(chunks);
+        string.finish(self, found.expires_at).map(drop)
+    }
+}
+
+/// Builds a new string in chunks. It may exceed one write batch.
+pub struct ChunkWriter<'k> {
+    build: Build<'k>,
+    len: usize,
+}
+
+impl<'k> ChunkWriter<'k> {
+    /// Starts a string of `len` zeros. The key must not exist when [`ChunkWriter::finish`] is called.
+    pub fn new(keys: &mut Keyspace, db: u8, key: &'k [u8], len: usize) -> Self {
+        let mut build = keys.build(db, key, chunked::KIND);
         let of = &mut build.collection;
         of.head.flags = Head::CHUNKED_STRING;
         of.head.count = 1;
-        of.expires_at = expires_at;
-        of.set_bytes(value.len() as u64);
-        for (index, chunk) in value.chunks(CHUNK_BYTES).enumerate() {
-            build.part(self, &chunked::part_at(index * CHUNK_BYTES), chunk.to_vec())?;
+        of.set_bytes(len as u64);
+        Self { build, len }
+    }
+
+    /// Writes `bytes` at `at`, where a chunk begins.
+    ///
+    /// # Errors
+    /// A storage operation failed.
+    pub fn write(&mut self, keys: &mut Keyspace, at: usize, bytes: &[u8]) -> Answer<()> {
+        debug_assert!(at.is_multiple_of(CHUNK_BYTES), "a piece begins inside a chunk");
+        self.build.unpack(keys)?;
+        for (start, chunk) in (at..).step_by(CHUNK_BYTES).zip(bytes.chunks(CHUNK_BYTES)) {
+            // The last chunk stays, because a collection without rows looks as if it had lost them.
+            if start + CHUNK_BYTES >= self.len || chunk != &[0; CHUNK_BYTES][..chunk.len()] {
+                self.build.part(keys, &chunked::part_at(start), chunk.to_vec())?;
+            }
         }
-        build.finish(self)
+        Ok(())
+    }
+
+    /// Stores the string under its key.
+    ///
+    /// # Errors
+    /// A storage operation failed.
+    pub fn finish(mut self, keys: &mut Keyspace, expires_at: u64) -> Answer<Collection<'k>> {
+        self.build.collection.expires_at = expires_at;
+        self.build.finish(keys)
     }
 }

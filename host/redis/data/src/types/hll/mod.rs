@@ -146,13 +146,14 @@ impl Hll {
                 all[run.registers()].iter_mut().for_each(|to| *to = run.value.max(*to));
             }
         } else {
-            // Four registers are three bytes.
-            let (threes, _) = self.registers().as_chunks::<3>();
-            for ([a, b, c], to) in threes.iter().zip(all.as_chunks_mut::<4>().0) {
-                to[0] = to[0].max(a & 63);
-                to[1] = to[1].max((a >> 6 | b << 2) & 63);
-                to[2] = to[2].max((b >> 4 | c << 4) & 63);
-                to[3] = to[3].max(c >> 2);
+            // Eight registers are six bytes. In two passes, the compiler can use vector instructions.
+            let mut own = [0; REGISTERS];
+            for (&[a, b, c, d, e, f], to) in self.registers().as_chunks().0.iter().zip(own.as_chunks_mut().0)
+            {
+                *to = spread(u64::from_le_bytes([a, b, c, d, e, f, 0, 0])).to_le_bytes();
+            }
+            for (to, value) in all.iter_mut().zip(own) {
+                *to = value.max(*to);
             }
         }
         Ok(())
@@ -226,6 +227,13 @@ impl Default for Hll {
 fn stored_count(header: &[u8]) -> Option<u64> {
     let count = header[8..HEADER_BYTES].try_into().map(u64::from_le_bytes).ok()?;
     (header[STALE_AT] & STALE == 0).then_some(count)
+}
+
+/// Moves each of the eight lowest groups of six bits into a byte of its own.
+const fn spread(bits: u64) -> u64 {
+    let fours = (bits & 0xff_ffff) | (bits & 0xffff_ff00_0000) << 8;
+    let twos = (fours & 0x0000_0fff_0000_0fff) | (fours & 0x00ff_f000_00ff_f000) << 4;
+    (twos & 0x003f_003f_003f_003f) | (twos & 0x0fc0_0fc0_0fc0_0fc0) << 2
 }
 
 /// Where the bits of a register begin: byte and bit.

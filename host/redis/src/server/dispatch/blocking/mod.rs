@@ -25,10 +25,12 @@ impl Server {
     /// # Errors
     /// An admission error, the error of the command, or that of its commit.
     pub fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
-        match self.check(client, None, args)? {
+        let answer = match self.check(client, None, args)? {
             Admitted::Run(entry, room) => self.run(client, entry, args, room),
             Admitted::Answered(reply) => Ok(reply),
-        }
+        };
+        client.borrow_mut().release_pushes();
+        answer
     }
 
     /// Runs a command on this thread, in a transaction of its own.

@@ -109,7 +109,7 @@ impl World {
         );
         client.user = state.access.acl.at_start();
         let client = ClientRef::new(client.into());
-        state.clients.by_id.insert(client.borrow().id, client.clone());
+        state.clients.insert(&client);
         let shared = self.shared.clone();
         let own = client.clone();
         match self.lanes.iter().cycle().nth(client.borrow().id as usize) {

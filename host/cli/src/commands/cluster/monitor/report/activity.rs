@@ -60,12 +60,4 @@ impl Report {
             .collect();
         if rows.is_empty() { Ok(()) } else { table(out, &["busy key", "region", "accesses/s"], &rows) }
     }
-
-    pub(crate) fn busy_keys_json(&self) -> Json {
-        let keys = self.0.busy_keys().into_iter();
-        keys.map(
-            |busy| json!({"key": boundary(&busy.key), "region": busy.region, "per_second": busy.per_second}),
-        )
-        .collect()
-    }
 }

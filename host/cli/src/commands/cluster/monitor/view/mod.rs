@@ -11,8 +11,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
-use nokv_metrics::internal::Need;
-use nokv_metrics::{HEALTH_KEY, STATS_KEY};
+use nokv_core::formats::redis::FAMILY_KEYS;
+use nokv_core::formats::shown::Shown;
+use nokv_db::stats::HotKeyStat;
+use nokv_metrics::internal::{BACKUP_KEY, Need, conditions_json};
+use nokv_metrics::{CLUSTER_KEY, HEALTH_KEY, STATS_KEY};
 use nokv_net::conditions::Condition;
 use nokv_node::internal::survey::{RegionView, StoreView, Survey, Surveyor, restore_condition};
 use parking_lot::Mutex;
@@ -21,7 +24,6 @@ use serde_json::{Value as Json, json};
 use super::metrics;
 use super::report::activity::recent_json;
 use super::report::{Report, state};
-use crate::commands::monitor::hot_keys;
 use crate::commands::monitor::remote::Endpoint;
 
 mod shared;
@@ -62,10 +64,28 @@ pub(crate) struct View {
     vars: Mutex<BTreeMap<u64, Json>>,
 }
 
-/// Returns the `hot` section of a node's statistics, with the keys named as in `nokv hot`.
+/// Adds a cluster's key to `entry`, in the form of a standalone server's hot keys.
+fn with_key(mut entry: Json, key: &[u8]) -> Json {
+    match key.split_first() {
+        Some((first, name)) if space::front::KEYS.key(&[]).is_ok_and(|prefix| prefix[..] == [*first]) => {
+            entry["cf"] = FAMILY_KEYS.into();
+            entry["key"] = Shown(name).to_string().into();
+        }
+        _ => entry["key"] = space::describe(key).into(),
+    }
+    entry
+}
+
+/// Returns the `hot` section of a node's statistics, for the web page.
 pub(crate) fn hot(stats: &Json) -> Json {
     let mut hot = stats["hot"].clone();
-    hot_keys::name_section(&mut hot);
+    for list in ["read_keys", "write_keys"] {
+        for entry in hot.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
+            if let Ok(HotKeyStat { key, count }) = serde_json::from_value(entry.clone()) {
+                *entry = with_key(json!({"count": count}), &key);
+            }
+        }
+    }
     hot
 }
 
@@ -243,17 +263,33 @@ impl View {
         shown
     }
 
-    /// Returns the nodes and regions as JSON for the web page.
-    pub(crate) fn to_json(&self) -> Json {
+    /// Returns the cluster's keys of `/debug/vars`. `hot` is that section of this process, if it is a node.
+    pub(crate) fn vars(&self, hot: Option<Json>) -> impl Iterator<Item = (&'static str, Json)> {
+        let mut cluster = self.to_json();
+        if let Some(hot) = hot {
+            cluster["hot"] = hot;
+        }
+        let status = if self.backup_warnings().is_empty() { "ok" } else { "err" };
+        let backup =
+            self.report().0.backup_age_ms.map(|ms| json!({"status": status, "age_seconds": ms / 1000}));
+        [(CLUSTER_KEY, cluster)].into_iter().chain(backup.map(|backup| (BACKUP_KEY, backup)))
+    }
+
+    fn to_json(&self) -> Json {
         let report = self.report();
         let members = (self.members)();
         let survey = &report.0;
+        let busy_keys = survey
+            .busy_keys()
+            .into_iter()
+            .map(|busy| with_key(json!({"region": busy.region, "per_second": busy.per_second}), &busy.key));
         json!({
             "regions": survey.regions.iter().map(|view| region_json(view, self.shows_keys)).collect::<Vec<_>>(),
             "nodes": survey.members().map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
-            "busy_keys": self.shows_keys.then(|| report.busy_keys_json()),
+            "busy_keys": self.shows_keys.then(|| busy_keys.collect::<Json>()),
             "unavailable": survey.why_unavailable(),
             "troubles": survey.problems(),
+            "conditions": conditions_json(&survey.conditions()),
             "tolerated_failures": survey.tolerated_failures(),
             "may_stop": survey.may_stop(),
         })

@@ -28,10 +28,12 @@ use crate::refusal::lock_of;
 
 mod ranges;
 
-/// The budget of one unit, in bytes of keys and values. A request starts no further unit once it has spent
-/// half of this, so it spends at most one and a half budgets.
-const BUDGET_BYTES: usize = 2 << 20;
-/// Bytes charged for each row, on top of its size. This limits a unit to 4,096 rows.
+/// The budget of one unit, in bytes of keys and values. The largest one holds up its store for about as long
+/// as its distributed transaction would.
+const BUDGET_BYTES: usize = 8 << 20;
+/// A request starts no further unit once it has spent this much.
+const REQUEST_BYTES: usize = 1 << 20;
+/// Bytes charged for each row, on top of its size. This limits a unit to 16,384 rows.
 pub(super) const ROW_BYTES: usize = 512;
 /// Bytes charged instead of `ROW_BYTES` for a point read of a row that the request has read or written
 /// before.
@@ -217,7 +219,7 @@ impl CoprocessorRows {
     pub fn begin_unit(&mut self) {
         self.unit = Unit::default();
         self.touched.begin_unit();
-        self.spent_max = self.spent.min(BUDGET_BYTES / 2) + BUDGET_BYTES;
+        self.spent_max = self.spent.min(REQUEST_BYTES) + BUDGET_BYTES;
     }
 
     /// Whether the running unit failed only because a range index is incomplete. Every request advances that
@@ -268,7 +270,7 @@ impl CoprocessorRows {
     /// Whether the request may start another unit. If not, the caller should put further units into another
     /// request.
     pub const fn has_budget(&self) -> bool {
-        self.spent <= BUDGET_BYTES / 2
+        self.spent <= REQUEST_BYTES
     }
 
     /// Charges for one row of `bytes`.
