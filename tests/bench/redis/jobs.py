@@ -139,7 +139,9 @@ def main() -> None:
     for job in args.jobs or JOBS:
         small, large = (micros_per_key(job, ours, size) for size in SIZES)
         theirs = micros_per_key(job, peer, SIZES[-1])
-        rows.append((large / theirs, f"| {job} | {large:.2f} | {theirs:.2f} | {large / theirs:.1f} | {large / small:.1f} |"))
+        rows.append(
+            (large / theirs, f"| {job} | {large:.2f} | {theirs:.2f} | {large / theirs:.1f} | {large / small:.1f} |")
+        )
 
     print("| job | NoKV, µs a key | Valkey, µs a key | ratio | growth |\n|---|---:|---:|---:|---:|")
     print(*(line for _, line in sorted(rows, reverse=True)), sep="\n")

@@ -186,7 +186,7 @@ def served(browser, name, *flags):
     flags = ["--workdir", str(DATA / name), "--addr", "127.0.0.1:0", "--metrics-addr", "0", *flags]
     with running(name, "redis", *flags) as server:
         port = int(server.find(r"serves .* at 127\.0\.0\.1:(\d+)"))
-        page = open_page(browser, server.find(r"(http://127\.0\.0\.1:\d+)"), [], viewport=PHONE)
+        page = open_page(browser, server.find(r"served: (http://127\.0\.0\.1:\d+)"), [], viewport=PHONE)
         with Client(port) as client:
             yield page, client, port
         page.close()
@@ -195,7 +195,7 @@ def served(browser, name, *flags):
 def look_at_keys(browser):
     """Hot keys and the slow log spell a key alike, also for a pipeline's commit."""
     spellings = {
-        "tab\there".encode(): "db 3: tab\\x09here",
+        b"tab\there": "db 3: tab\\x09here",
         "é".encode() + b"\xff": "db 3: é\\xff",
         ("x" + "🙂" * 40).encode(): "db 3: x" + "🙂" * 18 + "…",
     }
@@ -213,17 +213,16 @@ def look_at_keys(browser):
 
 def look_at_backup(browser):
     target = DATA / "backup"
+    target.write_text("not a directory")
     with served(browser, "backed-up", "--nokv-backup", str(target)) as (page, client, _):
-        expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"])
-        target.rename(DATA / "moved")
-        target.touch()
-        client.must("SET", "a", "1")
         client.must("CONFIG", "SET", "min-replicas-to-write", "1")
         for cause in ["the backup is", "too few replicas"]:
             expect(page.locator("#health p", has_text=cause)).to_contain_text("Next: ")
         expect(page.locator("#copies")).to_contain_text("failing")
         assert_fits(page)
         picture(page, "conditions-phone")
+        target.unlink()
+        expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"], timeout=60_000)
 
 
 class ReadOnlyBucket(http.server.BaseHTTPRequestHandler):

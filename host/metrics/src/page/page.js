@@ -242,7 +242,7 @@ function health() {
   }
   // A process without a database sums up its cluster.
   if (hindrance && !vars["NoKV.Stats"].engine) {
-    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${hindrance}`]);
+    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${hindrance}. Next: run nokv cluster status`]);
   }
   const well = `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`;
   return lines.length ? lines : [["good", well]];

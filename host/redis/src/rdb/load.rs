@@ -4,7 +4,8 @@
 //! 2. If the file is corrupt, the keys before the corruption are stored.
 //! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with
 //!    [`super::file::check_with`].
-//! 4. After the first [`LOGGED_BYTES`] of the file, rows bypass the log. They are in tables when the load returns.
+//! 4. After the first [`LOGGED_BYTES`] of the file, rows bypass the log while the disk has room. They are in
+//!    tables when the load returns.
 
 use std::io::Read;
 
@@ -94,7 +95,6 @@ pub fn load_from(
         expired,
         pending: 0,
         has_other_writes: false,
-        is_bulk: false,
         is_key_left_out: false,
         loaded,
     };
@@ -126,7 +126,6 @@ struct Loader<'l> {
     pending: u64,
     /// The open transaction contains function libraries or idempotent producers.
     has_other_writes: bool,
-    is_bulk: bool,
     /// The last key was not stored, so the database may have another one of its name.
     is_key_left_out: bool,
     loaded: &'l mut Loaded,
@@ -175,9 +174,8 @@ impl Loader<'_> {
             self.loaded.bytes = reader.offset();
             if self.pending >= BATCH_KEYS || self.keys.txn().changes().bytes() > BATCH_BYTES {
                 self.commit()?;
-                if !self.is_bulk && self.loaded.bytes > LOGGED_BYTES {
-                    self.is_bulk = true;
-                    self.keys.txn().backend().begin_bulk();
+                if self.loaded.bytes > LOGGED_BYTES {
+                    self.keys.txn().backend().continue_bulk().map_err(Fail::from)?;
                 }
                 look(self.loaded)?;
             }

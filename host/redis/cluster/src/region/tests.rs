@@ -234,7 +234,7 @@ fn a_collection_is_never_written_ahead() {
 fn each_unit_has_the_whole_budget_and_one_that_spends_it_ends_the_request() {
     let mut bench = Bench::new(900_000);
     let exists = |count| (0..count).fold("EXISTS".to_owned(), |all, n| format!("{all} k{count}:{n}"));
-    assert_eq!(bench.run(&[exists(1900), exists(16_000)]).1, 1);
+    assert_eq!(bench.run(&[exists(1900), exists(15_000)]).1, 1);
     let too_large = exists(16_800);
     bench.request(false, move |region, _| {
         assert!(too_large.split(' ').any(|name| region.get(Table::Keys(0), name.as_bytes()).is_err()));

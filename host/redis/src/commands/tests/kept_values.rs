@@ -61,10 +61,12 @@ fn a_dense_hyperloglog_in_chunks_equals_a_whole_one() {
         assert_eq!(both(command), 0);
     }
     for n in 0..20 {
-        assert_eq!(both(&format!("PFADD k a{n} b{n} c{n}")), 7);
+        // A chunk of zeros is not stored.
+        assert!((4..=7).contains(&both(&format!("PFADD k a{n} b{n} c{n}"))));
         both("PFCOUNT k");
         both("DIGEST k");
     }
+    assert_eq!(both("PFCOUNT k"), 7);
     for command in ["PFMERGE t k", "PFCOUNT k t", "PFMERGE k t", "DIGEST k", "PEXPIRETIME k"] {
         both(command);
     }

@@ -4,7 +4,7 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::*;
 use crate::store::embedded::Embedded;
-use crate::testing::database;
+use crate::testing::{database, database_with};
 
 /// A file of so many strings.
 fn write_file(dir: &Path, keys: u32) {
@@ -96,6 +96,33 @@ fn a_large_dump_bypasses_the_log_and_is_whole_or_marked_after_a_crash() {
     });
     assert_eq!(logged[0].segment, logged[1].segment);
     assert!(logged[1].offset < logged[0].offset + 1_000, "{logged:?}");
+}
+
+#[test]
+fn a_load_that_outgrows_the_disk_can_be_given_up() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut rng = nokv_testkit::Rng::new(1);
+    let mut file = b"REDIS0004".to_vec();
+    for key in 0..20_000_u32 {
+        file.extend([0, 4].into_iter().chain(key.to_be_bytes()).chain([0x42, 0x00]));
+        file.extend((0..64).flat_map(|_| rng.next().to_le_bytes()));
+    }
+    file.push(0xff);
+    std::fs::write(dir.path().join("dump.rdb"), file).expect("a file");
+
+    let fs = MemFs::new();
+    fs.set_capacity(9 << 20);
+    let sizes = nokv_db::Options {
+        mem_table_bytes: 640 << 10,
+        wal_segment_bytes: 256 << 10,
+        ..nokv_db::Options::new("db")
+    };
+    let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database_with(&fs, sizes)).expect("families"));
+    let name = (dir.path(), "dump.rdb");
+    let failed = fill(backend.clone(), name, 1_000, Expired::LeftOut, &Progress::default(), |_, _| {});
+    assert!(matches!(&failed.err(), Some(Fail::Store(error)) if error.is_no_space()));
+    give_up(backend.clone(), 1_000).expect("a database");
+    assert_eq!(count(&*backend), 0);
 }
 
 #[test]

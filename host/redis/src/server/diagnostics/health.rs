@@ -5,6 +5,7 @@ use nokv_net::conditions::{Condition, Reporter, Severity};
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::replication::LinkState;
+use crate::replication::report::Outage;
 use crate::server::state::Server;
 use crate::server::state::State;
 
@@ -55,8 +56,8 @@ impl State {
         let link = &self.replication.link;
         let (why, action) = match (link.state, &link.outage) {
             (LinkState::Up, _) => return None,
+            (LinkState::Syncing, None | Some(Outage::Connection(_))) => ("a full sync is running", "wait"),
             (_, Some(outage)) => outage.cause_and_action(),
-            (LinkState::Syncing, None) => ("a full sync is running", "wait"),
             (_, None) => ("it is connecting", "check the master and the network"),
         };
         let cause = format!("this replica is not in sync with its master at {host}:{port}: {why}");

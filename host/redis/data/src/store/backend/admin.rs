@@ -20,10 +20,15 @@ pub trait Admin {
     fn sync(&self) -> Result<u64>;
 
     /// Lets commits bypass the log, so that their rows are sorted in memory and written once, as tables. A crash
-    /// keeps a prefix of them.
-    fn begin_bulk(&self) {}
+    /// keeps a prefix of them. Call it after each batch: on a disk that fills up, it logs them again.
+    ///
+    /// # Errors
+    /// As [`Admin::end_bulk`].
+    fn continue_bulk(&self) -> Result<()> {
+        Ok(())
+    }
 
-    /// Makes the commits since [`Admin::begin_bulk`] durable, and logs the following ones again.
+    /// Makes the commits since [`Admin::continue_bulk`] durable, and logs the following ones again.
     ///
     /// # Errors
     /// The tables could not be written.

@@ -406,8 +406,16 @@ impl<V: Vfs, I: MemIndex> Admin for Embedded<V, I> {
         self.db.sync().map(|seq| seq.0)
     }
 
-    fn begin_bulk(&self) {
-        self.ledger.begin_bulk();
+    fn continue_bulk(&self) -> Result<()> {
+        // Only logged writes wait for space and leave the reserve to deletes. So all memtables must fit, and
+        // a few more, or the mode would change with every flush.
+        let spare_memtables = self.spare_bytes() / self.db.options().mem_table_bytes.max(1) as u64;
+        match spare_memtables {
+            ..5 => return self.end_bulk(),
+            5..8 => {}
+            8.. => self.ledger.begin_bulk(),
+        }
+        Ok(())
     }
 
     fn end_bulk(&self) -> Result<()> {
