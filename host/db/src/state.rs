@@ -8,7 +8,7 @@
 use nokv_core::engine::{REPAIRED_FILE, ReadMode, backup_notes, create_marker};
 use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
 use nokv_core::formats::{KeyRef, Version};
-use nokv_core::vfs::{IoErrorKind, join};
+use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile, join};
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use crate::Db;
@@ -17,7 +17,7 @@ use crate::sync::atomic::Ordering;
 
 /// An empty file, from a restore until a server has run on the database.
 pub const RESTORED_FILE: &str = "RESTORED";
-/// An empty file, while `nokv import` stores a dump.
+/// Exists while `nokv import` stores a dump. It holds the fingerprints of the input, unless that is a pipe.
 const IMPORTING_FILE: &str = "IMPORTING";
 
 /// What has happened to a database. If several apply, the first counts.
@@ -103,18 +103,36 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.may_be_loading.store(false, Ordering::Relaxed);
     }
 
-    /// Records durably that an import of a dump begins, or that all its keys are stored.
+    /// Records durably that an import of the dump with this `fingerprint` begins.
     ///
     /// # Errors
-    /// A sync fails, or the marker cannot be written.
-    pub fn set_importing(&self, is_importing: bool) -> Result<()> {
+    /// [`Error::InvalidArgument`] if the import of another dump is unfinished; the marker cannot be written.
+    pub fn begin_import(&self, fingerprint: &[u8]) -> Result<()> {
         let (fs, dir) = (self.engine().fs(), self.engine().dir());
-        if is_importing {
-            return create_marker(fs, dir, IMPORTING_FILE);
+        let path = join(dir, IMPORTING_FILE);
+        let unfinished = backup_notes::read(fs, dir, IMPORTING_FILE)?;
+        if !unfinished.is_empty() && unfinished != fingerprint {
+            return Err(Error::InvalidArgument(format!(
+                "an import has stored only a part of another dump: import that file again; to keep that part, \
+                 delete {path}"
+            )));
         }
+
+        create_marker(fs, dir, IMPORTING_FILE)?;
+        let file = fs.open(&path, OpenMode::ReadWrite).map_err(|error| Error::io("open", &path, error))?;
+        file.write_at(fingerprint, 0)
+            .and_then(|()| file.sync())
+            .map_err(|error| Error::io("write", path, error))
+    }
+
+    /// Records durably that all keys of the dump are stored.
+    ///
+    /// # Errors
+    /// A sync fails, or the marker cannot be removed.
+    pub fn end_import(&self) -> Result<()> {
         // ORDER: the keys are durable before the marker goes.
         self.sync()?;
-        backup_notes::remove(fs, dir, IMPORTING_FILE)
+        backup_notes::remove(self.engine().fs(), self.engine().dir(), IMPORTING_FILE)
     }
 
     fn has_marker(&self, name: &str) -> Result<bool> {

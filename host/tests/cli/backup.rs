@@ -202,12 +202,15 @@ fn a_part_of_an_imported_dump_is_refused_until_an_import_finishes() {
     assert_eq!(server.1.pipeline("SET order paid\nSAVE"), ["+OK", "+OK"]);
     shut_down(server);
     let db = nokv::Db::open(nokv::Options::new(dir.join("new"))).unwrap();
-    db.set_importing(true).and_then(|()| db.close()).unwrap();
+    let dump = nokv_redis::rdb::known::Imported::of(&dir.join("db/dump.rdb")).unwrap();
+    db.begin_import(dump.fingerprint()).and_then(|()| db.close()).unwrap();
 
     for line in ["get order", "redis --addr 127.0.0.1:0", "checkpoint copy", "backup bk"] {
         let refusal = run(dir, &format!("{line} --workdir new")).unwrap_err();
         assert!(refusal.contains("only a part of a dump"), "{line}: {refusal}");
     }
+    std::fs::write(dir.join("other.rdb"), b"REDIS0004\x00\x01k\x01v\xff").unwrap();
+    assert!(run(dir, "import --workdir new other.rdb").unwrap_err().contains("a part of another dump"));
     run(dir, "import --workdir new db/dump.rdb").unwrap();
     assert_eq!(run(dir, "get order --workdir new").unwrap(), "paid\n");
 }

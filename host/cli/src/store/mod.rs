@@ -475,11 +475,19 @@ pub trait Store {
         Ok(())
     }
 
-    /// Records that an import of a dump begins or is complete, so that nobody takes its part for the whole.
+    /// Records that an import of a dump begins, so that nobody takes its part for the whole.
     ///
     /// # Errors
-    /// Fails if a server's load is unfinished, or on an I/O error.
-    fn set_importing(&self, _is_importing: bool) -> Result<()> {
+    /// Fails if a server's load or the import of another dump is unfinished, or on an I/O error.
+    fn begin_import(&self, _fingerprint: &[u8]) -> Result<()> {
+        Ok(())
+    }
+
+    /// Records that the import is complete.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn end_import(&self) -> Result<()> {
         Ok(())
     }
 

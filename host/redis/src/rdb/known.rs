@@ -192,10 +192,16 @@ impl Imported {
         let mut paths = with_data([input.to_owned()])?;
         if input.is_dir() {
             paths = files_in(input)?;
+            paths.sort();
         } else if aof::is_manifest_or_directory(input) {
             paths.extend(aof::files_of(input)?);
         }
         paths.iter().map(|path| fingerprint(path)).collect::<Answer<_>>().map(Self)
+    }
+
+    /// Tells these files from others. It is empty for a pipe.
+    pub fn fingerprint(&self) -> &[u8] {
+        self.0.as_flattened()
     }
 
     /// Records that the database has read the files.

@@ -124,7 +124,7 @@ impl<B: Backend> Session<'_, B> {
         args.service.start_log()?;
         let store = self.open_standalone(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
-        store.set_importing(true)?;
+        store.begin_import(started.files.fingerprint())?;
 
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
@@ -138,7 +138,7 @@ impl<B: Backend> Session<'_, B> {
             let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
             return Err(failed(&trouble, name, &stored));
         }
-        store.set_importing(false)?;
+        store.end_import()?;
         store.close()?;
         self.report_keys(&loaded, started.at.elapsed().as_secs_f64())
     }

@@ -186,12 +186,16 @@ impl Store for FileStore {
         }
     }
 
-    fn set_importing(&self, is_importing: bool) -> Result<()> {
-        // Another import may finish an interrupted one, but not a server's load.
+    fn begin_import(&self, fingerprint: &[u8]) -> Result<()> {
+        // An import may finish an interrupted one, but not a server's load.
         if self.db.state().map_err(|e| self.fail(&e))? != State::Importing {
             self.check_loaded()?;
         }
-        self.db.set_importing(is_importing).map_err(|e| self.fail(&e))
+        self.db.begin_import(fingerprint).map_err(|e| self.fail(&e))
+    }
+
+    fn end_import(&self) -> Result<()> {
+        self.db.end_import().map_err(|e| self.fail(&e))
     }
 
     fn mark(&self) -> Result<u64> {

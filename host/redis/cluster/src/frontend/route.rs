@@ -546,13 +546,11 @@ fn shareable(server: &Server, units: &[Pending]) -> usize {
     let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
         bytes += unit.bytes;
         flags = flags.and(unit.flags);
-        let is_simple = !unit.is_compound()
-            && !unit.ends_batch()
-            && !unit.scans_all()
-            // A commit would have to check the scanned range.
-            && !(flags.has(Flags::SCANS_KEYS) && flags.has(Flags::WRITE))
-            && !unit.flags.has(Flags::KEYLESS);
-        let may_share = !follows_wake && is_simple && bytes <= SHARED_BYTES_MAX;
+        let is_simple =
+            !(unit.is_compound() || unit.ends_batch() || unit.scans_all() || unit.flags.has(Flags::KEYLESS));
+        // A commit would have to check the scanned range.
+        let scans_and_writes = flags.has(Flags::SCANS_KEYS) && flags.has(Flags::WRITE);
+        let may_share = is_simple && !follows_wake && !scans_and_writes && bytes <= SHARED_BYTES_MAX;
         follows_wake = wakes_clients(server, unit);
         may_share
     });

@@ -26,7 +26,7 @@ pub fn unpack_in_pieces<E>(
     mut packed: &[u8],
     len: usize,
     piece_bytes: usize,
-    take: &mut dyn FnMut(usize, &[u8]) -> Result<(), E>,
+    take: &mut impl FnMut(usize, &[u8]) -> Result<(), E>,
 ) -> Result<bool, E> {
     let mut out = Vec::new();
     for at in (0..len).step_by(piece_bytes) {

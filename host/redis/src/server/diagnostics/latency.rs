@@ -128,7 +128,7 @@ pub fn without_values(table: &Table, db: u8, args: &[&[u8]], at_unix: u64, micro
 fn shown_key(db: u8, key: &[u8]) -> String {
     let database = if db == 0 { String::new() } else { format!("db {db}: ") };
     let text = Shown(&key[..key.len().min(2 * SLOW_ARG_BYTES_MAX)]).to_string();
-    let kept = &text[..text.floor_char_boundary(SLOW_ARG_BYTES_MAX)];
+    let kept = (0..=SLOW_ARG_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default();
     format!("{database}{kept}{}", if kept.len() < text.len() { "…" } else { "" })
 }
 

@@ -21,7 +21,7 @@ const EXEMPT_METHODS: &[(&str, &str)] = &[
     ),
     ("wal raft_status regions set_region set_regions remove_region", "Raft state: the cluster's simulation"),
     (
-        "state require_finished require_loaded allow_partial set_importing",
+        "state require_finished require_loaded allow_partial begin_import end_import",
         "loads and restores, above the modelled calls: `half_loaded` in the engine suite",
     ),
     ("open_table drop_table table_names has_redis_keys stored_key", "encodings above the modelled calls"),
