@@ -39,7 +39,6 @@ impl Range<'_> {
             reverse: flag("reverse", &reverse)?,
             key_only: matches!(columns, Columns::Keys | Columns::None),
             no_cache: columns == Columns::None,
-            ..IterOptions::default()
         })
     }
 }
