@@ -4,7 +4,7 @@
 //! 2. If the file is corrupt, the keys before the corruption are stored.
 //! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with
 //!    [`super::file::check_with`].
-//! 4. After the first [`LOGGED_BYTES`] of the file, rows bypass the log while the disk has room. They are in
+//! 4. After the first MiB of the file, rows bypass the log while the disk has room. They are in
 //!    tables when the load returns.
 
 use std::io::Read;
