@@ -51,7 +51,6 @@ pub(in crate::cluster) struct Caller<F: ?Sized = dyn Fn(u64) -> Presence + Send 
     presence: F,
 }
 
-#[doc(hidden)]
 /// The `expires_ms` of a request without an expiry.
 const NEVER_EXPIRES: u64 = 0;
 
@@ -65,6 +64,7 @@ enum Expiry {
     CallerLeft,
 }
 
+#[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Returns a clone for one write, which fails with [`ClusterError::RolledBack`] if its caller leaves
     /// before it commits. `presence` gets the time of [`Net::now_ms`].
