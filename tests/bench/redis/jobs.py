@@ -130,7 +130,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
     def ours(folder: Path) -> list[object]:
-        return [args.nokv, "redis", "--workdir", folder / "nokv", "--dir", folder]
+        return [args.nokv, "redis", "--dir", folder]
 
     def peer(folder: Path) -> list[object]:
         return [args.peer, "--bind", "127.0.0.1", "--save", "", "--dir", folder]
