@@ -104,7 +104,7 @@ pub use {
     stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons},
     stats::{
         CounterValues, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin, PinOwner,
-        PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues,
+        PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues, figure,
     },
     wal::raft::REWRITE_BYTES_MAX,
     wal::typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment},

@@ -3,7 +3,7 @@
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/metrics` | Prometheus text, see [`prometheus`] |
+//! | `/metrics` | Prometheus text |
 //! | `/debug/vars` | a JSON object: `NoKV.Stats` (the statistics), `NoKV.Health`, `NoKV.Process`; of a Redis server `NoKV.Redis`, of a cluster `NoKV.Cluster` |
 //! | `/` | a web page with all of it, for browsers; the list of paths for all others |
 //! | `/health` | the health as JSON; status 503 when the storage fails reads or refuses writes, else 200 |
@@ -32,14 +32,14 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod figures;
 mod histogram;
 mod page;
-pub mod prometheus;
+mod prometheus;
 mod redis;
 mod server;
 mod source;
 mod storage;
-mod table;
 mod verdict;
 
 use std::net::SocketAddr;
@@ -49,13 +49,13 @@ use nokv_core::{MemIndex, Vfs};
 
 pub use server::MetricsServer;
 pub use source::{CLUSTER_KEY, HEALTH_KEY, PROCESS_KEY, REDIS_KEY, STATS_KEY};
-pub use table::{COUNTER_MAPS, From, Kind, METRICS, Metric, NOT_METRICS};
 
 use nokv_db::Db;
 
 /// For the other packages of NoKV. Not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::figures::render as render_figures;
     pub use crate::histogram::render as render_histogram;
     pub use crate::prometheus::{gauge, total, totals};
     pub use crate::redis::{redis_json, render_redis};

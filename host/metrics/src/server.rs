@@ -21,6 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nokv_db::stats::{Figures, StatsSnapshot};
 use nokv_net::conditions::{self, Condition, Severity};
 use nokv_net::internal::ShutdownOnDrop;
 use nokv_net::internal::audit::{Actor, Port};
@@ -30,7 +31,7 @@ use tokio::sync::oneshot;
 use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::verdict::Verdict;
-use super::{MetricsOptions, ServeError, address, prometheus};
+use super::{MetricsOptions, ServeError, address, figures, prometheus};
 
 /// Maximum open connections.
 const CONNECTIONS_MAX: usize = 128;
@@ -326,7 +327,7 @@ impl State {
         let Some(stats) = self.source.stats() else { return closed() };
         let verdict = self.verdict();
         let mut text = String::with_capacity(32 << 10);
-        prometheus::render(&mut text, &stats);
+        figures::render(&mut text, StatsSnapshot::FIGURES, &stats);
         prometheus::render_process(&mut text, &self.source.process(), verdict.is_healthy());
         prometheus::render_process_memory(&mut text);
         prometheus::render_denials(&mut text);

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use nokv::metrics::{
-    COUNTER_MAPS, Kind, METRICS, MetricsOptions, NOT_METRICS, ServeError, serve, serve_with,
-};
+use nokv::core::engine::figure::{Export, Figure, Label};
+use nokv::metrics::internal::render_figures;
+use nokv::metrics::{MetricsOptions, ServeError, serve, serve_with};
+use nokv::stats::{Figures, RedisKeyspace, RedisReplication, RedisWaits};
 use nokv::{Db, Options, StatsSnapshot};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
@@ -88,7 +89,6 @@ fn assert_well_formed(text: &str) {
         } else if let Some(rest) = line.strip_prefix("# HELP ") {
             let (name, help) = rest.split_once(' ').unwrap_or((rest, ""));
             assert!(!help.trim().is_empty(), "{name} has an empty HELP line");
-            assert!(!help.starts_with("The counter "), "{name} has no entry in COUNTER_HELP");
             assert!(described.insert(name), "{name} has two HELP lines");
         } else {
             let (series, value) = line.rsplit_once(' ').expect("a sample");
@@ -383,55 +383,47 @@ fn full() -> Json {
     serde_json::to_value(full).expect("JSON")
 }
 
-/// Paths of all leaves, with `[]` and `*` for the maps that the table of metrics knows.
-fn leaves(value: &Json, path: &str, found: &mut BTreeSet<String>) {
-    let is_map = |path: &str| {
-        METRICS
-            .iter()
-            .copied()
-            .flatten()
-            .flat_map(|m| m.from)
-            .any(|f| f.path.starts_with(&format!("{path}.*")))
-    };
-    match value {
-        Json::Object(fields) => {
-            for (name, value) in fields {
-                let name = if is_map(path) { "*" } else { name };
-                leaves(
-                    value,
-                    &if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") },
-                    found,
-                );
-            }
-        }
-        Json::Array(items) => items.iter().for_each(|item| leaves(item, &format!("{path}[]"), found)),
-        _ => {
-            found.insert(path.to_owned());
+/// The path and declaration of each figure without parts. `[]` stands for the elements of a list in `values`,
+/// and `*` for the keys of a map.
+fn leaves(figures: &'static [Figure], values: &Json, prefix: &str) -> Vec<(String, &'static Figure)> {
+    let mut found = Vec::new();
+    for figure in figures {
+        let (each, value) = match (&values[figure.name], figure.label) {
+            (Json::Array(items), _) => ("[]", &items[0]),
+            (Json::Object(map), Label::Key(_)) => (".*", map.values().next().expect("an entry")),
+            (value, _) => ("", value),
+        };
+        let path = format!("{prefix}{}{each}", figure.name);
+        match figure.parts {
+            [] => found.push((path, figure)),
+            parts => found.extend(leaves(parts, value, &format!("{path}."))),
         }
     }
+    found
 }
+
+/// Statistics that are not exported, with the reason. A path also covers its parts.
+const NOT_METRICS: &[(&str, &str)] = &[
+    ("value_log.heads.*.Len", "always 0"),
+    ("wal.typed_record_reason", "text; the warning is a metric"),
+    ("transport.WatchdogReason", "text; its state is a metric"),
+    ("hot.read_keys[]", "keys are data, not labels"),
+    ("hot.write_keys[]", "keys are data, not labels"),
+    ("engine.value_log_hot.keys[]", "keys are data, not labels"),
+    ("engine.pins.list[]", "short-lived; their counts are metrics"),
+    ("engine.stall.state", "text; nokv_write_throttle_active is a metric"),
+];
 
 #[test]
 fn every_number_of_the_statistics_is_a_metric_or_says_why_not() {
-    let mut found = BTreeSet::new();
-    leaves(&full(), "", &mut found);
-    let metrics: BTreeSet<&str> = nokv::metrics::prometheus::paths().collect();
-    let is_below = |path: &str, of: &str| {
-        path == of || path.strip_prefix(of).is_some_and(|rest| rest.starts_with(['.', '[']))
-    };
-    let missing: Vec<&String> = found
-        .iter()
-        .filter(|path| !metrics.contains(path.as_str()))
-        .filter(|path| !NOT_METRICS.iter().any(|(no, _)| is_below(path, no)))
-        .filter(|path| !COUNTER_MAPS.iter().any(|map| is_below(path, map)))
-        .collect();
-    assert!(missing.is_empty(), "neither a metric nor said why not: {missing:#?}");
-    let gone: Vec<&&str> = metrics.iter().filter(|path| !found.contains(**path)).collect();
-    assert!(gone.is_empty(), "metrics of statistics that are not there: {gone:#?}");
+    let mut plain = leaves(StatsSnapshot::FIGURES, &full(), "");
+    plain.retain(|(_, figure)| figure.export == Export::None);
     for (no, why) in NOT_METRICS {
-        assert!(found.iter().any(|path| is_below(path, no)), "{no} is not there");
-        assert!(!why.is_empty());
+        let before = plain.len();
+        plain.retain(|(path, _)| !path.starts_with(no));
+        assert!(plain.len() < before, "{no} ({why}) is not there");
     }
+    assert!(plain.is_empty(), "neither a metric nor said why not: {plain:#?}");
 }
 
 /// The statistics that describe the current state, and so can decrease.
@@ -468,22 +460,15 @@ const CAN_FALL: &str = "
 #[test]
 fn a_number_that_can_fall_is_no_counter() {
     let can_fall: BTreeSet<&str> = CAN_FALL.split_whitespace().collect();
-    let wrong: Vec<&str> = METRICS
-        .iter()
-        .copied()
-        .flatten()
-        .filter(|metric| metric.kind == Kind::Counter)
-        .flat_map(|metric| metric.from)
-        .map(|from| from.path)
-        .filter(|path| can_fall.contains(path))
-        .collect();
+    let mut wrong = leaves(StatsSnapshot::FIGURES, &full(), "");
+    wrong.retain(|(path, figure)| matches!(figure.export, Export::Counter(_)) && can_fall.contains(&**path));
     assert!(wrong.is_empty(), "counters that can fall: {wrong:#?}");
 }
 
 #[test]
 fn a_full_snapshot_is_well_formed_text() {
     let mut text = String::new();
-    nokv::metrics::prometheus::render(&mut text, &full());
+    render_figures(&mut text, StatsSnapshot::FIGURES, &full());
     assert_well_formed(&text);
     assert!(text.contains("nokv_hot_ring_keys{ring=\"value_log\"} 1\n"), "{text}");
     assert!(text.contains("nokv_redis_operation_commands_total{operation=\"GET\"} 1\n"), "{text}");
@@ -502,9 +487,11 @@ fn every_metric_in_the_manual_exists() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let mut text = get(server.local_addr(), "/metrics").body;
-    nokv::metrics::prometheus::render(&mut text, &full());
+    render_figures(&mut text, StatsSnapshot::FIGURES, &full());
     let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
     let mut known = names_in(&samples.join("\n"));
+    let of_redis = [RedisKeyspace::FIGURES, RedisReplication::FIGURES, RedisWaits::FIGURES];
+    known.extend(names_in(&format!("{of_redis:?}")));
     // Only nodes and servers export these, so their names are taken from the source. Crate names are not
     // metrics.
     for file in [

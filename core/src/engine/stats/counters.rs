@@ -4,13 +4,14 @@
 //!
 //! 1. Per-operation counters are sharded by thread, on separate cache lines. The others change at most once
 //!    per WAL record or background step, and are shared.
-//! 2. Each counter is named once, in the list below.
+//! 2. Each counter is declared once, in the list below. Its metric is `nokv_NAME_total`.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use nokv_formats::CfId;
 
+use super::figure::{Figure, Unit};
 use super::histogram::{Histogram, Sharded};
 use super::shards::{SHARDS, shard_of_thread};
 use crate::sync::{AtomicU64, Mutex, Ordering};
@@ -20,10 +21,16 @@ const DIRECT_FAMILIES: usize = 15;
 /// Latency sampling interval for point reads and writes. Two clock reads cost as much as an in-memory lookup.
 pub const SAMPLED_ONE_IN: u64 = 16;
 
+macro_rules! counter {
+    ($name:ident, $unit:ident, $help:expr) => {
+        Unit::$unit.counter(concat!("nokv_", stringify!($name), "_total")).named(stringify!($name), $help)
+    };
+}
+
 macro_rules! counters {
     (
-        summed { $( $(#[doc = $sdoc:literal])+ $s:ident; )+ }
-        shared { $( $(#[doc = $doc:literal])+ $c:ident; )+ }
+        summed { $( $(#[doc = $sdoc:literal])+ $s:ident: $sunit:ident; )+ }
+        shared { $( $(#[doc = $doc:literal])+ $c:ident: $unit:ident; )+ }
     ) => {
         /// Events since the open.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,13 +40,15 @@ macro_rules! counters {
         }
 
         impl CounterValues {
-            /// Name, value and documentation of each.
-            pub fn each(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> + use<> {
-                [
-                    $( (stringify!($s), self.$s, concat!($($sdoc),+)), )+
-                    $( (stringify!($c), self.$c, concat!($($doc),+)), )+
-                ]
-                .into_iter()
+            /// The declaration of each.
+            pub const FIGURES: &[Figure] = &[
+                $( counter!($s, $sunit, concat!($($sdoc),+)), )+
+                $( counter!($c, $unit, concat!($($doc),+)), )+
+            ];
+
+            /// Name and value of each.
+            pub fn each(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+                [$( (stringify!($s), self.$s), )+ $( (stringify!($c), self.$c), )+].into_iter()
             }
         }
 
@@ -57,49 +66,48 @@ macro_rules! counters {
 
 counters! {
     summed {
-        /// Point reads.
-        reads;
-        /// Operations written.
-        writes;
-        /// Batches written.
-        batches;
-        /// Encoded bytes of those batches, with pointers in place of separated values.
-        written_bytes;
+        /// Point reads; each key of a `multi_get` counts.
+        reads: Count;
+        /// Write operations.
+        writes: Count;
+        /// Write batches committed.
+        batches: Count;
+        /// Encoded size of the committed write batches, with pointers in place of values in the value log.
+        written_bytes: Bytes;
     }
     shared {
-        /// Log records of batches.
-        log_records;
-        /// Log bytes of those records, frames included.
-        log_bytes;
-        /// Syncs of the log that were asked for.
-        syncs;
-        /// Bytes of batches that went to the value log instead of into the log.
-        separated_bytes;
-        /// Value-log bytes that writers appended, frames included.
-        value_log_bytes;
-        /// Memtables that became tables.
-        flushes;
-        /// Table bytes that flushes wrote.
-        flushed_bytes;
-        /// Compactions, moves included.
-        compactions;
-        /// Table bytes that compactions and collections read.
-        compaction_read_bytes;
-        /// Table bytes that compactions and collections wrote.
-        compaction_written_bytes;
-        /// Entries that compactions and collections left out.
-        dropped_entries;
-        /// Background steps that failed.
-        background_errors;
-        /// Iterators that took over the buffers of one that ended.
-        iterators_reused;
-        /// Keys that iterators stepped over because they saw nothing of them: deleted, expired or written
-        /// later.
-        skipped_keys;
-        /// Value-log collections.
-        gc_runs;
-        /// Value-log segments that they freed.
-        gc_segments;
+        /// WAL records written for write batches; one record holds one group commit.
+        log_records: Count;
+        /// WAL bytes written for write batches, including record headers.
+        log_bytes: Bytes;
+        /// WAL syncs that a caller waited for.
+        syncs: Count;
+        /// Bytes of write batches that went to the value log instead of the WAL.
+        separated_bytes: Bytes;
+        /// Bytes that writers appended to the value log, including record headers.
+        value_log_bytes: Bytes;
+        /// Completed memtable flushes.
+        flushes: Count;
+        /// SSTable bytes written by flushes.
+        flushed_bytes: Bytes;
+        /// Compactions, including trivial moves and failed ones.
+        compactions: Count;
+        /// SSTable bytes read by compactions and value-log GC.
+        compaction_read_bytes: Bytes;
+        /// SSTable bytes written by compactions and value-log GC.
+        compaction_written_bytes: Bytes;
+        /// Overwritten, deleted and expired entries dropped by compactions and value-log GC.
+        dropped_entries: Count;
+        /// Failed background jobs, such as flushes and compactions.
+        background_errors: Count;
+        /// Iterators that reused the buffers of an earlier iterator.
+        iterators_reused: Count;
+        /// Keys that iterators skipped because they were deleted, expired or newer than the snapshot.
+        skipped_keys: Count;
+        /// Completed value-log GC runs.
+        gc_runs: Count;
+        /// Segments freed by value-log GC.
+        gc_segments: Count;
     }
 }
 
@@ -454,11 +462,11 @@ mod tests {
     #[test]
     fn each_counter_has_one_name() {
         let values = CounterValues { reads: 1, gc_segments: 2, ..CounterValues::default() };
-        let mut names: Vec<_> = values.each().map(|(name, ..)| name).collect();
+        let mut names: Vec<_> = values.each().map(|(name, _)| name).collect();
         let before = names.len();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), before);
-        assert_eq!(values.each().map(|(_, value, _)| value).sum::<u64>(), 3);
+        assert_eq!(values.each().map(|(_, value)| value).sum::<u64>(), 3);
     }
 }

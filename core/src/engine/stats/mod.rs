@@ -19,6 +19,7 @@ use crate::vfs::Vfs;
 mod bytes;
 pub(super) mod compaction;
 mod counters;
+pub mod figure;
 mod histogram;
 mod pins;
 mod shards;

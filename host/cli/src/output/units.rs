@@ -1,57 +1,12 @@
 //! Formats numbers compactly with units, in at most [`WIDTH_MAX`] columns.
 
+pub use nokv_core::engine::figure::Unit;
 use nokv_net::internal::units::{YEAR, bytes, digits};
 pub use nokv_net::internal::units::{count, whole_seconds};
 use serde_json::Value as Json;
 
 /// The widest number, with its unit.
 pub const WIDTH_MAX: usize = 10;
-
-/// The unit of a number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
-    /// A plain count.
-    Count,
-    /// Bytes.
-    Bytes,
-    /// Bytes per second.
-    BytesPerSecond,
-    /// Milliseconds.
-    Millis,
-    /// Nanoseconds.
-    Nanos,
-    /// Seconds.
-    Seconds,
-    /// A fraction from 0 to 1, shown as a percentage.
-    Share,
-    /// Seconds since the Unix epoch, shown as an age.
-    Moment,
-}
-
-impl Unit {
-    /// Infers the unit from the name of a statistic.
-    pub fn of(name: &str) -> Self {
-        match name {
-            "active_size" | "Offset" => Self::Bytes,
-            "window_slot_duration" | "decay_interval" => Self::Nanos,
-            _ if name.ends_with("bytes_per_second") => Self::BytesPerSecond,
-            _ if name.ends_with("_ms") => Self::Millis,
-            _ if name.ends_with("_ns") || name.contains("_ns_") => Self::Nanos,
-            _ if name.starts_with("seconds_") => Self::Seconds,
-            _ if name.ends_with("_unix") || name.ends_with("Unix") => Self::Moment,
-            _ if name.ends_with("_rate") || name.ends_with("_ratio") || name.contains("density") => {
-                Self::Share
-            }
-            _ if name.contains("bytes") => Self::Bytes,
-            _ => Self::Count,
-        }
-    }
-}
-
-/// Returns whether the name contains a time unit, such as `_ms`.
-pub fn has_time_unit(name: &str) -> bool {
-    name.ends_with("_ms") || name.ends_with("_ns") || name.contains("_ns_") || name.starts_with("seconds_")
-}
 
 /// Formats a number without a unit, for statistics whose name includes the unit.
 pub fn plain(value: &Json) -> Option<String> {
@@ -79,6 +34,7 @@ pub fn show(value: &Json, unit: Unit, now: u64) -> Option<String> {
         Json::Bool(false) => Some("no".to_owned()),
         Json::Number(number) => Some(match (number.as_u64(), number.as_f64()) {
             (Some(whole), _) if unit == Unit::Count => count(whole),
+            (Some(whole), _) if unit == Unit::Identifier => whole.to_string(),
             (_, Some(number)) => amount(number, unit, now),
             _ => "?".to_owned(),
         }),
@@ -98,6 +54,7 @@ pub fn amount(number: f64, unit: Unit, now: u64) -> String {
     match unit {
         Unit::Count if number >= 1e6 || number.fract() == 0.0 => count(number as u64),
         Unit::Count => digits(number),
+        Unit::Identifier => number.to_string(),
         Unit::Bytes => bytes(number),
         Unit::BytesPerSecond => format!("{}/s", bytes(number)),
         Unit::Millis => seconds(number * 1e-3),
@@ -201,25 +158,6 @@ mod tests {
     }
 
     #[test]
-    fn the_unit_is_inferred_from_the_field_name() {
-        for (name, unit) in [
-            ("entries", Unit::Count),
-            ("queue_bytes", Unit::Bytes),
-            ("value_bytes_total", Unit::Bytes),
-            ("avg_vlog_ms", Unit::Millis),
-            ("p999_ns", Unit::Nanos),
-            ("block_l0_hit_rate", Unit::Share),
-            ("value_density_max", Unit::Share),
-            ("LastFailureUnix", Unit::Moment),
-            ("debt_bytes_per_second", Unit::BytesPerSecond),
-            ("seconds_to_stop", Unit::Seconds),
-            ("typed_record_ratio", Unit::Share),
-        ] {
-            assert_eq!(Unit::of(name), unit, "{name}");
-        }
-    }
-
-    #[test]
     fn a_name_with_a_unit_of_time_has_the_plain_number() {
         for (number, shown) in [
             (json!(86), "86"),
@@ -242,15 +180,6 @@ mod tests {
             }
         }
         assert_eq!(plain(&Json::Null), None);
-        for (name, tells) in [
-            ("duration_ms", true),
-            ("p99_ns", true),
-            ("seconds_to_stop", true),
-            ("decay_interval", false),
-            ("table_bytes", false),
-        ] {
-            assert_eq!(has_time_unit(name), tells, "{name}");
-        }
     }
 
     #[test]

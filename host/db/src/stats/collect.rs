@@ -9,13 +9,11 @@ use nokv_core::engine::{
 use nokv_core::hotring::{HotKey, RingStats};
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::snapshot::{
-    CacheStatsSnapshot, ColumnFamilySnapshot, CompactionStatsSnapshot, FlushStatsSnapshot, LsmLevelStats,
-    LsmStatsSnapshot, RaftStatsSnapshot, RecordCounts, StatsSnapshot, ValueLogGcSnapshot, ValueLogHead,
-    ValueLogStatsSnapshot, WalStatsSnapshot, WriteStatsSnapshot,
-};
 use super::{
-    EngineSnapshot, HotKeyStat, HotStatsSnapshot, MemorySnapshot, RingSnapshot, ValueLogHotSnapshot,
+    CacheStatsSnapshot, ColumnFamilySnapshot, CompactionStatsSnapshot, EngineSnapshot, FlushStatsSnapshot,
+    HotKeyStat, HotStatsSnapshot, LsmLevelStats, LsmStatsSnapshot, MemorySnapshot, RaftStatsSnapshot,
+    RecordCounts, RingSnapshot, StatsSnapshot, ValueLogGcSnapshot, ValueLogHead, ValueLogHotSnapshot,
+    ValueLogStatsSnapshot, WalStatsSnapshot, WriteStatsSnapshot,
 };
 use crate::{Db, HotReport, HotRingReport, Options};
 

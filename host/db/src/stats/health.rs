@@ -1,35 +1,40 @@
 //! The health report of a database.
 
+use nokv_core::engine::figure::Figure;
+use nokv_core::engine::figure::Unit::Bytes;
 use nokv_core::{MemIndex, Vfs};
 #[cfg(feature = "serde")]
 use serde::Serialize;
 
 use super::PinSnapshot;
+use super::declare::figures;
 use super::section::pin;
 use crate::Db;
 
-/// Whether a database accepts writes, and the conditions that an operator should know about.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(Serialize))]
-pub struct Health {
-    /// Whether the database accepts writes. False while a full disk refuses new data, although deletes may
-    /// still work.
-    pub writable: bool,
-    /// The failure that made the database read-only, if any.
-    pub cause: Option<String>,
-    /// A transient error that is currently blocking background work, such as a full disk.
-    pub hindrance: Option<String>,
-    /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a
-    /// sample. Each entry names the segment and gives both figures.
-    pub value_log_refusals: Vec<String>,
-    /// The sequence number and the age in milliseconds of each open snapshot.
-    pub snapshots: Vec<(u64, u64)>,
-    /// The number of open iterators.
-    pub iterators: u64,
-    /// Open iterators and snapshots with their age and pinned bytes, oldest first.
-    pub pins: Vec<PinSnapshot>,
-    /// Unsynced bytes that recovery truncated from the end of the WAL; 0 if none.
-    pub cut_bytes: u64,
+figures! {
+    /// Whether a database accepts writes, and the conditions that an operator should know about.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    #[cfg_attr(feature = "serde", derive(Serialize))]
+    pub struct Health {
+        /// Whether the database accepts writes. False while a full disk refuses new data, although deletes
+        /// may still work.
+        writable: bool,
+        /// The failure that made the database read-only, if any.
+        cause: Option<String>,
+        /// A transient error that is currently blocking background work, such as a full disk.
+        hindrance: Option<String>,
+        /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a
+        /// sample. Each entry names the segment and gives both figures.
+        value_log_refusals: Vec<String>,
+        /// The sequence number and the age in milliseconds of each open snapshot.
+        snapshots: Vec<(u64, u64)>,
+        /// The number of open iterators.
+        iterators: u64,
+        /// Open iterators and snapshots with their age and pinned bytes, oldest first.
+        pins: Vec<PinSnapshot>,
+        /// Unsynced bytes that recovery truncated from the end of the WAL; 0 if none.
+        cut_bytes: u64 = Bytes.plain(),
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {

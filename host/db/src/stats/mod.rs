@@ -1,5 +1,5 @@
-//! Statistics and health of a database. The doc comments of [`StatsSnapshot`] and its parts define every
-//! number.
+//! Statistics and health of a database. Each field of [`StatsSnapshot`] and its parts is declared
+//! once, with its definition, its unit and its metric.
 //!
 //! A snapshot is computed on request, from any thread. Counters are sharded by thread, so operations do not
 //! contend on a shared cache line; see `nokv_core::engine::stats`.
@@ -15,31 +15,44 @@ use crate::index::BuiltinIndex;
 use crate::sync::{Mutex, RwLock};
 
 mod collect;
-mod extra;
+mod declare;
 mod forecast;
 mod front;
 mod health;
+mod hot;
 mod hot_key;
+mod logs;
+mod node;
+mod reads;
 mod section;
 mod snapshot;
+mod tree;
+mod writes;
 
 pub use crate::hot::{HotReport, HotRingReport};
-pub use extra::{
-    CacheDetail, EngineSnapshot, FlushStages, LatencySnapshot, LevelBytes, MemorySnapshot, MemoryUse,
-    MemtableSnapshot, PinSnapshot, PinsSnapshot, RecoverySnapshot, SegmentBytes, SeqSnapshot, SpaceSnapshot,
-    StallSnapshot, ValueLogHotSnapshot,
-};
+#[doc(hidden)]
+pub use declare::Figures;
 pub use front::{
-    CommandTimes, LatencyHistogram, RedisCommands, RedisKeyspace, RedisReplication, RedisWait, RedisWaits,
-    SlowCommand,
+    CommandTimes, KeyCounters, LatencyHistogram, RedisCommands, RedisKeyspace, RedisReplication,
+    RedisSnapshot, RedisWait, RedisWaits, SlowCommand,
 };
 pub use health::Health;
+pub use hot::{HotStatsSnapshot, RingSnapshot, ValueLogHotSnapshot};
 pub use hot_key::HotKeyStat;
-pub use snapshot::{
-    CacheStatsSnapshot, ColumnFamilySnapshot, CompactionStatsSnapshot, FlushStatsSnapshot, HotStatsSnapshot,
-    LsmLevelStats, LsmStatsSnapshot, RaftStatsSnapshot, RecordCounts, RedisSnapshot, RegionStatsSnapshot,
-    RingSnapshot, StatsSnapshot, TransportSnapshot, ValueLogGcSnapshot, ValueLogHead, ValueLogStatsSnapshot,
-    WalStatsSnapshot, WriteStatsSnapshot,
+pub use logs::{
+    RecordCounts, RecoverySnapshot, SegmentBytes, ValueLogGcSnapshot, ValueLogHead, ValueLogStatsSnapshot,
+    WalStatsSnapshot,
+};
+pub use node::{RaftStatsSnapshot, RegionStatsSnapshot, TransportSnapshot};
+pub use reads::{
+    CacheDetail, CacheStatsSnapshot, LatencySnapshot, MemorySnapshot, MemoryUse, PinSnapshot, PinsSnapshot,
+};
+pub use snapshot::{EngineSnapshot, StatsSnapshot};
+pub use tree::{
+    ColumnFamilySnapshot, CompactionStatsSnapshot, LevelBytes, LsmLevelStats, LsmStatsSnapshot, SpaceSnapshot,
+};
+pub use writes::{
+    FlushStages, FlushStatsSnapshot, MemtableSnapshot, SeqSnapshot, StallSnapshot, WriteStatsSnapshot,
 };
 
 /// The source of the `region.*` statistics. The owner of the regions registers it with

@@ -26,7 +26,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> EngineSnapshot {
         EngineSnapshot {
             offline: false,
-            counters: e.counters.each().map(|(name, value, _)| (name.to_string(), value)).collect(),
+            counters: e.counters.each().map(|(name, value)| (name.to_string(), value)).collect(),
             seqs: SeqSnapshot { published: e.published.0, durable: e.durable.0, flushed: e.flushed.0 },
             memtables: MemtableSnapshot {
                 sealed: e.sealed_memtables,

@@ -80,8 +80,8 @@ impl Call<'_> {
         });
 
         debug_assert!(session.wait.is_none(), "a server command runs no code that blocks");
-        self.state.diagnostics.counters.hits += session.hits;
-        self.state.diagnostics.counters.misses += session.misses;
+        self.state.diagnostics.counters.keys.hits += session.hits;
+        self.state.diagnostics.counters.keys.misses += session.misses;
         if let Some(db) = session.selected {
             self.client.borrow_mut().db = db;
         }

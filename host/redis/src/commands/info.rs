@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use nokv_core::formats::redis::SPACES;
+use nokv_db::stats::Figures;
 
 use super::{Answer, Call, Command, Flags, Reply, figures};
 use crate::replication::LinkState;
@@ -200,22 +201,19 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     // Redis and Valkey have different names for this counter.
     line(out, format_args!("expired_subkeys:{expired_fields}"));
     line(out, format_args!("expired_fields:{expired_fields}"));
-    line(out, format_args!("expired_keys:{}", counters.expired));
-    line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
     line(out, format_args!("evicted_scripts:{}", state.scripts.cache.evicted));
     line(out, format_args!("prepared_reads_used:{}", state.diagnostics.prepared_reads.used));
     line(out, format_args!("prepared_reads_dropped:{}", state.diagnostics.prepared_reads.dropped));
 
     let waits = state.waits();
-    line(out, format_args!("cancelled_requests:{}", waits.cancelled));
-    line(out, format_args!("longest_pause_ms:{}", waits.longest_pause_ms));
+    for (name, count) in [counters.keys.info_fields(), waits.info_fields()].concat() {
+        line(out, format_args!("{name}:{count}"));
+    }
     for wait in &waits.by_cause {
         line(out, format_args!("total_wait_ms_{}:{}", wait.cause, wait.total_ms));
     }
 
-    line(out, format_args!("keyspace_hits:{}", counters.hits));
-    line(out, format_args!("keyspace_misses:{}", counters.misses));
     line(out, format_args!("pubsub_channels:{}", state.subscribed_count(Topic::Channel)));
     line(out, format_args!("pubsub_patterns:{}", state.subscribed_count(Topic::Pattern)));
     line(out, format_args!("pubsubshard_channels:{}", state.subscribed_count(Topic::Shard)));

@@ -47,7 +47,7 @@ fn overwritten_expired_key_counts_once_and_emits_expired_first() {
     assert_eq!(bench.run("DBSIZE"), ":2");
     assert_eq!(events(&listener).matches("expired").count(), 296);
     assert_eq!(bench.run("GET k299"), "w");
-    assert_eq!(bench.server.state.diagnostics.counters.expired, 303);
+    assert_eq!(bench.server.state.diagnostics.counters.keys.expired, 303);
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl WorkloadState {
                         "Redis: other commands",
                         counters.commands.saturating_sub(counters.at_leaders),
                     );
-                    context.count("Redis: expired keys removed", counters.expired);
+                    context.count("Redis: expired keys removed", counters.keys.expired);
                 });
             });
             self.context.count("fault: gateways that died", gateway.await.is_none().into());

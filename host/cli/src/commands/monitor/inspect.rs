@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use nokv_core::engine::figure::Figure;
+use nokv_db::stats::{Figures, Health, StatsSnapshot};
 use nokv_metrics::{HEALTH_KEY, PROCESS_KEY, STATS_KEY};
 use serde_json::{Value as Json, json};
 
@@ -12,6 +14,8 @@ use super::remote::Endpoint;
 use super::screen;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result, Store};
+
+const STATS: Figure = Figure::GROUP.of(StatsSnapshot::FIGURES);
 
 /// `nokv stats`.
 #[derive(Debug, Args)]
@@ -79,10 +83,15 @@ impl<B: Backend> Session<'_, B> {
         }
 
         let mut lines = vec![crate::output::units::clip(source.as_bytes(), screen::WIDTH), String::new()];
-        lines.extend(screen::lines(&stats, now()));
+        lines.extend(screen::lines("", &STATS, &stats, now()));
         if health.is_object() {
             lines.push(String::new());
-            lines.extend(screen::lines(&json!({ "health": without_lists(health) }), now()));
+            lines.extend(screen::lines(
+                "health",
+                &Figure::GROUP.of(Health::FIGURES),
+                &without_lists(health),
+                now(),
+            ));
         }
         self.print(&lines)
     }
@@ -123,12 +132,24 @@ impl<B: Backend> Session<'_, B> {
         if is_cluster_client {
             return self.print(&["the nodes count the hot keys: open this address in a browser, or pass a node's metrics address".to_owned()]);
         }
-        if screen::is_empty(&answer) {
+
+        let mut lines = Vec::new();
+        for (name, figure) in
+            [("hot", STATS.part("hot")), ("value_log_hot", STATS.part("engine").part("value_log_hot"))]
+        {
+            if screen::is_shown(figure, &answer[name]) {
+                if !lines.is_empty() {
+                    lines.push(String::new());
+                }
+                lines.extend(screen::lines(name, figure, &answer[name], now()));
+            }
+        }
+        if lines.is_empty() {
             return self.print(&[
                 "no hot keys: no key was used recently, or counting is off (hot_ring_enabled)".to_owned(),
             ]);
         }
-        self.print(&screen::lines(&answer, now()))
+        self.print(&lines)
     }
 
     /// `nokv pins`: prints the snapshots and iterators that pin old files and versions.
@@ -139,10 +160,11 @@ impl<B: Backend> Session<'_, B> {
         if self.json {
             return self.answer(&pins);
         }
-        if screen::is_empty(&pins) {
-            self.print(&["nothing is pinned".to_owned()])
+        let figure = STATS.part("engine").part("pins");
+        if screen::is_shown(figure, &pins) {
+            self.print(&screen::lines("pins", figure, &pins, now()))
         } else {
-            self.print(&screen::lines(&json!({ "pins": pins }), now()))
+            self.print(&["nothing is pinned".to_owned()])
         }
     }
 

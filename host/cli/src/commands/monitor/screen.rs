@@ -1,17 +1,18 @@
 //! Renders statistics as text: groups of numbers in two columns, and tables. No line is wider than [`WIDTH`].
 //!
-//! 1. Names are the JSON field names, and determine the unit. In a group, a name with a time suffix (`_ms`)
-//!    gets a plain number; in a table, the suffix is dropped from the header and each cell shows its unit.
+//! 1. Names are the JSON field names, and units are those of their [`Figure`]s. In a group, a name that spells
+//!    a unit of time (`_ms`) gets a plain number; in a table, the header drops the unit and each cell shows it.
 //! 2. All-zero data is hidden. Such groups are listed by name at the end, and such columns are omitted unless
 //!    the rows would be meaningless without them.
 //! 3. Strings, especially keys, are user input, so they are escaped to one line of ASCII. Only keys keep the
 //!    letters and digits of other scripts.
 
+use nokv_core::engine::figure::{Figure, Label};
 use serde_json::{Map, Value as Json};
 
 use super::key_cell::key_cell;
 use crate::output::table::{self, Column};
-use crate::output::units::{Unit, WIDTH_MAX, clip, has_time_unit, plain, show};
+use crate::output::units::{Unit, WIDTH_MAX, clip, plain, show};
 
 /// The terminal width that all output fits.
 pub const WIDTH: usize = 80;
@@ -22,42 +23,12 @@ const GAP: usize = 3;
 /// Maximum width of a text cell in a table.
 const TEXT_WIDTH: usize = 44;
 
-/// Maps that are shown as tables, each with the header of its key column.
-const MAPS: &[(&str, &str)] = &[
-    ("value_log.heads", "bucket"),
-    ("lsm.column_families", "family"),
-    ("engine.memory.consumers", "consumer"),
-    ("engine.latency", "operation"),
-];
-
-/// Columns that are shown even if all their values are 0.
-const KEPT: &[&str] = &["tables", "count", "age_ms", "bytes", "Offset"];
-
-/// Short names for the columns of tables.
-const HEADERS: &[(&str, &str)] = &[
-    ("size_bytes", "size"),
-    ("value_bytes", "values"),
-    ("stale_bytes", "stale"),
-    ("ingest_tables", "ingest"),
-    ("ingest_size_bytes", "ing.size"),
-    ("ingest_value_bytes", "ing.values"),
-    ("value_density", "density"),
-    ("ingest_value_density", "ing.density"),
-    ("ingest_runs", "drains"),
-    ("ingest_ms", "drain time"),
-    ("ingest_tables_compacted", "drained"),
-    ("ingest_merge_runs", "merges"),
-    ("ingest_merge_ms", "merge time"),
-    ("ingest_merge_tables", "merged"),
-    ("sampled_one_in", "one in"),
-];
-
-/// Renders a JSON object: first its scalar fields, then its nested objects and lists. `now` is Unix time in
-/// seconds.
-pub fn lines(value: &Json, now: u64) -> Vec<String> {
+/// Renders the JSON object `value` of the group `figure`, under the title `path`: first its scalar fields, then
+/// its nested objects and lists. `now` is Unix time in seconds.
+pub fn lines(path: &str, figure: &Figure, value: &Json, now: u64) -> Vec<String> {
     let mut screen = Screen { now, lines: Vec::new(), zero: Vec::new() };
     if let Json::Object(fields) = value {
-        screen.object("", fields);
+        screen.object(path, figure, fields);
     }
     if !screen.zero.is_empty() {
         let names = format!("all 0: {}", screen.zero.join(", "));
@@ -67,18 +38,21 @@ pub fn lines(value: &Json, now: u64) -> Vec<String> {
     screen.lines
 }
 
-/// Returns whether the value contains only zeros, so that nothing would be shown.
-pub fn is_empty(value: &Json) -> bool {
-    !is_shown("", value)
-}
-
 /// Returns whether any group or table within `value` is shown.
-fn is_shown(path: &str, value: &Json) -> bool {
+pub fn is_shown(figure: &Figure, value: &Json) -> bool {
     match value {
-        Json::Object(rows) if MAPS.iter().any(|(map, _)| *map == path) => !rows.is_empty(),
-        Json::Object(fields) => fields.iter().any(|(name, value)| is_shown(&below(path, name), value)),
+        Json::Object(rows) if key_of_rows(figure).is_some() => !rows.is_empty(),
+        Json::Object(fields) => fields.iter().any(|(name, value)| is_shown(figure.part(name), value)),
         Json::Array(items) => items.iter().any(Json::is_object),
         plain => !is_zero(plain),
+    }
+}
+
+/// The header of the key column, if the figure is a map that is shown as a table.
+fn key_of_rows(figure: &Figure) -> Option<&'static str> {
+    match figure.label {
+        Label::Key(key) if !figure.parts.is_empty() => Some(key),
+        _ => None,
     }
 }
 
@@ -94,22 +68,21 @@ struct Screen {
 }
 
 impl Screen {
-    fn object(&mut self, path: &str, fields: &Map<String, Json>) {
+    fn object(&mut self, path: &str, figure: &Figure, fields: &Map<String, Json>) {
         let (nested, plain): (Vec<_>, Vec<_>) =
             fields.iter().partition(|(_, v)| matches!(v, Json::Object(_) | Json::Array(_)));
         if !plain.is_empty() {
             // A group with visible children is not listed as all zero.
-            let is_shown = nested.iter().any(|(name, value)| is_shown(&below(path, name), value));
-            self.group(path, &plain, is_shown);
+            let is_shown = nested.iter().any(|(name, value)| is_shown(figure.part(name), value));
+            self.group(path, figure, &plain, is_shown);
         }
         for (name, value) in nested {
             let path = below(path, name);
-            match value {
-                Json::Object(map) => match MAPS.iter().find(|(map, _)| *map == path) {
-                    Some((_, key)) => self.map(&path, key, map),
-                    None => self.object(&path, map),
-                },
-                Json::Array(items) => self.table(&path, items),
+            let part = figure.part(name);
+            match (value, key_of_rows(part)) {
+                (Json::Object(map), Some(key)) => self.map(&path, part, key, map),
+                (Json::Object(fields), None) => self.object(&path, part, fields),
+                (Json::Array(items), _) => self.table(&path, part, items),
                 _ => {}
             }
         }
@@ -124,7 +97,7 @@ impl Screen {
         }
     }
 
-    fn group(&mut self, path: &str, fields: &[(&String, &Json)], is_shown: bool) {
+    fn group(&mut self, path: &str, figure: &Figure, fields: &[(&String, &Json)], is_shown: bool) {
         if !path.is_empty() && !is_shown && fields.iter().all(|(_, value)| is_zero(value)) {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
@@ -135,8 +108,8 @@ impl Screen {
         let mut texts = Vec::new();
         for (name, value) in fields {
             let label = clip(name.as_bytes(), NAME_WIDTH);
-            let number = match Unit::of(name) {
-                _ if has_time_unit(name) && value.is_number() => plain(value),
+            let number = match figure.part(name).unit {
+                unit @ (Unit::Nanos | Unit::Millis | Unit::Seconds) if spells(name, unit) => plain(value),
                 Unit::BytesPerSecond => show(value, Unit::Bytes, self.now),
                 unit => show(value, unit, self.now),
             };
@@ -159,7 +132,7 @@ impl Screen {
         self.lines.extend(texts.iter().map(|line| line.trim_end().to_owned()));
     }
 
-    fn map(&mut self, path: &str, key: &str, map: &Map<String, Json>) {
+    fn map(&mut self, path: &str, figure: &Figure, key: &str, map: &Map<String, Json>) {
         let row = |(name, value): (&String, &Json)| {
             let mut row = Map::new();
             row.insert(key.to_owned(), Json::from(name.as_str()));
@@ -168,18 +141,18 @@ impl Screen {
             }
             Json::Object(row)
         };
-        self.table(path, &map.iter().map(row).collect::<Vec<_>>());
+        self.table(path, figure, &map.iter().map(row).collect::<Vec<_>>());
     }
 
     /// Renders objects as rows. Columns that do not fit continue in another table below, which repeats the
     /// first column.
-    fn table(&mut self, path: &str, items: &[Json]) {
+    fn table(&mut self, path: &str, figure: &Figure, items: &[Json]) {
         let rows: Vec<&Map<String, Json>> = items.iter().filter_map(Json::as_object).collect();
         if rows.is_empty() {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
         }
-        let columns = columns(&rows, self.now);
+        let columns = columns(figure, &rows, self.now);
         if columns.is_empty() {
             return;
         }
@@ -190,7 +163,7 @@ impl Screen {
 
 /// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are
 /// omitted. `key_hex` is merged into the `key` column.
-fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
+fn columns(figure: &Figure, rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     let mut names: Vec<&str> = Vec::new();
     for name in rows.iter().flat_map(|row| row.keys()) {
         let name = if name == "key_hex" { "key" } else { name };
@@ -201,7 +174,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
 
     let is_hex_key = |name: &str, row: &Map<String, Json>| name == "key" && row.contains_key("key_hex");
     let is_shown = |name: &str| {
-        KEPT.contains(&name)
+        figure.part(name).is_essential
             || !values_of(rows, name).all(is_zero)
             || rows.iter().any(|row| is_hex_key(name, row))
     };
@@ -224,9 +197,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
             {
                 return key_cell(&key, TEXT_WIDTH);
             }
-            let plain = Unit::of(name) == Unit::Count && value.is_u64() && is_number_of_a_thing(name);
-            match show(value, Unit::of(name), now) {
-                Some(_) if plain => value.to_string(),
+            match show(value, figure.part(name).unit, now) {
                 Some(number) => number,
                 None if value.is_null() => String::new(),
                 None if name == "key" => key_cell(&text_of(value), TEXT_WIDTH),
@@ -234,7 +205,7 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
             }
         };
         let cells: Vec<String> = rows.iter().zip(values()).map(cell).collect();
-        let header = clip(header(name).as_bytes(), 20);
+        let header = clip(header(name, figure.part(name)).as_bytes(), 20);
         columns.push(Column { header, cells, is_number: !is_text });
     }
     columns
@@ -245,15 +216,27 @@ fn values_of<'r>(rows: &'r [&'r Map<String, Json>], name: &'r str) -> impl Itera
     rows.iter().map(move |row| row.get(name).unwrap_or(&Json::Null))
 }
 
-/// Returns whether the field is an identifier, which is printed in full.
-fn is_number_of_a_thing(name: &str) -> bool {
-    matches!(name, "level" | "bucket" | "segment" | "Fid" | "seq")
+/// The word for a unit in the names of statistics.
+fn word(unit: Unit) -> Option<&'static str> {
+    match unit {
+        Unit::Bytes => Some("bytes"),
+        Unit::Nanos => Some("ns"),
+        Unit::Millis => Some("ms"),
+        Unit::Seconds => Some("seconds"),
+        _ => None,
+    }
 }
 
-fn header(name: &str) -> &str {
-    let short = HEADERS.iter().find(|(long, _)| *long == name).map(|(_, short)| *short);
-    let without_unit = |name| ["_bytes", "_ns", "_ms"].iter().find_map(|unit| str::strip_suffix(name, unit));
-    short.or_else(|| without_unit(name)).unwrap_or(name)
+fn spells(name: &str, unit: Unit) -> bool {
+    name.split('_').any(|part| Some(part) == word(unit))
+}
+
+fn header<'n>(name: &'n str, figure: &Figure) -> &'n str {
+    match (figure.heading, name.rsplit_once('_')) {
+        (Some(heading), _) => heading,
+        (None, Some((stem, last))) if Some(last) == word(figure.unit) => stem,
+        (None, _) => name,
+    }
 }
 
 /// Decodes a hex-encoded hot key.
@@ -297,9 +280,16 @@ fn wrap(lines: &mut Vec<String>, text: &str) {
 
 #[cfg(test)]
 mod tests {
+    use nokv_db::stats::{Figures, StatsSnapshot};
     use serde_json::json;
 
     use super::*;
+
+    const STATS: Figure = Figure::GROUP.of(StatsSnapshot::FIGURES);
+
+    fn lines(value: &Json, now: u64) -> Vec<String> {
+        super::lines("", &STATS, value, now)
+    }
 
     #[test]
     fn stats_render_as_groups_and_tables_with_zeros_summarized() {
@@ -352,9 +342,8 @@ all 0: flush
             "engine": {"pins": {
                 "snapshots": 0, "iterators": 0,
                 "list": [{"owner": "snapshot", "seq": 7, "age_ms": 0, "bytes": 0}],
-            }},
+            }, "levels": [{"level": 0, "live_bytes": 0, "dead_bytes": 0}]},
             "lsm": {"entries": 0, "levels": [{"level": 0, "tables": 0, "size_bytes": 0}]},
-            "levels": [{"level": 0, "live_bytes": 0, "dead_bytes": 0}],
             "flush": {"pending": 0, "stages": {"build_ms": 0}},
         });
         let expected = "\
@@ -365,6 +354,10 @@ engine.pins.list
   owner     seq  age  bytes
   snapshot    7    0    0 B
 
+engine.levels
+  level  live
+      0   0 B
+
 lsm
   entries                             0
 
@@ -372,26 +365,28 @@ lsm.levels
   level  tables
       0       0
 
-levels
-  level  live
-      0   0 B
-
 all 0: flush, flush.stages";
         assert_eq!(lines(&value, 0).join("\n"), expected);
-        assert!(!is_empty(&value) && !is_empty(&value["lsm"]) && is_empty(&value["flush"]));
-        assert!(is_empty(&json!({})) && is_empty(&Json::Null));
+        assert!(is_shown(&STATS, &value) && is_shown(STATS.part("lsm"), &value["lsm"]));
+        assert!(!is_shown(STATS.part("flush"), &value["flush"]));
+        assert!(!is_shown(&STATS, &json!({})) && !is_shown(&STATS, &Json::Null));
     }
 
     #[test]
     fn a_time_unit_appears_in_the_name_or_the_value_but_not_both() {
         let value = json!({
-            "recovery": {"duration_ms": 86, "avg_apply_ms": 0.000637, "debt_bytes_per_second": 2048},
-            "engine": {"latency": {"get": {"count": 2, "p99_ns": 1200}}},
+            "write": {"avg_apply_ms": 0.000637},
+            "engine": {
+                "stall": {"delay_ns_per_kib": 86, "debt_bytes_per_second": 2048},
+                "latency": {"get": {"count": 2, "p99_ns": 1200}},
+            },
         });
         let expected = "
-recovery
-  duration_ms                        86   debt_bytes_per_second        2.00 KiB
+write
   avg_apply_ms                 0.000637
+
+engine.stall
+  delay_ns_per_kib                   86   debt_bytes_per_second        2.00 KiB
 
 engine.latency
   operation  count      p99
@@ -420,7 +415,8 @@ engine.latency
             "lsm": {"column_families": {"f\u{4e2d}".repeat(200): {"reads": u64::MAX}}},
             "g".repeat(300): {"x": 1},
             "z".repeat(300): {"x": 0},
-            "negative": {"debt_bytes_per_second": -1.7e308, "nan": null, "small_ms": 1e-300, "large_ms": 1.7e308},
+            "engine": {"stall": {"debt_bytes_per_second": -1.7e308, "nan": null}},
+            "flush": {"wait_ms": 1e-300, "build_ms": 1.7e308},
         });
         for line in lines(&value, u64::MAX) {
             assert!(line.len() <= WIDTH, "{}: {line}", line.len());

@@ -99,7 +99,7 @@ impl Task {
 
             let began_ms = self.router.now_ms();
             self.backlog.blocked_since.update(|since| since.or(Some(self.server().clock.unix_ms())));
-            let expired = self.server().state.diagnostics.counters.expired;
+            let expired = self.server().state.diagnostics.counters.keys.expired;
             let mut result = match self.cleanup_snapshot().await {
                 Ok(snapshot) => self.host.clean_once(snapshot).await,
                 Err(fail) => Some(Err(fail)),
@@ -114,7 +114,7 @@ impl Task {
                 && (*is_full || self.expiry_lag_ms(due_ms) > BEHIND_MS)
                 && !self.backlog.is_cleaned_elsewhere()
             {
-                let deleted = self.server().state.diagnostics.counters.expired.saturating_sub(expired);
+                let deleted = self.server().state.diagnostics.counters.keys.expired.saturating_sub(expired);
                 let due_ms = self.backlog.oldest_due_ms(due_ms);
                 self.pace_expiry(began_ms, due_ms, (deleted as usize).max(1)).await;
                 result = self.expire_at_leaders().await.map(|done| done.map(|()| true));

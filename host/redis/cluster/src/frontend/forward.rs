@@ -142,7 +142,7 @@ impl Frontend {
         }
 
         server.state.diagnostics.counters.at_leaders += done as u64;
-        server.state.diagnostics.counters.expired += report.expired;
+        server.state.diagnostics.counters.keys.expired += report.expired;
         server.keys.counts().expired_fields += report.expired_fields;
         for (space, time) in &report.expiries {
             server.keys.expect_expiry(*space, *time);

@@ -236,7 +236,7 @@ fn expiry_batch<'k>(
 }
 
 fn publish_expired(server: &mut Server, db: u8, keys: &[Vec<u8>], report: &UnitReport) {
-    server.state.diagnostics.counters.expired += report.expired;
+    server.state.diagnostics.counters.keys.expired += report.expired;
     server.keys.counts().expired_fields += report.expired_fields;
     for notification in &report.notifications {
         server.state.publish_notification(notification);

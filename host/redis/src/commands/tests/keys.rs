@@ -74,6 +74,6 @@ fn lookups_count_the_hits_and_misses_of_redis() {
         bench.run("CONFIG RESETSTAT");
         bench.run(command);
         let counters = &bench.server.state.diagnostics.counters;
-        assert_eq!((counters.hits, counters.misses), expected, "{command}");
+        assert_eq!((counters.keys.hits, counters.keys.misses), expected, "{command}");
     }
 }

@@ -113,7 +113,7 @@ fn keys_of_a_replicas_own_clients_expire_there() {
     assert_eq!((bench.run("GET own"), bench.run("DBSIZE")), ("1".to_owned(), ":3".to_owned()));
     bench.pass(200);
     assert_eq!((bench.run("DBSIZE"), bench.run("GET own")), (":2".to_owned(), "nil".to_owned()));
-    assert_eq!(bench.server.state.diagnostics.counters.expired, 1);
+    assert_eq!(bench.server.state.diagnostics.counters.keys.expired, 1);
 }
 
 /// What scripts may do on a replica, by what they say of themselves.

@@ -179,8 +179,8 @@ impl Attempt {
 
     /// Moves the attempt's hits and misses to the server's counters.
     pub(super) fn count_reads(&mut self, state: &mut State) {
-        state.diagnostics.counters.hits += std::mem::take(&mut self.session.hits);
-        state.diagnostics.counters.misses += std::mem::take(&mut self.session.misses);
+        state.diagnostics.counters.keys.hits += std::mem::take(&mut self.session.hits);
+        state.diagnostics.counters.keys.misses += std::mem::take(&mut self.session.misses);
     }
 }
 

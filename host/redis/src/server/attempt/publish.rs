@@ -58,8 +58,8 @@ impl State {
         }
 
         self.persistence.saver.changes += std::mem::take(&mut effects.stream.changes);
-        self.diagnostics.counters.expired += std::mem::take(&mut effects.expired);
-        self.diagnostics.counters.evicted += std::mem::take(&mut effects.evicted);
+        self.diagnostics.counters.keys.expired += std::mem::take(&mut effects.expired);
+        self.diagnostics.counters.keys.evicted += std::mem::take(&mut effects.evicted);
         self.diagnostics.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
 
         self.notify_remote(Event::Committed(effects, seq));

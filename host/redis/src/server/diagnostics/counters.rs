@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use nokv_db::stats::KeyCounters;
 use nokv_redis_data::unit::Calls;
 
 use super::latency::Histogram;
@@ -21,18 +22,12 @@ pub struct Counters {
     pub refused: u64,
     /// Clients disconnected by `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Keys that expired.
-    pub expired: u64,
+    /// Hits, misses, expiries and evictions.
+    pub keys: KeyCounters,
     /// Commands that ran at the leader of a region.
     pub at_leaders: u64,
-    /// Keys evicted by `maxmemory`.
-    pub evicted: u64,
     /// Deleted collections whose elements are reclaimed later.
     pub freed_lazily: u64,
-    /// Reads that found their key.
-    pub hits: u64,
-    /// Reads that did not find their key.
-    pub misses: u64,
     /// Bytes received.
     pub bytes_in: u64,
     /// Bytes sent.

@@ -144,13 +144,9 @@ impl Server {
             self.state.notify_remote(Event::Scraped);
         }
         let keys = self.known_key_count();
-        let counters = &self.state.diagnostics.counters;
         *self.state.diagnostics.published.keyspace.lock() = Some(RedisKeyspace {
             keys,
-            hits: counters.hits,
-            misses: counters.misses,
-            expired: counters.expired,
-            evicted: counters.evicted,
+            counters: self.state.diagnostics.counters.keys,
             maxmemory_bytes: self.state.config.eviction.bytes_max,
             maxmemory_used_bytes: size,
             spaces: self.keys.spaces(),
@@ -188,8 +184,8 @@ mod tests {
         bench.server.publish_keyspace(size);
         let shown = bench.server.state.diagnostics.published.keyspace().expect("figures");
         assert_eq!(shown.keys, Some(2));
-        assert_eq!(shown.hits, 1);
-        assert_eq!(shown.misses, 2);
+        assert_eq!(shown.counters.hits, 1);
+        assert_eq!(shown.counters.misses, 2);
         assert_eq!(shown.maxmemory_bytes, 1 << 30);
         assert!(shown.maxmemory_used_bytes.is_some_and(|bytes| bytes > 0));
     }

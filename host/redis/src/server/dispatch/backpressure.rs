@@ -111,13 +111,13 @@ impl Task {
     pub(super) async fn until_evicted(&self) -> Option<bool> {
         let pressure = &self.scheduler.backpressure;
         let _first = pressure.eviction_queue.acquire().await.ok()?;
-        let evicted_before = self.server().state.diagnostics.counters.evicted;
+        let evicted_before = self.server().state.diagnostics.counters.keys.evicted;
         for _ in 0..EMPTY_CLEANUPS_MAX {
             self.until_resumed(true).await;
             let time_limit = self.server().state.config.eviction.patience();
             let result = self.server().evict_to_limit(time_limit);
             if result != Evicted::Loading
-                || self.server().state.diagnostics.counters.evicted != evicted_before
+                || self.server().state.diagnostics.counters.keys.evicted != evicted_before
             {
                 return Some(result != Evicted::NoCandidate);
             }

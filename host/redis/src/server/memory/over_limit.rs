@@ -67,7 +67,7 @@ impl State {
         };
 
         let excess = &mut self.diagnostics.health.excess;
-        let evicted = self.diagnostics.counters.evicted;
+        let evicted = self.diagnostics.counters.keys.evicted;
         let is_over = limit != 0 && size > limit;
         let has_evicted = excess.evicted < evicted;
         excess.evicted = evicted;
@@ -122,7 +122,7 @@ mod tests {
     fn full_cache_is_reported_only_if_eviction_does_not_keep_up() {
         let mut state = cache();
         for _ in 0..3 {
-            state.diagnostics.counters.evicted += 1;
+            state.diagnostics.counters.keys.evicted += 1;
             assert_eq!(cause_after(&mut state, SETTLE_TICKS, 1001), "");
         }
         assert!(state.diagnostics.health.excess.has_logged_eviction);

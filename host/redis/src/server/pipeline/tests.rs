@@ -59,7 +59,7 @@ impl Pipes {
 
 fn counters(server: &super::Server) -> [u64; 4] {
     let counters = &server.state.diagnostics.counters;
-    [counters.commands, counters.hits, counters.misses, counters.errors]
+    [counters.commands, counters.keys.hits, counters.keys.misses, counters.errors]
 }
 
 /// The row of the key counts.

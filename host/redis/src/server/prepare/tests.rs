@@ -141,7 +141,13 @@ impl World {
         let counters = &self.server.state.diagnostics.counters;
         (
             output(&self.listener),
-            [counters.commands, counters.hits, counters.misses, counters.errors, counters.expired],
+            [
+                counters.commands,
+                counters.keys.hits,
+                counters.keys.misses,
+                counters.errors,
+                counters.keys.expired,
+            ],
         )
     }
 }

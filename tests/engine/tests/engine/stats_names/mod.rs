@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nokv_core::engine::figure::Figure;
 use nokv_db::Options;
-use nokv_db::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
+use nokv_db::stats::{Figures, HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;
@@ -153,87 +154,35 @@ fn full_with_engine() -> StatsSnapshot {
     full
 }
 
-/// The source files whose doc comments define the statistics.
-const SOURCES: [&str; 3] = [
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/db/src/stats/snapshot.rs")),
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/db/src/stats/extra.rs")),
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/db/src/stats/hot_key/mod.rs")),
-];
-
-/// Maps whose keys are fixed. The doc comment of the map defines each key in a list item.
+/// Maps whose keys are fixed. A part of the map, or a list item in its help, defines each key.
 const KEYED: [&str; 3] = ["engine.counters", "engine.latency", "engine.memory.consumers"];
 
-struct Field {
-    json_name: String,
-    ty: &'static str,
-    doc: String,
-}
-
-/// The public fields of each public struct in `SOURCES`.
-fn structs() -> BTreeMap<&'static str, Vec<Field>> {
-    let mut structs: BTreeMap<_, Vec<Field>> = BTreeMap::new();
-    let (mut current, mut is_pascal) = ("", false);
-    let (mut doc, mut attribute) = (String::new(), "");
-    for line in SOURCES.iter().flat_map(|source| source.lines()).map(str::trim) {
-        if let Some(text) = line.strip_prefix("///") {
-            doc.push_str(text);
-            continue;
-        } else if line.starts_with("#[") {
-            attribute = line;
-            continue;
-        } else if let Some(name) = line.strip_prefix("pub struct ") {
-            (current, is_pascal) = (name.trim_end_matches(" {"), attribute.contains("PascalCase"));
-        } else if let Some((name, ty)) = line.strip_prefix("pub ").and_then(|rest| rest.split_once(": "))
-            && !name.contains(' ')
-        {
-            let json_name = match attribute.strip_prefix("#[cfg_attr(feature = \"serde\", serde(rename = \"")
-            {
-                Some(renamed) => renamed.trim_end_matches("\"))]").to_string(),
-                None if is_pascal => {
-                    name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()
-                }
-                None => name.to_string(),
-            };
-            let field = Field { json_name, ty: ty.trim_end_matches(','), doc: doc.clone() };
-            structs.entry(current).or_default().push(field);
-        }
-        (doc, attribute) = (String::new(), "");
-    }
-    structs
-}
-
-/// The doc comment of each statistic, by JSON path, and of each key of the `KEYED` maps.
+/// The help of each statistic, by JSON path, and of each key of the `KEYED` maps.
 fn definitions() -> BTreeMap<String, String> {
-    fn walk(
-        structs: &BTreeMap<&str, Vec<Field>>,
-        name: &str,
-        prefix: &str,
-        found: &mut BTreeMap<String, String>,
-    ) {
-        for field in &structs[name] {
-            let path = format!("{prefix}{}", field.json_name);
+    fn walk(figures: &[Figure], values: &Value, prefix: &str, found: &mut BTreeMap<String, String>) {
+        for figure in figures {
+            let path = format!("{prefix}{}", figure.name);
             if KEYED.contains(&path.as_str()) {
-                let items = field.doc.split(" - `").skip(1).filter_map(|item| item.split_once("`: "));
-                found.extend(items.map(|(key, doc)| (format!("{path}.{key}"), doc.to_string())));
+                let items = figure.help.split(" - `").skip(1).filter_map(|item| item.split_once("`: "));
+                found.extend(items.map(|(key, help)| (format!("{path}.{key}"), help.to_string())));
             }
-            let inner = field.ty.trim_end_matches('>').rsplit(['<', ' ']).next().unwrap();
-            if structs.contains_key(inner) {
-                let each = match field.ty.split('<').next() {
-                    Some("Vec") => "[]",
-                    Some("BTreeMap") => ".*",
-                    _ => "",
-                };
-                walk(structs, inner, &format!("{path}{each}."), found);
-            } else {
-                if field.doc.contains("`key_hex`") {
-                    found.insert(format!("{prefix}key_hex"), field.doc.clone());
-                }
-                found.insert(path, field.doc.clone());
+            if figure.parts.is_empty() || TALLIES.contains(&path.as_str()) {
+                found.insert(path.clone(), figure.help.to_string());
             }
+            if figure.help.contains("`key_hex`") {
+                found.insert(format!("{prefix}key_hex"), figure.help.to_string());
+            }
+
+            let (each, value) = match &values[figure.name] {
+                Value::Array(items) => ("[]", &items[0]),
+                Value::Object(map) if MAPS.contains(&path.as_str()) => (".*", map.values().next().unwrap()),
+                value => ("", value),
+            };
+            walk(figure.parts, value, &format!("{path}{each}."), found);
         }
     }
     let mut found = BTreeMap::new();
-    walk(&structs(), "StatsSnapshot", "", &mut found);
+    walk(StatsSnapshot::FIGURES, &serde_json::to_value(full_with_engine()).unwrap(), "", &mut found);
     found
 }
 

@@ -148,7 +148,7 @@ impl Frontend {
     }
 
     pub(super) fn receive_size(&self, state: &mut State, size: Size) {
-        state.diagnostics.counters.evicted += size.evicted;
+        state.diagnostics.counters.keys.evicted += size.evicted;
         let now_ms = self.router.now_ms();
         let Some(mut memory) = self.cluster_memory() else { return };
         if let Some(evictor) = &memory.evictor {

@@ -11,7 +11,7 @@ fn eviction_keeps_data_below_maxmemory() {
             let size = bench.server.keys.size().expect("known bytes");
             assert!(size <= 20_000 + 150, "{policy}: {size}");
         }
-        let evicted = bench.server.state.diagnostics.counters.evicted;
+        let evicted = bench.server.state.diagnostics.counters.keys.evicted;
         assert!(evicted > 200, "{policy}: {evicted}");
         assert_eq!(bench.run("DBSIZE"), format!(":{}", 400 - evicted));
         assert_eq!(events(&listener).split(", ").count() as u64, evicted);
