@@ -17,7 +17,8 @@ use crate::sync::atomic::Ordering;
 
 /// An empty file, from a restore until a server has run on the database.
 pub const RESTORED_FILE: &str = "RESTORED";
-/// Exists while `nokv import` stores a dump. It holds the fingerprints of the input, unless that is a pipe.
+/// Exists while `nokv import` stores a dump. It holds the fingerprint of the input. If it is empty, nothing
+/// was stored yet.
 const IMPORTING_FILE: &str = "IMPORTING";
 
 /// What has happened to a database. If several apply, the first counts.

@@ -213,6 +213,16 @@ fn a_part_of_an_imported_dump_is_refused_until_an_import_finishes() {
     assert!(run(dir, "import --workdir new other.rdb").unwrap_err().contains("a part of another dump"));
     run(dir, "import --workdir new db/dump.rdb").unwrap();
     assert_eq!(run(dir, "get order --workdir new").unwrap(), "paid\n");
+
+    // Through a pipe too, the same bytes finish the import, and others do not.
+    let db = nokv::Db::open(nokv::Options::new(dir.join("new"))).unwrap();
+    db.begin_import(dump.fingerprint()).and_then(|()| db.close()).unwrap();
+    for (file, is_same) in [("other.rdb", false), ("db/dump.rdb", true)] {
+        let mut import = command(dir, "import --workdir new -").stdin(Stdio::piped()).spawn().unwrap();
+        import.stdin.take().unwrap().write_all(&std::fs::read(dir.join(file)).unwrap()).unwrap();
+        assert_eq!(import.wait().unwrap().success(), is_same, "{file}");
+        assert_eq!(run(dir, "get order --workdir new").is_ok(), is_same, "{file}");
+    }
 }
 
 #[test]

@@ -34,20 +34,25 @@ const FILES_MAX: usize = 1024;
 /// Orders the updates of the connection thread, a save and a load.
 static UPDATING: Mutex<()> = Mutex::new(());
 
-pub(crate) type Fingerprint = [u8; 32];
+/// The result of [`fingerprint_of`].
+pub type Fingerprint = [u8; 32];
 
 pub(crate) fn fingerprint(path: &Path) -> Answer<Fingerprint> {
-    let read = || -> io::Result<Fingerprint> {
-        let mut file = File::open(path)?;
-        let length = file.metadata()?.len();
-        let mut bytes = length.to_be_bytes().to_vec();
-        for offset in [0, length.saturating_sub(END_BYTES)] {
-            file.seek(SeekFrom::Start(offset))?;
-            (&mut file).take(END_BYTES).read_to_end(&mut bytes)?;
-        }
-        Ok(Sha256::digest(bytes).into())
-    };
-    read().map_err(|error| aof::unreadable(path, &error))
+    File::open(path).and_then(|file| fingerprint_of(&file)).map_err(|error| aof::unreadable(path, &error))
+}
+
+/// Tells a file from others by its length and its ends. It moves the file's position.
+///
+/// # Errors
+/// The file is unreadable.
+pub fn fingerprint_of(mut file: &File) -> io::Result<Fingerprint> {
+    let length = file.metadata()?.len();
+    let mut bytes = length.to_be_bytes().to_vec();
+    for offset in [0, length.saturating_sub(END_BYTES)] {
+        file.seek(SeekFrom::Start(offset))?;
+        file.take(END_BYTES).read_to_end(&mut bytes)?;
+    }
+    Ok(Sha256::digest(bytes).into())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

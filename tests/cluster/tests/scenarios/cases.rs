@@ -436,24 +436,29 @@ pub fn applied_entries_survive_log_truncation() -> Outcome {
 /// A follower's flushes hang. So it applies entries to a memtable that is younger than their segments of the
 /// log.
 pub fn entries_applied_during_a_flush_stall_survive_log_truncation() -> Outcome {
-    let mut lab = Lab::with(WorldOptions { mem_table_bytes: 512 << 10, ..WorldOptions::default() });
-    for rounds in [40, 42, 44] {
+    // The power must fail between a cleanup of the log and the next flush, whenever those are.
+    for cut_after_ms in (1_000..=7_000).step_by(1_000) {
+        let mut lab = Lab::with(WorldOptions { mem_table_bytes: 512 << 10, ..WorldOptions::default() });
         let late = lab.leader(DATA) % 3 + 1;
         lab.0.world.set_disk(late, Disk::Stalled);
-        for _ in 0..rounds {
+        for _ in 0..40 {
             let writes = (0..10).map(|at| put(format!("\x01v{at}"), vec![b'v'; 8000])).collect();
             let cluster = lab.0.client(ClusterOptions::default());
             let written = lab.0.wait(20_000, async move { cluster.write(writes).await });
             written.ok_or("no answer")?.map_err(|error| error.to_string())?;
         }
         lab.0.world.set_disk(late, Disk::Well);
-        lab.0.run(7_000);
+        lab.0.run(cut_after_ms);
+
         lab.0.world.power_cut(late);
         lab.0.world.try_start(late).map_err(|error| error.to_string())?;
         lab.write("1");
         lab.0.run(1_000);
+        if let Some(what) = lab.0.world.ended().first().cloned().or(lab.0.world.unfinished()?) {
+            return Err(what);
+        }
     }
-    lab.0.world.ended().first().cloned().or(lab.0.world.unfinished()?).map_or(Ok(()), Err)
+    Ok(())
 }
 
 /// A reader was served at a timestamp, then another leader came. It must not commit below that.

@@ -40,7 +40,10 @@ pub(super) fn is_directory(path: &Path) -> bool {
 impl<B: Backend> Session<'_, B> {
     pub(super) fn import_aof_directory(&mut self, dir: &Path, args: &args::Import) -> Result<()> {
         let name = args.file.display().to_string();
-        self.import_replayed(dir, args, name, |replay| Ok(replay.files(&aof::files_of(&args.file)?)?))
+        let started = Started::now(&args.file)?;
+        self.import_replayed(dir, args, name, &started, |replay| {
+            Ok(replay.files(&aof::files_of(&args.file)?)?)
+        })
     }
 
     pub(super) fn import_aof_file(
@@ -48,6 +51,7 @@ impl<B: Backend> Session<'_, B> {
         dir: &Path,
         args: &args::Import,
         input: &Rereadable,
+        started: &Started,
     ) -> Result<()> {
         if args.file.parent().is_some_and(|folder| is_directory(&Path::new(".").join(folder))) {
             note(
@@ -55,7 +59,7 @@ impl<B: Backend> Session<'_, B> {
             );
         }
         let open = || input.open().map(|source| source.reader).map_err(|failure| Fail::text(failure.what));
-        self.import_replayed(dir, args, input.name.clone(), |replay| replay.file(&open, true))
+        self.import_replayed(dir, args, input.name.clone(), started, |replay| replay.file(&open, true))
     }
 
     fn import_replayed(
@@ -63,9 +67,9 @@ impl<B: Backend> Session<'_, B> {
         dir: &Path,
         args: &args::Import,
         name: String,
+        started: &Started,
         read: impl FnOnce(&mut Replay<'_>) -> Outcome<()>,
     ) -> Result<()> {
-        let started = Started::now(&args.file)?;
         args.service.start_log()?;
 
         let no_space = |error: &dyn std::fmt::Display| {
@@ -100,7 +104,7 @@ impl<B: Backend> Session<'_, B> {
         drop(keys);
         db.close().map_err(|error| no_space(&error))?;
         drop(scratch);
-        self.store_dump(dir, args, &Rereadable::of_file(dump, name), &started)
+        self.store_dump(dir, args, &Rereadable::of_file(dump, name), started)
     }
 }
 

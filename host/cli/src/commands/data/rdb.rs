@@ -78,24 +78,32 @@ pub(super) fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
 pub(super) struct Started {
     at: Instant,
     files: Imported,
+    /// Tells the input from others, so that only the same one finishes an interrupted import.
+    fingerprint: Vec<u8>,
 }
 
 impl Started {
     pub(super) fn now(input: &Path) -> Result<Self> {
         let refused = |fail| failed(&Trouble::Taker(fail), &input.display().to_string(), NOTHING_STORED);
-        Ok(Self { at: Instant::now(), files: Imported::of(input).map_err(refused)? })
+        let at = Instant::now();
+        let files = Imported::of(input).map_err(refused)?;
+        Ok(Self { at, fingerprint: files.fingerprint().to_vec(), files })
     }
 }
 
 impl<B: Backend> Session<'_, B> {
     /// Imports a dump, or an append-only file.
     pub(crate) fn import_of_redis(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
-        let started = Started::now(&args.file)?;
+        let mut started = Started::now(&args.file)?;
         let is_commands = source.head.is_commands();
         let input = Rereadable::of(source, &args.file)?;
+        if let Some(of_pipe) = input.fingerprint()? {
+            started.fingerprint = of_pipe.to_vec();
+        }
+
         let rest = if is_commands { Rest::Commands } else { self.check_rdb(args, &input)? };
         if rest == Rest::Commands {
-            return self.import_aof_file(dir, args, &input);
+            return self.import_aof_file(dir, args, &input, &started);
         }
 
         match rest.unread() {
@@ -124,7 +132,7 @@ impl<B: Backend> Session<'_, B> {
         args.service.start_log()?;
         let store = self.open_standalone(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
-        store.begin_import(started.files.fingerprint())?;
+        store.begin_import(&started.fingerprint)?;
 
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();

@@ -5,6 +5,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use nokv_redis::rdb::known::{Fingerprint, fingerprint_of};
+
 use crate::records::source::Source;
 use crate::store::{Failure, Result};
 
@@ -37,6 +39,18 @@ impl Rereadable {
 
     pub fn of_file(file: File, name: String) -> Self {
         Self { name, bytes: Bytes::Copy(Rc::new(file)) }
+    }
+
+    /// Tells the bytes of a pipe from others; `None` if the input is a file.
+    pub fn fingerprint(&self) -> Result<Option<Fingerprint>> {
+        let Bytes::Copy(file) = &self.bytes else { return Ok(None) };
+        fingerprint_of(file).map(Some).map_err(|error| {
+            Failure::new(
+                format!("the input's copy cannot be read: {error}"),
+                &self.name,
+                "nothing was stored",
+            )
+        })
     }
 
     /// Reads from the start, independently of other readers.

@@ -1,6 +1,6 @@
-//! Key counts for `INFO keyspace` on a cluster. They come from the regions' counters; below cluster version
-//! 7, a worker scans a snapshot instead. `INFO` waits briefly for them, and otherwise shows the last result
-//! or the count so far, marked as an estimate.
+//! Key counts for `INFO keyspace` on a cluster. They come from the regions' counters. While those are not
+//! ready, or the token may not read them, a worker scans a snapshot instead. `INFO` waits briefly, and
+//! otherwise shows the last result or the count so far, marked as an estimate.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -72,7 +72,7 @@ fn id_of(route: &Route) -> (u64, u64) {
 #[doc(hidden)]
 impl<N: Net> Cluster<N> {
     /// Reads the counters of the regions with keys of `spaces`, which has a bit for each. Returns `None` if
-    /// the cluster's version or the token does not allow that, or the counters are not ready in time.
+    /// the token does not allow that, or the counters are not ready in time.
     pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
         let mut gather = self.begin_gather(Selection::keys(spaces), self.backoff());
         let mut reader = Reader::at(at);
