@@ -5,70 +5,154 @@
 
 use nokv_proto::v1::Settings;
 
-use crate::limits::SNAPSHOT_RATE_MIN;
+use crate::limits::{GC_LIFETIME, SNAPSHOT_RATE, SNAPSHOT_RATE_MIN, SPLIT_BYTES, SPLIT_LOAD};
 
-/// A cluster setting.
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// What the value of a setting counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Setting {
+pub enum Unit {
+    /// A plain number.
+    Count,
+    /// A time.
+    Milliseconds,
+    /// A size.
+    Bytes,
+    /// A rate.
+    BytesPerSecond,
+}
+
+/// The value of a setting that no administrator has set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fallback {
+    /// The one that the cluster was initialized with.
+    Init,
+    /// This constant.
+    Value(u64),
+    /// The node flag of this name, or else this constant.
+    Flag(&'static str, u64),
+}
+
+struct Descriptor {
+    name: &'static str,
+    field: fn(&mut Settings) -> &mut Option<u64>,
+    unit: Unit,
+    fallback: Fallback,
+    is_valid: fn(u64) -> bool,
+    /// States the valid values.
+    rule: &'static str,
+}
+
+/// Declares [`Setting`], with a [`Descriptor`] for each variant.
+macro_rules! settings {
+    ($( $(#[$doc:meta])+ $variant:ident $fields:tt )+) => {
+        /// A cluster setting.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Setting {
+            $( $(#[$doc])+ $variant, )+
+        }
+
+        impl Setting {
+            /// All settings.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            const fn descriptor(self) -> Descriptor {
+                match self {
+                    $( Self::$variant => Descriptor $fields, )+
+                }
+            }
+        }
+    };
+}
+
+settings! {
     /// The replication factor.
-    Replicas,
-    /// How long old versions stay readable, in milliseconds.
-    GcLifetime,
-    /// The size in bytes above which a region is split.
-    SplitSize,
+    Replicas {
+        name: "replicas",
+        field: |all| &mut all.replicas,
+        unit: Unit::Count,
+        fallback: Fallback::Init,
+        is_valid: |count| [1, 3, 5].contains(&count),
+        rule: "replicas must be 1, 3 or 5",
+    }
+    /// How long old versions stay readable.
+    GcLifetime {
+        name: "gc-lifetime",
+        field: |all| &mut all.gc_lifetime_ms,
+        unit: Unit::Milliseconds,
+        fallback: Fallback::Flag("--gc-lifetime", GC_LIFETIME.as_secs() * 1000),
+        is_valid: |ms| (1000..=YEAR_MS).contains(&ms),
+        rule: "gc-lifetime must be between 1s and 365d",
+    }
+    /// The size above which a region is split.
+    SplitSize {
+        name: "split-size",
+        field: |all| &mut all.split_bytes,
+        unit: Unit::Bytes,
+        fallback: Fallback::Flag("--split-bytes", SPLIT_BYTES),
+        is_valid: |bytes| (1 << 20..=1 << 40).contains(&bytes),
+        rule: "split-size must be between 1MiB and 1TiB",
+    }
     /// The load in commands per second above which a region is split; 0 = never.
-    SplitLoad,
-    /// The limit on each store's snapshot traffic, in bytes per second.
-    SnapshotRate,
-    /// How long a store may be silent before its replicas are rebuilt on others, in milliseconds.
-    ReplaceAfter,
+    SplitLoad {
+        name: "split-load",
+        field: |all| &mut all.split_load,
+        unit: Unit::Count,
+        fallback: Fallback::Flag("--split-load", SPLIT_LOAD),
+        is_valid: |load| load <= 1_000_000_000,
+        rule: "split-load must be at most 1000000000",
+    }
+    /// The limit on each store's snapshot traffic.
+    SnapshotRate {
+        name: "snapshot-rate",
+        field: |all| &mut all.snapshot_rate,
+        unit: Unit::BytesPerSecond,
+        fallback: Fallback::Flag("--snapshot-rate", SNAPSHOT_RATE),
+        is_valid: |rate| (SNAPSHOT_RATE_MIN..=1 << 40).contains(&rate),
+        rule: "snapshot-rate must be between 1MiB and 1TiB",
+    }
+    /// How long a store may be silent before its replicas are rebuilt on others.
+    ReplaceAfter {
+        name: "replace-after",
+        field: |all| &mut all.replace_after_ms,
+        unit: Unit::Milliseconds,
+        fallback: Fallback::Value(Setting::REPLACE_AFTER_MS),
+        is_valid: |ms| (10_000..=YEAR_MS).contains(&ms),
+        rule: "replace-after must be between 10s and 365d",
+    }
 }
 
 impl Setting {
-    /// All settings.
-    pub const ALL: [Self; 6] = [
-        Self::Replicas,
-        Self::GcLifetime,
-        Self::SplitSize,
-        Self::SplitLoad,
-        Self::SnapshotRate,
-        Self::ReplaceAfter,
-    ];
-
     /// The default of [`Setting::ReplaceAfter`]. It outlasts the reboot of a machine.
     pub const REPLACE_AFTER_MS: u64 = 300_000;
 
     /// The setting's name on the command line, on the wire and in the control region.
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Replicas => "replicas",
-            Self::GcLifetime => "gc-lifetime",
-            Self::SplitSize => "split-size",
-            Self::SplitLoad => "split-load",
-            Self::SnapshotRate => "snapshot-rate",
-            Self::ReplaceAfter => "replace-after",
-        }
+        self.descriptor().name
+    }
+
+    /// What its value counts.
+    pub const fn unit(self) -> Unit {
+        self.descriptor().unit
+    }
+
+    /// Its value unless an administrator has set one.
+    pub const fn fallback(self) -> Fallback {
+        self.descriptor().fallback
     }
 
     /// The setting with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|setting| setting.name() == name)
+        Self::ALL.iter().copied().find(|setting| setting.name() == name)
     }
 
     /// This setting's value in `settings`.
-    pub const fn get(self, mut settings: Settings) -> Option<u64> {
+    pub fn get(self, mut settings: Settings) -> Option<u64> {
         *self.field(&mut settings)
     }
 
-    pub(crate) const fn field(self, settings: &mut Settings) -> &mut Option<u64> {
-        match self {
-            Self::Replicas => &mut settings.replicas,
-            Self::GcLifetime => &mut settings.gc_lifetime_ms,
-            Self::SplitSize => &mut settings.split_bytes,
-            Self::SplitLoad => &mut settings.split_load,
-            Self::SnapshotRate => &mut settings.snapshot_rate,
-            Self::ReplaceAfter => &mut settings.replace_after_ms,
-        }
+    pub(crate) fn field(self, settings: &mut Settings) -> &mut Option<u64> {
+        (self.descriptor().field)(settings)
     }
 
     /// Validates a value of this setting.
@@ -76,23 +160,7 @@ impl Setting {
     /// # Errors
     /// Returns a message that states the valid range.
     pub fn check(self, value: u64) -> Result<(), &'static str> {
-        let (is_valid, rule) = match self {
-            Self::Replicas => ([1, 3, 5].contains(&value), "replicas must be 1, 3 or 5"),
-            Self::GcLifetime => {
-                ((1000..=365 * 86_400_000).contains(&value), "gc-lifetime must be between 1s and 365d")
-            }
-            Self::SplitSize => {
-                ((1 << 20..=1 << 40).contains(&value), "split-size must be between 1MiB and 1TiB")
-            }
-            Self::ReplaceAfter => {
-                ((10_000..=365 * 86_400_000).contains(&value), "replace-after must be between 10s and 365d")
-            }
-            Self::SplitLoad => (value <= 1_000_000_000, "split-load must be at most 1000000000"),
-            Self::SnapshotRate => (
-                (SNAPSHOT_RATE_MIN..=1 << 40).contains(&value),
-                "snapshot-rate must be between 1MiB and 1TiB",
-            ),
-        };
-        if is_valid { Ok(()) } else { Err(rule) }
+        let Descriptor { is_valid, rule, .. } = self.descriptor();
+        if is_valid(value) { Ok(()) } else { Err(rule) }
     }
 }

@@ -77,9 +77,7 @@ fn is_operator(operator: &Order) -> bool {
 }
 
 fn are_settings(settings: Settings) -> bool {
-    Setting::ALL
-        .into_iter()
-        .all(|setting| setting.get(settings).is_none_or(|value| setting.check(value).is_ok()))
+    Setting::ALL.iter().all(|setting| setting.get(settings).is_none_or(|value| setting.check(value).is_ok()))
 }
 
 fn is_heartbeat(heartbeat: &StoreHeartbeat) -> bool {

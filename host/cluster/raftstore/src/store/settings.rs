@@ -28,13 +28,11 @@ pub(super) struct StoreSettings {
 impl StoreSettings {
     pub fn new(options: &StoreOptions) -> Self {
         let defaults = Settings {
-            replicas: None,
             gc_lifetime_ms: Some(options.history_ms),
             split_bytes: Some(options.split_bytes),
             split_load: Some(options.split_load),
             snapshot_rate: Some(SNAPSHOT_RATE),
-            automatic_split_bytes: None,
-            replace_after_ms: None,
+            ..Settings::default()
         };
         Self {
             set: Settings::default(),

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use nokv_client::StoreState;
 use nokv_proto::v1::Settings;
-use nokv_raftstore::internal::settings::Setting;
-use nokv_raftstore::limits;
+use nokv_raftstore::internal::settings::{Fallback, Setting, Unit};
 use serde_json::{Value as Json, json};
 
 use super::Admin;
@@ -17,17 +16,6 @@ use crate::commands::cluster::subcommands::SetArgs;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
 
-/// The node flag that gives a setting its default, and the value without that flag.
-const fn flag(setting: Setting) -> Option<(&'static str, u64)> {
-    Some(match setting {
-        Setting::Replicas | Setting::ReplaceAfter => return None,
-        Setting::GcLifetime => ("--gc-lifetime", limits::GC_LIFETIME.as_secs() * 1000),
-        Setting::SplitSize => ("--split-bytes", limits::SPLIT_BYTES),
-        Setting::SplitLoad => ("--split-load", limits::SPLIT_LOAD),
-        Setting::SnapshotRate => ("--snapshot-rate", limits::SNAPSHOT_RATE),
-    })
-}
-
 /// Finds a setting by its name or by that of its flag.
 fn named(name: &str) -> Option<Setting> {
     if name == "history" {
@@ -35,24 +23,23 @@ fn named(name: &str) -> Option<Setting> {
         return Some(Setting::GcLifetime);
     }
     let name = name.replace('_', "-");
-    let has_flag = |setting: &Setting| flag(*setting).is_some_and(|(flag, _)| flag[2..] == name);
-    Setting::named(&name).or_else(|| Setting::ALL.into_iter().find(has_flag))
+    let has_flag =
+        |setting: &Setting| matches!(setting.fallback(), Fallback::Flag(flag, _) if flag[2..] == name);
+    Setting::named(&name).or_else(|| Setting::ALL.iter().copied().find(has_flag))
 }
 
 /// Parses a value with its unit. `None` stands for the default.
 fn parse(setting: Setting, text: &str) -> std::result::Result<Option<u64>, String> {
-    let value = match setting {
+    let value = match setting.unit() {
         _ if text == "default" => return Ok(None),
-        Setting::Replicas | Setting::SplitLoad => {
-            text.parse().map_err(|_| format!("{} must be a whole number", setting.name()))?
-        }
-        Setting::GcLifetime | Setting::ReplaceAfter => {
+        Unit::Count => text.parse().map_err(|_| format!("{} must be a whole number", setting.name()))?,
+        Unit::Milliseconds => {
             // Not all letters can be lowered: `M` means months, and `m` minutes.
             let time =
                 humantime::parse_duration(&text.replace('D', "d")).map_err(|error| error.to_string())?;
             u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
         }
-        Setting::SplitSize | Setting::SnapshotRate => quantity::bytes(text)?,
+        Unit::Bytes | Unit::BytesPerSecond => quantity::bytes(text)?,
     };
     setting.check(value)?;
     Ok(Some(value))
@@ -61,14 +48,14 @@ fn parse(setting: Setting, text: &str) -> std::result::Result<Option<u64>, Strin
 /// Formats a value exactly, in a form that [`parse`] accepts.
 fn show(setting: Setting, value: u64) -> String {
     const TIMES: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-    match setting {
-        Setting::Replicas | Setting::SplitLoad => value.to_string(),
-        Setting::GcLifetime | Setting::ReplaceAfter => {
+    match setting.unit() {
+        Unit::Count => value.to_string(),
+        Unit::Milliseconds => {
             let (unit, ms) = TIMES.into_iter().find(|(_, ms)| value.is_multiple_of(*ms)).unwrap_or(("ms", 1));
             format!("{}{unit}", value / ms)
         }
-        Setting::SplitSize => quantity::show(value),
-        Setting::SnapshotRate => format!("{}/s", quantity::show(value)),
+        Unit::Bytes => quantity::show(value),
+        Unit::BytesPerSecond => format!("{}/s", quantity::show(value)),
     }
 }
 
@@ -108,12 +95,15 @@ impl Row {
         let common = if by_flag.len() == 1 { by_flag.keys().next().copied() } else { None };
         let automatic = defaults.iter().filter_map(|(_, all)| all.automatic_split_bytes).min();
         let automatic = if matches!(setting, Setting::SplitSize) { automatic } else { None };
-        let (value, source) = match (overview.0.settings.and_then(|set| setting.get(set)), flag(setting)) {
+        let (value, source) = match (overview.0.settings.and_then(|set| setting.get(set)), setting.fallback())
+        {
             (Some(value), _) => (Some(value), "set"),
-            (None, None) if setting == Setting::ReplaceAfter => (Some(Setting::REPLACE_AFTER_MS), "default"),
-            (None, None) => (Some(overview.0.replicas).filter(|replicas| *replicas != 0), "init"),
-            (None, Some((_, default))) if common == Some(default) => (automatic.or(common), "default"),
-            (None, Some(_)) => (common, "flag"),
+            (None, Fallback::Value(value)) => (Some(value), "default"),
+            (None, Fallback::Init) => (Some(overview.0.replicas).filter(|replicas| *replicas != 0), "init"),
+            (None, Fallback::Flag(_, default)) if common == Some(default) => {
+                (automatic.or(common), "default")
+            }
+            (None, Fallback::Flag(..)) => (common, "flag"),
         };
         Self { setting, value, source, by_flag }
     }
@@ -123,11 +113,11 @@ impl Row {
             let stores: Vec<String> = stores.iter().map(u64::to_string).collect();
             format!("{} on node {}", show(self.setting, *value), stores.join(", "))
         };
-        let source = match (self.source, flag(self.setting)) {
-            ("flag", Some((flag, _))) if self.by_flag.len() > 1 => {
+        let source = match (self.source, self.setting.fallback()) {
+            ("flag", Fallback::Flag(flag, _)) if self.by_flag.len() > 1 => {
                 format!("{flag}: {}", self.by_flag.iter().map(of_stores).collect::<Vec<_>>().join("; "))
             }
-            ("flag", Some((flag, _))) => flag.to_owned(),
+            ("flag", Fallback::Flag(flag, _)) => flag.to_owned(),
             ("default", _) => "default".to_owned(),
             (command, _) => format!("nokv cluster {command}"),
         };
@@ -161,7 +151,7 @@ fn rows(admin: &Admin) -> Result<Vec<Row>> {
             .zip(status.defaults.map(|set| *set))
     });
     let defaults: Vec<_> = admin.wait(async { Ok(join_all(asked).await) })?.into_iter().flatten().collect();
-    Ok(Setting::ALL.into_iter().map(|setting| Row::new(setting, &overview, &defaults)).collect())
+    Ok(Setting::ALL.iter().copied().map(|setting| Row::new(setting, &overview, &defaults)).collect())
 }
 
 impl<B: Backend> Session<'_, B> {
@@ -176,7 +166,8 @@ impl<B: Backend> Session<'_, B> {
 
     pub(super) fn set_setting(&mut self, addresses: &[String], args: &SetArgs) -> Result<()> {
         let setting = named(&args.name).ok_or_else(|| {
-            let next = format!("use one of {}", Setting::ALL.map(Setting::name).join(", "));
+            let names = Vec::from_iter(Setting::ALL.iter().map(|setting| setting.name()));
+            let next = format!("use one of {}", names.join(", "));
             Failure::new("unknown setting", &args.name, next)
         })?;
         let value = parse(setting, &args.value).map_err(|what| {

@@ -28,7 +28,7 @@ pub(super) fn get(setting: Setting, data: &dyn Data) -> Result<Option<u64>> {
 /// All values that an administrator has set.
 pub(crate) fn load(data: &dyn Data) -> Result<Settings> {
     let mut settings = Settings::default();
-    for setting in Setting::ALL {
+    for &setting in Setting::ALL {
         *setting.field(&mut settings) = get(setting, data)?;
     }
     Ok(settings)
