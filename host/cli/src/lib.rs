@@ -86,11 +86,10 @@ pub fn run(
     let args = go_flags::take(&command, typed.iter().cloned());
     let has_go_flags = args != typed;
     #[cfg(feature = "redis")]
-    let args = commands::redis::settings::take(&command, args);
-    let mut args = args;
+    let (args, redis_settings) = commands::redis::settings::take(&command, args);
 
-    let sources = match node_file::apply(&command, &typed, &mut args) {
-        Ok(sources) => sources,
+    let (command, sources) = match node_file::apply(command, &typed, &args) {
+        Ok(applied) => applied,
         Err(failure) => return name.report_failure(&failure, err),
     };
 
@@ -100,6 +99,10 @@ pub fn run(
         Ok(cli) => cli.with_earlier_configs(earlier_configs, err),
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
+    #[cfg(feature = "redis")]
+    if let Command::Redis(args) = &mut cli.command {
+        args.settings = redis_settings;
+    }
 
     #[cfg(unix)]
     if let Err(error) = process::redirect::protect(&cli.command) {

@@ -22,7 +22,7 @@ fn read_sources(cli: &Cli) -> Result<Sources> {
     let mut flags = ServeFlags::default();
     #[cfg(feature = "redis")]
     if let Command::Redis(args) = &cli.command {
-        let mut sources = Sources::of_redis(&files, &args.setting, &mut flags)?;
+        let mut sources = Sources::of_redis(&files, &args.settings, &mut flags)?;
         args.add_flags(&mut sources);
         return Ok(sources);
     }

@@ -5,9 +5,11 @@ pub use nokv_vfs_std::owner_only;
 
 pub use crate::hot::ClientKeys;
 pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};
+#[cfg(feature = "period")]
+pub use crate::options::period::parse_period;
 pub use crate::options::size::{parse_size, show_size};
 #[cfg(feature = "toml")]
-pub use crate::options::toml::{code_only_setting, unknown_option};
+pub use crate::options::toml::{TomlCause, TomlEntry, TomlError, options_of_toml, parse_toml, toml_entries};
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::state::{RESTORED_FILE, State, mark_restored};

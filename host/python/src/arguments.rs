@@ -5,12 +5,13 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nokv_db::{Error, Expiry, Options, StdFs};
+use nokv_db::internal::{TomlCause, TomlError, options_of_toml, parse_toml, toml_entries};
+use nokv_db::{Expiry, Options, StdFs};
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyByteArray, PyBytes, PyDelta, PyDict, PyFloat, PyInt, PyMemoryView, PyString};
 
-use crate::error::{invalid, raise};
+use crate::error::invalid;
 
 /// The one keyword argument of `Db` that is no option of the engine.
 const MAPPED_TABLES: &str = "mapped_tables";
@@ -117,7 +118,6 @@ impl FromPyObject<'_, '_> for Ttl {
 
 /// Parses keyword arguments as the lines of an options file, so that both have the same names, units and checks.
 pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
-    const SOURCE: &str = "options";
     const EXPECTED: &str = "bool, int, float or str";
 
     let mut text = String::new();
@@ -146,17 +146,13 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
             .expect("a table of one scalar has a text");
     }
 
-    Options::from_toml_str(&text, SOURCE).map_err(|error| match error {
-        // The caller wrote no file, so drop the location.
-        Error::InvalidArgument(what) if what.starts_with(SOURCE) => {
-            let what = what.split_once(": ").map_or(&*what, |(_, rest)| rest);
-            invalid(match nokv_db::internal::code_only_setting(what) {
-                Some(name) => format!("{name} is an option of the Rust library only"),
-                None => what.to_owned(),
-            })
-        }
-        other => raise(other),
-    })
+    // The caller wrote no file, so the error has no line.
+    let wrong = |error: TomlError| match error.cause {
+        TomlCause::CodeOnly(name) => invalid(format!("{name} is an option of the Rust library only")),
+        _ => invalid(error.what),
+    };
+    let table = parse_toml(&text).map_err(wrong)?;
+    options_of_toml(&toml_entries(&text, &table)).map_err(wrong)
 }
 
 /// The file system that the keyword arguments of `Db` ask for.

@@ -9,13 +9,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::ops::Range;
 use std::path::Path;
 
 use nokv_core::error::IoContext;
 use nokv_core::vfs::{OpenMode, VfsFile};
 use nokv_core::{Error, Result, Vfs};
 use nokv_vfs_std::StdFs;
-use toml::de::DeTable;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
 use super::{OPTION_FIELDS, OptionField, Options};
 
@@ -23,26 +25,100 @@ use super::{OPTION_FIELDS, OptionField, Options};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Settings that can only be made in code, not in a file.
 const NOT_TEXT: [&str; 6] = ["clock", "listener", "fs", "file_system", "background_threads", "seed"];
-/// Follows the name of such a setting in its error message.
-const CODE_ONLY: &str = " cannot be set in a file";
-/// Follows an unknown key in its error message.
-const UNKNOWN: &str = " is not an option";
 
-/// The TOML text and its name, for locating errors by line.
-struct Source<'a> {
-    text: &'a str,
-    name: &'a str,
+/// A mistake in a TOML text. The caller says where the text is from.
+#[derive(Debug)]
+pub struct TomlError {
+    /// The line, from 1, if one line is to blame.
+    pub line: Option<usize>,
+    /// What is wrong.
+    pub what: String,
+    /// The kind of the mistake.
+    pub cause: TomlCause,
 }
 
-impl Source<'_> {
-    fn line(&self, at: usize) -> usize {
-        let before = self.text.as_bytes().get(..at).unwrap_or(self.text.as_bytes());
-        before.iter().filter(|byte| **byte == b'\n').count() + 1
+/// The mistakes that a caller may describe better than [`TomlError::what`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum TomlCause {
+    /// This key is no option under any name.
+    UnknownKey(String),
+    /// This key is a field of [`Options`] that only code can set.
+    CodeOnly(String),
+    /// Any other mistake.
+    Other,
+}
+
+/// A key of a TOML table with its value.
+pub struct TomlEntry<'a> {
+    /// The key, without quotes.
+    pub key: &'a str,
+    /// Its value.
+    pub value: &'a DeValue<'a>,
+    /// The line of the key, from 1.
+    pub line: usize,
+}
+
+fn line_ends(text: &str, range: Range<usize>) -> usize {
+    text.as_bytes().get(range).unwrap_or_default().iter().filter(|byte| **byte == b'\n').count()
+}
+
+/// Parses a TOML text.
+///
+/// # Errors
+/// The first syntax error.
+pub fn parse_toml(text: &str) -> Result<DeTable<'_>, TomlError> {
+    DeTable::parse(text).map(Spanned::into_inner).map_err(|error| {
+        let at = error.span().map_or(text.len(), |span| span.start.min(text.len()));
+        let line = Some(1 + line_ends(text, 0..at));
+        TomlError { line, what: syntax_error(text, &error), cause: TomlCause::Other }
+    })
+}
+
+/// Returns the entries of a table of `text` in file order, so that the first error in the file is the one
+/// reported.
+pub fn toml_entries<'a>(text: &str, table: &'a DeTable<'a>) -> Vec<TomlEntry<'a>> {
+    let mut pairs: Vec<_> = table.iter().collect();
+    pairs.sort_by_key(|(key, _)| key.span().start);
+    let mut at = 0;
+    let mut line = 1;
+    let mut entries = Vec::new();
+    for (key, value) in pairs {
+        line += line_ends(text, at..key.span().start);
+        at = key.span().start;
+        entries.push(TomlEntry { key: key.get_ref(), value: value.get_ref(), line });
+    }
+    entries
+}
+
+/// Returns the default options with the values of `entries`.
+///
+/// # Errors
+/// The first entry that is no option or has a wrong value, or else a constraint that the options break.
+pub fn options_of_toml(entries: &[TomlEntry<'_>]) -> Result<Options, TomlError> {
+    let mut options = Options::default();
+    let mut lines = BTreeMap::new();
+    for &TomlEntry { key, value, line } in entries {
+        let wrong = |(what, cause)| TomlError { line: Some(line), what, cause };
+        let field = OptionField::find(key).ok_or_else(|| wrong(unknown(key)))?;
+        field
+            .parse_into(&mut options, value)
+            .map_err(|what| wrong((format!("{key} {what}"), TomlCause::Other)))?;
+        lines.insert(field.name, line);
     }
 
-    fn error(&self, line: usize, what: &str) -> Error {
-        Error::InvalidArgument(format!("{}:{line}: {what}", self.name))
-    }
+    let what = match options.validate() {
+        Ok(()) => return Ok(options),
+        Err(Error::InvalidArgument(what)) => what,
+        Err(other) => other.to_string(),
+    };
+    // A constraint may involve two options. Report the line of the first one that the file sets.
+    let words = || what.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+    let line = words().find_map(|word| lines.get(word)).copied();
+    Err(TomlError {
+        line,
+        what: format!("{what}{}", defaults_among(words(), &lines)),
+        cause: TomlCause::Other,
+    })
 }
 
 /// Normalises a name for comparison: lower case, letters and digits only.
@@ -69,33 +145,25 @@ fn distance(a: &str, b: &str) -> usize {
 }
 
 /// The error message for an unknown key, with a suggestion if an option has a similar or former name.
-fn unknown(key: &str) -> String {
+fn unknown(key: &str) -> (String, TomlCause) {
     let same = |name: &str| folded(name) == folded(key);
     if NOT_TEXT.iter().any(|name| same(name)) {
-        return format!("{key}{CODE_ONLY}: set it in code, in Options");
+        let what = format!("{key} cannot be set in a file: set it in code, in Options");
+        return (what, TomlCause::CodeOnly(key.to_owned()));
     }
     if let Some(field) = OPTION_FIELDS.iter().find(|f| same(f.original) || same(f.name)) {
         let unit = match (field.original, field.is_cache()) {
             (_, true) => " (a size in bytes instead of a number of entries)",
             _ => "",
         };
-        return format!("{key} is named {} here{unit}", field.name);
+        return (format!("{key} is named {} here{unit}", field.name), TomlCause::Other);
     }
     let near = OPTION_FIELDS.iter().map(|f| (distance(f.name, key), f.name)).min();
-    match near.filter(|(distance, _)| *distance <= 3) {
-        Some((_, name)) => format!("{key}{UNKNOWN}; did you mean {name}?"),
-        None => format!("{key}{UNKNOWN}"),
-    }
-}
-
-/// The setting that `message`, without its location, rejects because only code can set it.
-pub fn code_only_setting(message: &str) -> Option<&str> {
-    message.split_once(CODE_ONLY).map(|(name, _)| name)
-}
-
-/// The key that `message`, without its location, rejects as unknown.
-pub fn unknown_option(message: &str) -> Option<&str> {
-    message.split_once(UNKNOWN).map(|(key, _)| key)
+    let what = match near.filter(|(distance, _)| *distance <= 3) {
+        Some((_, name)) => format!("{key} is not an option; did you mean {name}?"),
+        None => format!("{key} is not an option"),
+    };
+    (what, TomlCause::UnknownKey(key.to_owned()))
 }
 
 impl Options {
@@ -138,44 +206,12 @@ impl Options {
     /// # Errors
     /// [`Error::InvalidArgument`], with the key and line, for invalid content.
     pub fn from_toml_str(text: &str, name: &str) -> Result<Self> {
-        let source = Source { text, name };
-        let table = DeTable::parse(text).map_err(|error| {
-            let line = source.line(error.span().map_or(text.len(), |span| span.start));
-            source.error(line, &syntax_error(text, &error))
-        })?;
-        let table = table.get_ref();
-
-        // Process the keys in file order, so that the first error in the file is the one reported.
-        let mut entries: Vec<_> = table.iter().collect();
-        entries.sort_by_key(|(key, _)| key.span().start);
-        let mut options = Self::default();
-        let mut lines = BTreeMap::new();
-        for (key, value) in entries {
-            let line = source.line(key.span().start);
-            let key = key.get_ref().as_ref();
-            let Some(field) = OPTION_FIELDS.iter().find(|field| field.name == key) else {
-                return Err(source.error(line, &unknown(key)));
-            };
-            field
-                .parse_into(&mut options, value.get_ref())
-                .map_err(|what| source.error(source.line(value.span().start), &format!("{key} {what}")))?;
-            lines.insert(field.name, line);
-        }
-
-        options.validate().map_err(|error| match error {
-            Error::InvalidArgument(what) => {
-                // A constraint may involve two options. Report the line of the first one that the file sets.
-                let words = || what.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-                let line = words().find_map(|word| lines.get(word)).copied();
-                let what = format!("{what}{}", defaults_among(words(), &lines));
-                line.map_or_else(
-                    || Error::InvalidArgument(format!("{name}: {what}")),
-                    |line| source.error(line, &what),
-                )
-            }
-            other => other,
-        })?;
-        Ok(options)
+        let located = |error: TomlError| match error.line {
+            Some(line) => Error::InvalidArgument(format!("{name}:{line}: {}", error.what)),
+            None => Error::InvalidArgument(format!("{name}: {}", error.what)),
+        };
+        let table = parse_toml(text).map_err(located)?;
+        options_of_toml(&toml_entries(text, &table)).map_err(located)
     }
 
     /// Renders every option with its documentation as TOML that [`Options::from_toml_str`] accepts. The
@@ -253,12 +289,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rejected_key_is_recovered_from_its_message() {
-        for key in ["block_byte", "no_such_option"] {
-            assert_eq!(unknown_option(&unknown(key)), Some(key));
-            assert_eq!(code_only_setting(&unknown(key)), None);
+    fn a_rejected_key_has_its_line_and_cause() {
+        for (key, cause) in [
+            ("block_byte", TomlCause::UnknownKey("block_byte".to_owned())),
+            ("no_such_option", TomlCause::UnknownKey("no_such_option".to_owned())),
+            ("clock", TomlCause::CodeOnly("clock".to_owned())),
+            ("ValueThreshold", TomlCause::Other),
+        ] {
+            let text = format!("sync_writes = true\n\n{key} = 1");
+            let table = parse_toml(&text).expect("TOML");
+            let error = options_of_toml(&toml_entries(&text, &table)).expect_err("no option");
+            assert_eq!((error.line, error.cause), (Some(3), cause));
         }
-        assert_eq!(unknown_option(&unknown("clock")), None);
-        assert_eq!(code_only_setting(&unknown("clock")), Some("clock"));
     }
 }

@@ -314,8 +314,8 @@ impl<'c> Reader<'c> {
 
         let setting = settings::find(name).ok_or_else(|| unknown(name))?;
         // A bare `save` means no save points.
-        if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list) {
-            return Err(format!("{name} takes {} value", if setting.is_list { "a" } else { "one" }));
+        if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list()) {
+            return Err(format!("{name} takes {} value", if setting.is_list() { "a" } else { "one" }));
         }
         let mut value = values.join(" ");
         if name == "save" {

@@ -96,8 +96,18 @@ fn files_that_are_only_beside_the_including_one_stop_the_start() {
 #[test]
 fn all_paths_start_in_the_last_dir_and_a_relative_dir_in_the_one_before() {
     let layout = Layout::new(&["data/below/file"]);
-    let files = paths::PATHS.into_iter().filter(|name| *name != "dir");
-    let lines: String = files.clone().map(|name| format!("{name} file\n")).collect();
+    let files = [
+        "aclfile",
+        "logfile",
+        "pidfile",
+        "tls-ca-cert-file",
+        "tls-cert-file",
+        "tls-client-cert-file",
+        "tls-client-key-file",
+        "tls-key-file",
+        "unixsocket",
+    ];
+    let lines: String = files.iter().map(|name| format!("{name} file\n")).collect();
     let text = format!("{lines}dir {}\ndir below\n", layout.word("data"));
     let config = layout.load(&text).expect("settings");
     for name in files {

@@ -5,20 +5,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use super::Source;
 use crate::config::Config;
-
-/// The settings that are paths. The server makes them absolute at startup, which does not count as a change.
-pub(super) const PATHS: [&str; 10] = [
-    "aclfile",
-    "dir",
-    "logfile",
-    "pidfile",
-    "tls-ca-cert-file",
-    "tls-cert-file",
-    "tls-client-cert-file",
-    "tls-client-key-file",
-    "tls-key-file",
-    "unixsocket",
-];
+use crate::settings;
 
 /// The directory that `dir named` selects, after earlier lines have selected `current`.
 ///
@@ -60,10 +47,8 @@ pub fn resolve_paths(config: &mut Config) {
         config.dir = dir.components().collect();
     }
 
-    let Config { dir, acl_file, log_file, pid_file, unix_socket, tls, .. } = config;
-    let files = [acl_file, log_file, pid_file, unix_socket];
-    let of_tls = [&mut tls.ca_cert, &mut tls.cert, &mut tls.key, &mut tls.client_cert, &mut tls.client_key];
-    for file in files.into_iter().chain(of_tls).flatten() {
-        *file = dir.join(&*file);
+    let dir = config.dir.clone();
+    for setting in settings::all() {
+        setting.resolve_path(config, &dir);
     }
 }

@@ -10,11 +10,11 @@ use std::{fs, io};
 
 use nokv_db::text;
 
-use super::paths::PATHS;
 use super::sources::{Source, Sources};
 use super::users::users_of_lines;
 use super::{Directive, apply, replace, words};
 use crate::config::{CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
+use crate::settings::syntax::Form;
 use crate::settings::{self, Setting};
 
 pub(super) const ROLE: &str = "replicaof";
@@ -76,7 +76,8 @@ impl<'c> Changes<'c> {
         if source == Source::Default && ["dir", "nokv-options"].contains(&name) {
             return false;
         }
-        if PATHS.contains(&name) && matches!(source, Source::File | Source::OtherFile) {
+        // The server makes a path absolute at startup, which does not count as a change.
+        if setting.form() == Form::Path && matches!(source, Source::File | Source::OtherFile) {
             return self.stores_all && source == Source::File;
         }
 
@@ -202,7 +203,7 @@ pub(super) fn setting_line(setting: &Setting, config: &Config) -> String {
     let value = if setting.name == "replicaof" && value.is_empty() {
         // Redis refuses an empty value.
         "no one".to_owned()
-    } else if setting.is_list && !value.is_empty() {
+    } else if setting.is_list() && !value.is_empty() {
         value.split_whitespace().map(|word| quoted(word.as_bytes())).collect::<Vec<_>>().join(" ")
     } else {
         quoted(value.as_bytes())

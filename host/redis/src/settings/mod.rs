@@ -1,34 +1,35 @@
 //! The table of settings: parsing, formatting and whether each can change at runtime.
 //!
-//! 1. A fixed setting accepts only its one supported value, such as `cluster-enabled no`. Other
+//! 1. A setting is declared at its field in [`crate::config`]; `declare.rs` shows how. Only a setting
+//!    without a field of its own there is listed here, in `clients.rs` or `data.rs`.
+//! 2. A fixed setting accepts only its one supported value, such as `cluster-enabled no`. Other
 //!    values and unknown names are rejected. Settings that affect no reply are in [`noted`].
-//! 2. A value is validated before it is stored.
+//! 3. A value is validated before it is stored.
 
+use std::path::Path;
 use std::sync::LazyLock;
 
+use self::declare::Access;
 use self::noted::{NOTED, Takes};
-pub use self::values::{memory, sync_name};
-use crate::config::Config;
+use self::syntax::{Form, Syntax};
+use crate::config::{Announced, BackupConfig, Config, Replicated, TlsConfig};
 
-/// A setting that is one field of [`Config`]. `$parse` reads its value, and `$show` prints it.
-macro_rules! field {
-    ($kind:ident, $name:expr, $help:expr, $($field:ident).+, $parse:expr, $show:expr) => {
-        $kind($name, $help, |c| $show(&c.$($field).+), |c, v| {
-            c.$($field).+ = $parse(v)?;
-            Ok(())
-        })
-    };
-}
-
-mod backup;
 mod clients;
 mod data;
+pub(crate) mod declare;
 mod ignored;
 pub mod noted;
-mod process;
-mod replication;
-mod security;
-mod values;
+pub(crate) mod syntax;
+
+const TABLES: [&[Setting]; 7] = [
+    Config::SETTINGS,
+    Announced::SETTINGS,
+    BackupConfig::SETTINGS,
+    Replicated::SETTINGS,
+    TlsConfig::SETTINGS,
+    clients::SETTINGS,
+    data::SETTINGS,
+];
 
 /// A setting.
 pub struct Setting {
@@ -36,43 +37,62 @@ pub struct Setting {
     pub name: &'static str,
     /// CONFIG SET may change it.
     pub is_mutable: bool,
-    /// The value is a list of words.
-    pub is_list: bool,
     /// CONFIG SET needs `enable-protected-configs`.
     pub is_protected: bool,
-    /// An alternative name, or empty.
-    pub alias: &'static str,
-    /// Help text: the purpose, and any difference from Redis.
-    pub help: &'static str,
     /// The setting affects the replies of commands, so all gateways of a cluster must agree on it.
     /// `CONFIG SET` stores it in the cluster.
     pub is_shared: bool,
+    alias: Option<&'static str>,
     how: How,
 }
 
 /// How a setting is stored.
 #[derive(Clone, Copy)]
 enum How {
-    /// The setting is a field of [`Config`].
-    Field { get: fn(&Config) -> String, set: fn(&mut Config, &str) -> Result<(), String> },
+    /// The setting has fields in [`Config`].
+    Field(&'static dyn Access),
     /// The setting is accepted for compatibility and has no effect; its value is kept as text.
     Noted { default: &'static str, takes: Takes },
 }
 
+/// A setting that `CONFIG SET` cannot change.
+pub(crate) const fn at_start(name: &'static str, access: &'static dyn Access) -> Setting {
+    Setting { is_mutable: false, ..live(name, access) }
+}
+
+/// A setting that `CONFIG SET` can change.
+pub(crate) const fn live(name: &'static str, access: &'static dyn Access) -> Setting {
+    Setting::new(name, How::Field(access))
+}
+
+/// A mutable setting on which all gateways of a cluster must agree.
+pub(crate) const fn shared(name: &'static str, access: &'static dyn Access) -> Setting {
+    Setting { is_shared: true, ..live(name, access) }
+}
+
 impl Setting {
-    /// Its value, as text.
-    pub fn get(&self, config: &Config) -> String {
-        match &self.how {
-            How::Field { get, .. } => get(config),
-            How::Noted { default, .. } => {
-                config.noted.get(self.name).map_or(*default, String::as_str).to_owned()
-            }
-        }
+    const fn new(name: &'static str, how: How) -> Self {
+        Self { name, is_mutable: true, is_protected: false, is_shared: false, alias: None, how }
     }
 
-    /// Returns whether the setting is accepted only for compatibility.
-    pub const fn is_noted(&self) -> bool {
-        matches!(self.how, How::Noted { .. })
+    /// Gives the setting a second name.
+    pub(crate) const fn alias(self, alias: &'static str) -> Self {
+        Self { alias: Some(alias), ..self }
+    }
+
+    /// Makes `CONFIG SET` need `enable-protected-configs`.
+    pub(crate) const fn protected(self) -> Self {
+        Self { is_protected: true, ..self }
+    }
+
+    /// Its value, as text.
+    pub fn get(&self, config: &Config) -> String {
+        match self.how {
+            How::Field(access) => access.get(config),
+            How::Noted { default, .. } => {
+                config.noted.get(self.name).map_or(default, String::as_str).to_owned()
+            }
+        }
     }
 
     /// Parses and stores a value.
@@ -80,11 +100,11 @@ impl Setting {
     /// # Errors
     /// The value is invalid. The message follows Redis.
     pub fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
-        match &self.how {
-            How::Field { set, .. } => set(config, value),
+        match self.how {
+            How::Field(access) => access.set(config, value),
             How::Noted { default, takes } => {
-                let value = takes.read(value)?;
-                if value == *default {
+                let value = takes.parse(value)?;
+                if value == default {
                     config.noted.remove(self.name);
                 } else {
                     config.noted.insert(self.name, value);
@@ -94,117 +114,49 @@ impl Setting {
         }
     }
 
-    fn is_named(&self, name: &str) -> bool {
-        self.name.eq_ignore_ascii_case(name) || (!name.is_empty() && self.alias.eq_ignore_ascii_case(name))
+    /// Makes a relative file name start in `dir`, if the setting names such a file.
+    pub(crate) fn resolve_path(&self, config: &mut Config, dir: &Path) {
+        if let How::Field(access) = self.how {
+            access.resolve_path(config, dir);
+        }
+    }
+
+    /// Returns whether the setting is accepted only for compatibility.
+    pub const fn is_noted(&self) -> bool {
+        matches!(self.how, How::Noted { .. })
+    }
+
+    /// Returns whether the value is a list of words.
+    pub fn is_list(&self) -> bool {
+        self.form() == Form::List
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        match self.how {
+            How::Field(access) => access.form(),
+            How::Noted { takes, .. } => takes.form(),
+        }
     }
 
     /// The name and the alias, if any.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
-        let noted = NOTED.iter().find(|noted| noted.name == self.name).map_or("", |noted| noted.alias);
-        let alias = if self.alias.is_empty() { noted } else { self.alias };
-        [self.name, alias].into_iter().filter(|name| !name.is_empty())
+        [self.name].into_iter().chain(self.alias)
     }
 }
 
 /// Finds a setting by name or alias, ignoring case.
 pub fn find(name: &str) -> Option<&'static Setting> {
-    let noted = NOTED.iter().find(|setting| setting.is_named(name));
-    let own = |name: &str| SETTINGS.iter().find(|setting| setting.is_named(name));
-    // The alias of an implemented setting may be listed only in `NOTED`.
-    own(name).or_else(|| own(noted?.name)).or(noted)
+    all().find(|setting| setting.names().any(|own| own.eq_ignore_ascii_case(name)))
 }
 
-/// All settings: those of [`SETTINGS`], then those that change nothing here.
+/// All settings: those that have an effect, sorted by name, and then those of [`noted`].
 pub fn all() -> impl Iterator<Item = &'static Setting> {
-    static ALL: LazyLock<Vec<&Setting>> = LazyLock::new(|| {
-        let is_new = |setting: &&Setting| !SETTINGS.iter().any(|own| own.is_named(setting.name));
-        SETTINGS.iter().chain(NOTED.iter().filter(is_new)).collect()
+    static SORTED: LazyLock<Vec<&Setting>> = LazyLock::new(|| {
+        let mut settings = Vec::from_iter(TABLES.into_iter().flatten());
+        settings.sort_by_key(|setting| setting.name);
+        settings
     });
-    ALL.iter().copied()
-}
-
-const fn setting(name: &'static str, is_mutable: bool, help: &'static str, how: How) -> Setting {
-    Setting { name, is_mutable, is_list: false, is_protected: false, alias: "", help, is_shared: false, how }
-}
-
-/// Gives `setting` an alias.
-const fn also(alias: &'static str, setting: Setting) -> Setting {
-    Setting { alias, ..setting }
-}
-
-/// A setting that `CONFIG SET` cannot change.
-const fn at_start(
-    name: &'static str,
-    help: &'static str,
-    get: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), String>,
-) -> Setting {
-    setting(name, false, help, How::Field { get, set })
-}
-
-/// A setting that `CONFIG SET` can change.
-const fn live(
-    name: &'static str,
-    help: &'static str,
-    get: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), String>,
-) -> Setting {
-    setting(name, true, help, How::Field { get, set })
-}
-
-/// A mutable setting on which all gateways of a cluster must agree.
-const fn shared(
-    name: &'static str,
-    help: &'static str,
-    get: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), String>,
-) -> Setting {
-    Setting { is_shared: true, ..live(name, help, get, set) }
-}
-
-/// All settings, by name.
-pub const SETTINGS: &[Setting] = &sorted::<{ total(TOPICS) }>(TOPICS);
-
-const TOPICS: &[&[Setting]] = &[
-    backup::SETTINGS,
-    clients::SETTINGS,
-    data::SETTINGS,
-    process::SETTINGS,
-    replication::SETTINGS,
-    security::SETTINGS,
-];
-
-const fn total(topics: &[&[Setting]]) -> usize {
-    match topics {
-        [] => 0,
-        [first, rest @ ..] => first.len() + total(rest),
-    }
-}
-
-/// Merges the topics by insertion sort.
-const fn sorted<const N: usize>(mut topics: &[&[Setting]]) -> [Setting; N] {
-    const fn precedes(a: &[u8], b: &[u8]) -> bool {
-        match (a, b) {
-            ([x, a @ ..], [y, b @ ..]) => *x < *y || (*x == *y && precedes(a, b)),
-            _ => !b.is_empty(),
-        }
-    }
-    let mut all = [const { Setting { ..TOPICS[0][0] } }; N];
-    let mut len = 0;
-    while let &[mut topic, ref later @ ..] = topics {
-        while let [setting, rest @ ..] = topic {
-            all[len] = Setting { ..*setting };
-            let mut at = len;
-            while at > 0 && precedes(setting.name.as_bytes(), all[at - 1].name.as_bytes()) {
-                all.swap(at, at - 1);
-                at -= 1;
-            }
-            topic = rest;
-            len += 1;
-        }
-        topics = later;
-    }
-    all
+    SORTED.iter().copied().chain(NOTED)
 }
 
 #[cfg(test)]
@@ -214,12 +166,21 @@ mod tests {
 
     #[test]
     fn settings_round_trip_and_are_sorted() {
-        assert!(SETTINGS.is_sorted_by_key(|setting| setting.name));
+        assert!(all().is_sorted_by_key(Setting::is_noted));
+        assert!(all().filter(|setting| !setting.is_noted()).is_sorted_by_key(|setting| setting.name));
         let mut config = Config { dir: "d".into(), ..Config::default() };
-        for setting in SETTINGS {
+        for setting in all() {
             let value = setting.get(&config);
             assert_eq!(setting.set(&mut config, &value), Ok(()), "{}", setting.name);
             assert_eq!(setting.get(&config), value, "{}", setting.name);
+        }
+    }
+
+    #[test]
+    fn no_two_settings_have_the_same_name() {
+        let mut names = std::collections::BTreeSet::new();
+        for name in all().flat_map(Setting::names) {
+            assert!(names.insert(name), "{name}");
         }
     }
 

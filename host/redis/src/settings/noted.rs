@@ -1,17 +1,18 @@
 //! Redis settings accepted only for compatibility: snapshots, defragmentation, memory tuning. They
 //! are validated as in Redis and returned by `CONFIG GET`. The module `ignored` warns of those that matter.
-//!
-//! An entry of the same name in [`super::SETTINGS`] takes precedence.
 
-use super::{How, Setting, values};
+use super::syntax::{self, Form, INT, LONG, SIZE, Syntax, YesNo};
+use super::{How, Setting};
 
 /// The values that a setting accepts.
 #[derive(Clone, Copy)]
-pub enum Takes {
+pub(crate) enum Takes {
     /// `yes` or `no`.
     Truth,
     /// Any text.
     Text,
+    /// Any words.
+    Words,
     /// An integer in this inclusive range.
     Number(i64, i64),
     /// A size with an optional unit, in this inclusive range.
@@ -30,17 +31,14 @@ pub enum Takes {
     Only(&'static str, &'static str),
 }
 
-impl Takes {
-    /// Validates a value and normalizes it for `CONFIG GET`.
-    ///
-    /// # Errors
-    /// The value is invalid. The message follows Redis.
-    pub fn read(&self, text: &str) -> Result<String, String> {
+/// A value is kept as text, in the form that `CONFIG GET` shows.
+impl Syntax<String> for Takes {
+    fn parse(&self, text: &str) -> Result<String, String> {
         match self {
-            Self::Truth => values::parse_bool(text).map(values::yes_or_no),
-            Self::Text => Ok(text.to_owned()),
-            Self::Number(min, max) => values::number(text, *min, *max).map(|n| n.to_string()),
-            Self::Memory(min, max) => values::memory(text, *min, *max).map(|n| n.to_string()),
+            Self::Truth => YesNo.parse(text).map(|is_on| YesNo.show(&is_on)),
+            Self::Text | Self::Words => Ok(text.to_owned()),
+            Self::Number(min, max) => syntax::number(text, *min, *max).map(|n| n.to_string()),
+            Self::Memory(min, max) => syntax::memory(text, *min, *max).map(|n| n.to_string()),
             Self::OneOf(names) => one(text, names).map(str::to_owned),
             Self::Some(names) => {
                 let words = text.split_whitespace().map(|word| one(word, names));
@@ -48,7 +46,7 @@ impl Takes {
                 if words.is_empty() { one("", names).map(str::to_owned) } else { Ok(words.join(" ")) }
             }
             Self::Numbers(count, min, max) => {
-                let numbers = text.split_whitespace().map(|word| values::number(word, *min, *max));
+                let numbers = text.split_whitespace().map(|word| syntax::number(word, *min, *max));
                 let numbers = numbers.collect::<Result<Vec<_>, _>>()?;
                 if numbers.len() != *count {
                     return Err("wrong number of arguments".to_owned());
@@ -66,10 +64,18 @@ impl Takes {
             }
             Self::TlsVersions => tls_protocols(text),
             Self::Only(value, why) => {
-                values::only(text, value).map_err(|what| format!("{what}: {why}"))?;
+                syntax::only(text, value).map_err(|what| format!("{what}: {why}"))?;
                 Ok((*value).to_owned())
             }
         }
+    }
+
+    fn show(&self, value: &String) -> String {
+        value.clone()
+    }
+
+    fn form(&self) -> Form {
+        if matches!(self, Self::Words | Self::Some(_) | Self::Numbers(..)) { Form::List } else { Form::Word }
     }
 }
 
@@ -89,40 +95,24 @@ const TITLE_NAMES: [&str; 7] =
 
 fn one(text: &str, names: &[&'static str]) -> Result<&'static str, String> {
     let pairs: Vec<(&str, &'static str)> = names.iter().map(|name| (*name, *name)).collect();
-    values::one_of(text, &pairs)
+    syntax::one_of(text, &pairs)
 }
 
 /// A mutable setting that is accepted only for compatibility.
 const fn noted(name: &'static str, default: &'static str, takes: Takes) -> Setting {
-    Setting {
-        name,
-        alias: "",
-        is_mutable: true,
-        is_list: matches!(takes, Takes::Some(_) | Takes::Numbers(..)),
-        is_protected: false,
-        help: "",
-        is_shared: false,
-        how: How::Noted { default, takes },
-    }
+    Setting::new(name, How::Noted { default, takes })
 }
 
 const fn at_start(name: &'static str, default: &'static str, takes: Takes) -> Setting {
     Setting { is_mutable: false, ..noted(name, default, takes) }
 }
 
-const fn also(alias: &'static str, setting: Setting) -> Setting {
-    Setting { alias, ..setting }
-}
+use Takes::{Memory, Number, Numbers, OneOf, Only, Some as SomeOf, Text, Title, Truth, Words};
 
-use Takes::{Memory, Number, Numbers, OneOf, Only, Some as SomeOf, Text, Title, Truth};
-
-const INT: i64 = i32::MAX as i64;
-const LONG: i64 = i64::MAX;
-const SIZE: u64 = i64::MAX as u64;
-pub(super) const SIGNALS: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
+pub(crate) const SIGNALS: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
 
 /// The compatibility settings.
-pub const NOTED: &[Setting] = &[
+pub(super) const NOTED: &[Setting] = &[
     noted("active-defrag-cycle-max", "25", Number(1, 99)),
     noted("active-defrag-cycle-min", "1", Number(1, 99)),
     noted("active-defrag-cycle-us", "500", Number(0, 100_000)),
@@ -142,7 +132,7 @@ pub const NOTED: &[Setting] = &[
     noted("aof-rewrite-incremental-fsync", "yes", Truth),
     noted("aof-timestamp-enabled", "no", Truth),
     noted("aof-use-rdb-preamble", "yes", Truth),
-    also("aof-rewrite-cpulist", at_start("aof_rewrite_cpulist", "", Text)),
+    at_start("aof_rewrite_cpulist", "", Text).alias("aof-rewrite-cpulist"),
     at_start("appenddirname", "appendonlydir", Text),
     at_start("appendfilename", "appendonly.aof", Text),
     noted("array-slice-size", "4096", Number(256, 65_536)),
@@ -151,8 +141,8 @@ pub const NOTED: &[Setting] = &[
     noted("auto-aof-rewrite-min-size", "67108864", Memory(0, SIZE)),
     noted("auto-aof-rewrite-percentage", "100", Number(0, INT)),
     noted("availability-zone", "", Text),
-    also("bgsave-cpulist", at_start("bgsave_cpulist", "", Text)),
-    also("bio-cpulist", at_start("bio_cpulist", "", Text)),
+    at_start("bgsave_cpulist", "", Text).alias("bgsave-cpulist"),
+    at_start("bio_cpulist", "", Text).alias("bio-cpulist"),
     noted("bind-source-addr", "", Text),
     noted("cluster-allow-pubsubshard-when-down", "yes", Truth),
     noted("cluster-allow-reads-when-down", "no", Truth),
@@ -177,8 +167,8 @@ pub const NOTED: &[Setting] = &[
     noted("cluster-ping-interval", "0", Number(0, LONG)),
     at_start("cluster-port", "0", Number(0, 65_535)),
     noted("cluster-preferred-endpoint-type", "ip", OneOf(&["ip", "hostname", "unknown-endpoint"])),
-    also("cluster-slave-no-failover", noted("cluster-replica-no-failover", "no", Truth)),
-    also("cluster-slave-validity-factor", noted("cluster-replica-validity-factor", "10", Number(0, INT))),
+    noted("cluster-replica-no-failover", "no", Truth).alias("cluster-slave-no-failover"),
+    noted("cluster-replica-validity-factor", "10", Number(0, INT)).alias("cluster-slave-validity-factor"),
     noted("cluster-require-full-coverage", "yes", Truth),
     noted("cluster-slot-migration-handoff-max-lag-bytes", "1048576", Memory(0, SIZE)),
     noted("cluster-slot-migration-log-max-len", "1000", Number(0, LONG)),
@@ -192,7 +182,6 @@ pub const NOTED: &[Setting] = &[
     noted("commandlog-request-larger-than", "1048576", Number(-1, LONG)),
     noted("crash-log-enabled", "yes", Truth),
     noted("crash-memcheck-enabled", "yes", Truth),
-    Setting { is_protected: true, ..noted("dbfilename", "dump.rdb", Text) },
     noted("debug-context", "", Text),
     at_start("disable-thp", "yes", Truth),
     noted("dual-channel-replication-enabled", "no", Truth),
@@ -226,7 +215,7 @@ pub const NOTED: &[Setting] = &[
     noted("log-format", "legacy", OneOf(&["legacy", "logfmt", "json"])),
     noted("log-timestamp-format", "legacy", OneOf(&["legacy", "iso8601", "milliseconds"])),
     noted("lookahead", "16", Number(1, INT)),
-    also("lua-enable-deprecated-api", at_start("lua-enable-insecure-api", "no", Truth)),
+    at_start("lua-enable-insecure-api", "no", Truth).alias("lua-enable-deprecated-api"),
     noted("lua-replicate-commands", "yes", Truth),
     noted("max-new-connections-per-cycle", "10", Number(1, 1000)),
     noted("max-new-tls-connections-per-cycle", "1", Number(1, 1000)),
@@ -235,8 +224,6 @@ pub const NOTED: &[Setting] = &[
     noted("min-string-size-avoid-copy-reply-threaded", "65536", Number(0, INT)),
     at_start("mptcp", "no", Truth),
     noted("no-appendfsync-on-rewrite", "no", Truth),
-    noted("min-replicas-max-lag", "10", Number(0, INT)),
-    also("min-slaves-to-write", noted("min-replicas-to-write", "0", Only("0", "there are no replicas"))),
     noted("nokv-chunk-all-databases", "yes", Truth),
     at_start("nokv-optimized-format", "auto", OneOf(&["auto", "yes", "no"])),
     noted("oom-score-adj", "no", OneOf(&["no", "yes", "relative", "absolute"])),
@@ -250,7 +237,7 @@ pub const NOTED: &[Setting] = &[
     noted("rdb-version-check", "strict", OneOf(&["strict", "relaxed"])),
     at_start("rdbchecksum", "yes", Truth),
     noted("rdbcompression", "yes", Truth),
-    Setting { is_list: true, ..noted("rdma-bind", "", Text) },
+    noted("rdma-bind", "", Words),
     at_start("rdma-completion-vector", "-1", Number(-1, 1024)),
     noted("rdma-port", "0", Only("0", "RDMA is not supported")),
     at_start("rdma-rx-size", "1048576", Memory(0, SIZE)),
@@ -258,12 +245,8 @@ pub const NOTED: &[Setting] = &[
     noted("repl-rdb-channel", "yes", Truth),
     noted("replica-full-sync-buffer-limit", "0", Memory(0, SIZE)),
     noted("replica-ignore-disk-write-errors", "no", Truth),
-    also("slave-ignore-maxmemory", noted("replica-ignore-maxmemory", "yes", Truth)),
-    also("slave-lazy-flush", noted("replica-lazy-flush", "no", Truth)),
-    also("slave-read-only", noted("replica-read-only", "yes", Truth)),
-    also("slave-serve-stale-data", noted("replica-serve-stale-data", "yes", Truth)),
-    noted("repl-backlog-size", "1048576", Memory(1, SIZE)),
-    noted("repl-backlog-ttl", "3600", Number(0, LONG)),
+    noted("replica-ignore-maxmemory", "yes", Truth).alias("slave-ignore-maxmemory"),
+    noted("replica-lazy-flush", "no", Truth).alias("slave-lazy-flush"),
     noted("repl-disable-tcp-nodelay", "no", Truth),
     noted(
         "repl-diskless-load",
@@ -273,10 +256,8 @@ pub const NOTED: &[Setting] = &[
     noted("repl-diskless-sync", "yes", Truth),
     noted("repl-diskless-sync-delay", "5", Number(0, INT)),
     noted("repl-diskless-sync-max-replicas", "0", Number(0, INT)),
-    also("repl-ping-slave-period", noted("repl-ping-replica-period", "10", Number(1, INT))),
-    noted("repl-timeout", "60", Number(1, INT)),
     noted("sanitize-dump-payload", "no", OneOf(&["no", "yes", "clients"])),
-    also("server-cpulist", at_start("server_cpulist", "", Text)),
+    at_start("server_cpulist", "", Text).alias("server-cpulist"),
     at_start("set-proc-title", "yes", Truth),
     noted("shutdown-on-sigint", "default", SomeOf(SIGNALS)),
     noted("slot-migration-max-failover-repl-bytes", "0", Text),
@@ -287,7 +268,6 @@ pub const NOTED: &[Setting] = &[
     noted("stream-idmp-duration", "100", Only("100", "use XCFGSET on each stream")),
     noted("stream-idmp-maxsize", "100", Only("100", "use XCFGSET on each stream")),
     Setting { is_shared: true, ..noted("stream-node-max-bytes", "4096", Memory(0, SIZE)) },
-    noted("stream-node-max-entries", "100", Number(0, LONG)),
     at_start("syslog-enabled", "no", Truth),
     at_start("syslog-facility", "local0", Text),
     at_start("syslog-ident", "redis", Text),
@@ -308,7 +288,6 @@ pub const NOTED: &[Setting] = &[
     noted("tls-session-cache-size", "20480", Number(0, INT)),
     noted("tls-session-cache-timeout", "300", Number(0, INT)),
     noted("tls-session-caching", "yes", Truth),
-    noted("tracking-table-max-keys", "1000000", Number(0, LONG)),
     at_start("unixsocketgroup", "", Only("", "the socket belongs to the group of the process")),
     noted("use-exit-on-panic", "no", Truth),
     noted("vset-force-single-threaded-execution", "no", Truth),
@@ -326,24 +305,7 @@ pub const HIDDEN: [&str; 5] = [
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::config::Config;
-
-    #[test]
-    fn defaults_are_valid_and_names_are_unique() {
-        let mut config = Config::default();
-        let mut names: Vec<&str> = Vec::new();
-        for setting in NOTED {
-            let default = setting.get(&config);
-            assert_eq!(setting.set(&mut config, &default), Ok(()), "{}", setting.name);
-            assert_eq!(setting.get(&config), default, "{}", setting.name);
-            names.extend([setting.name, setting.alias].into_iter().filter(|name| !name.is_empty()));
-        }
-        let all = names.len();
-        names.sort_unstable();
-        names.dedup();
-        assert_eq!(names.len(), all);
-    }
 
     #[test]
     fn values_are_checked_as_redis_does() {

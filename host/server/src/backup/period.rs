@@ -2,21 +2,14 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use nokv_db::internal::parse_period as period;
+
 pub fn now_unix_ms() -> u64 {
     millis_of(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 pub fn millis_of(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Parses a retention period, or the interval of base backups.
-pub fn period(text: &str) -> Result<Duration, String> {
-    // Case matters only between `m` for minutes and `M` for months. `1D30M` must not become 30 months.
-    let text = if text.contains('M') { text.to_owned() } else { text.to_ascii_lowercase() };
-    let text = if text.ends_with("mo") { text + "nths" } else { text };
-    let time = humantime::parse_duration(&text).ok().filter(|time| time.as_secs() > 0);
-    time.ok_or_else(|| "write a time of at least 1s with its unit, such as 12h or 7d".to_owned())
 }
 
 /// A period with its unit spelled out, because `6m` is easily taken for months.

@@ -1,67 +1,54 @@
 //! The typed flags that set Redis settings.
 
 use std::net::Ipv6Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::rc::Rc;
 
-use nokv_redis::{Config, SyncPolicy, TlsClients};
+use nokv_redis::Config;
 
 use super::toml_file::read_text;
-use super::{Assignment, Sources, Value};
+use super::{Assignment, Layer, Source, Sources, Value};
 use crate::{Error, Result};
 
-#[derive(Debug, Clone)]
-pub enum RedisFlag {
-    Port(u16),
-    /// `HOST:PORT`.
-    Address(String),
-    Sync(SyncPolicy),
-    Insecure,
-    Password(String),
-    TlsPort(u16),
-    TlsCert(PathBuf),
-    TlsKey(PathBuf),
-    TlsCaCert(PathBuf),
-    TlsClients(TlsClients),
-}
+/// Stores the value of a flag.
+type Assign = dyn Fn(&mut Config) -> Result<()>;
 
-impl RedisFlag {
-    /// The setting that it overrides.
-    const fn setting(&self) -> &'static str {
-        match self {
-            Self::Port(_) | Self::Address(_) => "port",
-            Self::Sync(_) => "appendfsync",
-            Self::Insecure => "protected-mode",
-            Self::Password(_) => "requirepass",
-            Self::TlsPort(_) => "tls-port",
-            Self::TlsCert(_) => "tls-cert-file",
-            Self::TlsKey(_) => "tls-key-file",
-            Self::TlsCaCert(_) => "tls-ca-cert-file",
-            Self::TlsClients(_) => "tls-auth-clients",
-        }
-    }
+#[derive(Clone)]
+pub(super) struct RedisFlag(pub(super) Rc<Assign>);
 
-    pub(super) fn apply(&self, config: &mut Config) -> Result<()> {
-        match self.clone() {
-            Self::Port(port) => config.port = port,
-            Self::Address(addr) => set_address(config, &addr)?,
-            Self::Sync(policy) => config.sync = policy,
-            Self::Insecure => config.is_protected = false,
-            Self::Password(password) => config.password = Some(password),
-            Self::TlsPort(port) => config.tls.port = port,
-            Self::TlsCert(file) => config.tls.cert = Some(file),
-            Self::TlsKey(file) => config.tls.key = Some(file),
-            Self::TlsCaCert(file) => config.tls.ca_cert = Some(file),
-            Self::TlsClients(clients) => config.tls.clients = clients,
-        }
-        Ok(())
+impl std::fmt::Debug for RedisFlag {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RedisFlag")
     }
 }
 
 impl Sources {
-    /// Adds a flag that was typed as `name`.
-    pub fn add_flag(&mut self, name: &str, flag: RedisFlag) {
-        let setting = flag.setting().to_owned();
-        self.push_flag(Assignment { name: setting, value: Value::Flag(flag), place: name.to_owned() });
+    /// Adds `flag`, if it has a value. It overrides `setting`, and `field` is where its value goes.
+    pub fn add_flag<T: Clone + 'static>(
+        &mut self,
+        flag: &str,
+        setting: &str,
+        value: Option<T>,
+        field: fn(&mut Config) -> &mut T,
+    ) {
+        let Some(value) = value else { return };
+        self.push_flag(flag, setting, move |config| {
+            field(config).clone_from(&value);
+            Ok(())
+        });
+    }
+
+    /// Adds a flag that takes `HOST:PORT`, if it has a value.
+    pub fn add_address_flag(&mut self, flag: &str, addr: Option<String>) {
+        if let Some(addr) = addr {
+            self.push_flag(flag, "port", move |config| set_address(config, &addr));
+        }
+    }
+
+    fn push_flag(&mut self, flag: &str, setting: &str, assign: impl Fn(&mut Config) -> Result<()> + 'static) {
+        let value = Value::Flag(RedisFlag(Rc::new(assign)));
+        let assignment = Assignment { name: setting.to_owned(), value, place: flag.to_owned() };
+        self.layers.push(Layer { source: Source::Flags, conf: None, assignments: vec![assignment] });
     }
 }
 

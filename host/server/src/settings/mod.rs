@@ -5,7 +5,7 @@
 //! 2. `resolve` decides which assignments apply. It reads no file, and `docs/reference/server.md` has
 //!    its precedence as a table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -23,7 +23,9 @@ mod resolve;
 mod toml_file;
 
 #[cfg(feature = "redis")]
-pub use flags::{RedisFlag, read_password, set_address};
+use flags::RedisFlag;
+#[cfg(feature = "redis")]
+pub use flags::{read_password, set_address};
 pub use resolve::resolve;
 pub use toml_file::{NodeFlags, scalar_text};
 
@@ -44,17 +46,25 @@ pub enum Source {
 
 #[derive(Debug, Clone)]
 enum Value {
-    /// An option of the engine: the field of that name in these options.
-    Option(Rc<Options>),
+    /// An option of the engine: the field of that name in this file's options.
+    Option(Rc<OptionsFile>),
     /// The directory of the database, as the key `work_dir` or `workdir`.
     WorkDir(PathBuf),
-    /// A flag of `nokv serve`, with the arguments that its parser has yet to see.
+    /// A flag of `nokv serve`, with its checked values.
     NodeFlag(Vec<String>),
     /// A Redis setting or directive. An `include` has the lines of its files.
     #[cfg(feature = "redis")]
     Lines(Vec<Directive>),
+    /// A flag that sets a Redis setting.
     #[cfg(feature = "redis")]
     Flag(RedisFlag),
+}
+
+/// The options of one TOML file, on top of the defaults.
+#[derive(Debug)]
+struct OptionsFile {
+    name: String,
+    options: Options,
 }
 
 #[derive(Debug, Clone)]
@@ -85,18 +95,6 @@ pub struct Sources {
     shown_options_file: Option<PathBuf>,
 }
 
-impl Sources {
-    /// Records that the command line has this flag of `nokv serve`, so that no file sets it.
-    pub fn note_node_flag(&mut self, name: &str) {
-        let place = format!("--{name}");
-        self.push_flag(Assignment { name: name.to_owned(), value: Value::NodeFlag(Vec::new()), place });
-    }
-
-    fn push_flag(&mut self, assignment: Assignment) {
-        self.layers.push(Layer { source: Source::Flags, conf: None, assignments: vec![assignment] });
-    }
-}
-
 /// The settings that apply.
 #[derive(Debug, Default)]
 pub struct Settings {
@@ -108,8 +106,8 @@ pub struct Settings {
     pub work_dir: Option<PathBuf>,
     /// A `work_dir` that `dir` has overridden. Whether that matters depends on what the directories hold.
     pub unused_work_dir: Option<(PathBuf, Overridden)>,
-    /// The flags of `nokv serve` that the files add to the command line.
-    pub node_flags: Vec<String>,
+    /// The flags of `nokv serve` that the files set, by their long names.
+    pub node_flags: BTreeMap<String, Vec<String>>,
     /// The Redis settings; `None` if no source has one.
     #[cfg(feature = "redis")]
     pub redis: Option<nokv_redis::Config>,

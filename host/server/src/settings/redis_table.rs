@@ -2,6 +2,7 @@
 //! directive stands for several lines.
 
 use nokv_db::OptionField;
+use nokv_db::internal::toml_entries;
 use nokv_redis::{conf_file, settings};
 use toml::de::{DeTable, DeValue};
 
@@ -15,13 +16,13 @@ const DIRECTIVES: [&str; 3] = ["include", "rename-command", "user"];
 const NEXT: &str = "docs/reference/redis-compatibility.md lists the Redis settings";
 
 pub(super) fn read<'a>(
-    file: &Text<'a>,
+    file: &Text<'_>,
     table: &'a DeTable<'a>,
     flags: &mut dyn NodeFlags,
 ) -> Result<Vec<Assignment>> {
     let mut checked = crate::memory::redis_defaults();
     let mut assignments = Vec::new();
-    for entry in file.entries(table) {
+    for entry in toml_entries(file.text, table) {
         let place = file.location_of(&entry);
         let key = entry.key.escape_debug();
         let name = name_of(entry.key);
@@ -70,7 +71,7 @@ fn words(name: &str, value: &DeValue<'_>) -> Option<String> {
         DeValue::Boolean(is_on) => if *is_on { "yes" } else { "no" }.to_owned(),
         other => scalar_text(other)?,
     };
-    let has_words = settings::find(name).map_or(name != "include", |setting| setting.is_list);
+    let has_words = settings::find(name).map_or(name != "include", |setting| setting.is_list());
     if has_words && !text.is_empty() {
         Some(text.replace(['\r', '\n'], " "))
     } else {

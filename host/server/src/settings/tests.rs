@@ -15,7 +15,7 @@ impl NodeFlags for NoFlags {
         Vec::new()
     }
 
-    fn arguments(&mut self, _: &str, _: &toml::de::DeValue<'_>) -> Result<Vec<String>, String> {
+    fn values(&mut self, _: &str, _: &toml::de::DeValue<'_>) -> Result<Vec<String>, String> {
         Err("is not a flag".to_owned())
     }
 }
@@ -25,7 +25,7 @@ struct Start {
     dir: tempfile::TempDir,
     files: Vec<PathBuf>,
     arguments: Vec<String>,
-    flags: Vec<RedisFlag>,
+    sync: Option<SyncPolicy>,
 }
 
 impl Start {
@@ -34,7 +34,7 @@ impl Start {
             dir: tempfile::tempdir().expect("a directory"),
             files: Vec::new(),
             arguments: Vec::new(),
-            flags: Vec::new(),
+            sync: None,
         }
     }
 
@@ -69,7 +69,7 @@ impl Start {
                 self.arguments.push(format!("nokv-options {}", self.write(&file, &key)))
             }
             "Redis settings as arguments" => self.arguments.push(line),
-            "The command's own flags" => self.flags.push(RedisFlag::Sync(policy)),
+            "The command's own flags" => self.sync = Some(policy),
             row => panic!("the manual has an unknown source: {row}"),
         }
     }
@@ -77,9 +77,7 @@ impl Start {
     fn resolve(&self) -> Settings {
         let files = Vec::from_iter(self.files.iter().map(PathBuf::as_path));
         let mut sources = Sources::of_redis(&files, &self.arguments, &mut NoFlags).expect("sources");
-        for flag in &self.flags {
-            sources.add_flag("--flag", flag.clone());
-        }
+        sources.add_flag("--sync", "appendfsync", self.sync, |config| &mut config.sync);
         resolve(&sources).expect("settings")
     }
 }
@@ -148,6 +146,16 @@ fn an_argument_that_changes_the_role_or_password_of_a_file_is_reported_without_i
         "{reports:?}"
     );
     assert!(reports[1].starts_with("requirepass of ") && !reports[1].contains("secret"), "{reports:?}");
+}
+
+#[test]
+fn options_that_conflict_across_files_name_the_later_file() {
+    let mut start = Start::new();
+    start.config("a.toml", "level0_stop_tables = 12");
+    start.config("b line 1.toml", "num_level_zero_tables = 20");
+    let files = Vec::from_iter(start.files.iter().map(PathBuf::as_path));
+    let sources = Sources::of_redis(&files, &[], &mut NoFlags).expect("sources");
+    assert_eq!(Path::new(&resolve(&sources).expect_err("a conflict").place), files[1]);
 }
 
 #[test]

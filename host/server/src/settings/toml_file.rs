@@ -13,10 +13,11 @@ use std::io::Read;
 use std::path::Path;
 use std::rc::Rc;
 
-use nokv_db::{OPTION_FIELDS, OptionField, Options};
+use nokv_db::internal::{TomlCause, TomlEntry, TomlError, options_of_toml, parse_toml, toml_entries};
+use nokv_db::{OPTION_FIELDS, OptionField};
 use toml::de::{DeTable, DeValue};
 
-use super::{Assignment, Layer, Source, Sources, Value};
+use super::{Assignment, Layer, OptionsFile, Source, Sources, Value};
 use crate::{Error, Result};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -29,8 +30,8 @@ pub trait NodeFlags {
 
     fn names(&mut self) -> Vec<String>;
 
-    /// Checks a value with the flag's own parser, and returns the arguments for it.
-    fn arguments(&mut self, flag: &str, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String>;
+    /// Checks a value with the flag's own parser, and returns its texts: one, or those of a list.
+    fn values(&mut self, flag: &str, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String>;
 }
 
 impl Sources {
@@ -53,25 +54,24 @@ impl Sources {
         })?;
 
         let file = Text { text: &text, name: &name };
+        let table = parse_toml(&text).map_err(|error| file.wrong_option(error, flags))?;
         let mut keys = Keys::default();
-        match DeTable::parse(&text) {
-            Ok(table) => keys.sort(&file, table.get_ref(), flags)?,
-            // The parser of the engine's options reports syntax errors.
-            Err(_) => keys.options_text.clone_from(&text),
-        }
-        let options = Rc::new(parse_options(&keys.options_text, &name, flags)?);
+        keys.sort(&file, &table, flags)?;
+        let options = options_of_toml(&keys.options).map_err(|error| file.wrong_option(error, flags))?;
         if let Some((key, place)) = keys.first_of_node.filter(|_| refuses_node_keys) {
             let next = "this command takes only the options of nokv options in a TOML file";
             return Err(Error::new(format!("{key} is a key for nokv serve"), place, next));
         }
 
+        let of_file = Rc::new(OptionsFile { name: name.clone(), options });
         let mut assignments = keys.of_node;
-        for (name, place) in keys.options {
-            if name == "work_dir" {
-                let value = Value::WorkDir(options.work_dir.clone());
-                assignments.push(Assignment { name: name.clone(), value, place: place.clone() });
+        for entry in &keys.options {
+            let assign =
+                |value| Assignment { name: entry.key.to_owned(), value, place: file.location_of(entry) };
+            if entry.key == "work_dir" {
+                assignments.push(assign(Value::WorkDir(of_file.options.work_dir.clone())));
             }
-            assignments.push(Assignment { name, value: Value::Option(options.clone()), place });
+            assignments.push(assign(Value::Option(of_file.clone())));
         }
         self.layers.push(Layer { source, conf: None, assignments });
         self.has_options_file = true;
@@ -81,21 +81,18 @@ impl Sources {
 
 /// The keys of one file, by who takes them.
 #[derive(Default)]
-struct Keys {
-    /// The name and place of each option.
-    options: Vec<(String, String)>,
-    /// The file with only those keys, each on its own line number.
-    options_text: String,
+struct Keys<'a> {
+    /// The keys that only the engine may know.
+    options: Vec<TomlEntry<'a>>,
     /// The assignments that only a node takes: flags and Redis settings.
     of_node: Vec<Assignment>,
     /// The name and location of the first key that only a node takes.
     first_of_node: Option<(String, String)>,
 }
 
-impl Keys {
-    fn sort<'a>(&mut self, file: &Text<'a>, table: &'a DeTable<'a>, flags: &mut dyn NodeFlags) -> Result<()> {
-        let mut line = 1;
-        for entry in file.entries(table) {
+impl<'a> Keys<'a> {
+    fn sort(&mut self, file: &Text<'_>, table: &'a DeTable<'a>, flags: &mut dyn NodeFlags) -> Result<()> {
+        for entry in toml_entries(file.text, table) {
             let flag = if OptionField::find(entry.key).is_some() { None } else { flags.find(entry.key) };
             match (entry.value, flag) {
                 #[cfg(feature = "redis")]
@@ -105,10 +102,7 @@ impl Keys {
                 (_, Some(flag)) => self.add_flag(file, &entry, flag, flags)?,
                 (_, None) => {
                     check_single_value(file, &entry)?;
-                    self.options.push((entry.key.to_owned(), file.location_of(&entry)));
-                    self.options_text += &"\n".repeat(entry.line - line);
-                    self.options_text += entry.text;
-                    line = entry.line + entry.text.matches('\n').count();
+                    self.options.push(entry);
                     continue;
                 }
             }
@@ -124,26 +118,26 @@ impl Keys {
     fn add_flag(
         &mut self,
         file: &Text<'_>,
-        entry: &Entry<'_>,
+        entry: &TomlEntry<'_>,
         name: String,
         flags: &mut dyn NodeFlags,
     ) -> Result<()> {
         if self.of_node.iter().any(|other| other.name == name && matches!(other.value, Value::NodeFlag(_))) {
             return Err(file.wrong(entry, "is already set in another spelling"));
         }
-        let arguments = flags.arguments(&name, entry.value).map_err(|what| file.wrong(entry, what))?;
+        let values = flags.values(&name, entry.value).map_err(|what| file.wrong(entry, what))?;
         let place = file.location_of(entry);
         self.of_node.push(match scalar_text(entry.value) {
             Some(dir) if name == "workdir" => {
                 Assignment { name: "work_dir".to_owned(), value: Value::WorkDir(dir.into()), place }
             }
-            _ => Assignment { name, value: Value::NodeFlag(arguments), place },
+            _ => Assignment { name, value: Value::NodeFlag(values), place },
         });
         Ok(())
     }
 }
 
-fn check_single_value(file: &Text<'_>, entry: &Entry<'_>) -> Result<()> {
+fn check_single_value(file: &Text<'_>, entry: &TomlEntry<'_>) -> Result<()> {
     let is_table = |value: &DeValue<'_>| matches!(value, DeValue::Table(_));
     if is_table(entry.value) && OptionField::find(entry.key).is_none() {
         let only = if cfg!(feature = "redis") { "the only table is [redis]" } else { "this build has none" };
@@ -154,26 +148,6 @@ fn check_single_value(file: &Text<'_>, entry: &Entry<'_>) -> Result<()> {
         return Err(file.wrong(entry, "must be a single value, not a table"));
     }
     Ok(())
-}
-
-fn parse_options(text: &str, name: &str, flags: &mut dyn NodeFlags) -> Result<Options> {
-    let next = "nokv options lists all options; nokv options --toml prints a file with all of them";
-    Options::from_toml_str(text, name).map_err(|error| {
-        let text = match error {
-            nokv_db::Error::InvalidArgument(text) => text,
-            other => other.to_string(),
-        };
-        // The message starts with the file and, mostly, the line.
-        let rest = text.strip_prefix(name).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
-        match rest.split_once(": ").filter(|(line, _)| line.bytes().all(|b| b.is_ascii_digit())) {
-            Some((line, what)) => {
-                // The engine knows only its own names, and a flag may be nearer.
-                let unknown = nokv_db::internal::unknown_option(what).map(|key| unknown(key, flags));
-                Error::new(unknown.as_deref().unwrap_or(what), format!("{name} line {line}"), next)
-            }
-            None => Error::new(rest.trim(), name, next),
-        }
-    })
 }
 
 /// Describes a key that is neither a flag nor an option.
@@ -193,39 +167,28 @@ pub(super) struct Text<'a> {
     pub(super) name: &'a str,
 }
 
-/// A key of the file with its value.
-pub(super) struct Entry<'a> {
-    pub(super) key: &'a str,
-    pub(super) value: &'a DeValue<'a>,
-    pub(super) line: usize,
-    /// The text from the key to the end of the value.
-    pub(super) text: &'a str,
-}
-
-impl<'a> Text<'a> {
-    /// Returns the entries of `table` in file order.
-    pub(super) fn entries(&self, table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
-        let mut pairs: Vec<_> = table.iter().collect();
-        pairs.sort_by_key(|(key, _)| key.span().start);
-        let mut at = 0;
-        let mut line = 1;
-        let mut entries = Vec::new();
-        for (key, value) in pairs {
-            let start = key.span().start;
-            line += self.text.get(at..start).unwrap_or_default().matches('\n').count();
-            at = start;
-            let text = self.text.get(start..value.span().end).unwrap_or_default();
-            entries.push(Entry { key: key.get_ref(), value: value.get_ref(), line, text });
-        }
-        entries
-    }
-
-    pub(super) fn location_of(&self, entry: &Entry<'_>) -> String {
+impl Text<'_> {
+    pub(super) fn location_of(&self, entry: &TomlEntry<'_>) -> String {
         format!("{} line {}", self.name, entry.line)
     }
 
-    pub(super) fn wrong(&self, entry: &Entry<'_>, what: impl std::fmt::Display) -> Error {
+    pub(super) fn wrong(&self, entry: &TomlEntry<'_>, what: impl std::fmt::Display) -> Error {
         Error::new(format!("{} {what}", entry.key.escape_debug()), self.location_of(entry), NEXT)
+    }
+
+    fn wrong_option(&self, error: TomlError, flags: &mut dyn NodeFlags) -> Error {
+        let what = match error.cause {
+            // The engine knows only its own names, and a flag may be nearer.
+            TomlCause::UnknownKey(key) => unknown(&key, flags),
+            _ => error.what,
+        };
+        let place =
+            error.line.map_or_else(|| self.name.to_owned(), |line| format!("{} line {line}", self.name));
+        Error::new(
+            what,
+            place,
+            "nokv options lists all options; nokv options --toml prints a file with all of them",
+        )
     }
 }
 

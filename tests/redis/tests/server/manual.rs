@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nokv_redis::Config;
 use nokv_redis::commands::Table;
-use nokv_redis::settings::SETTINGS;
+use nokv_redis::settings::{self, Setting};
 
 const PAGE: &str = "docs/reference/redis-compatibility.md";
 
@@ -76,6 +76,10 @@ fn every_command_has_valid_documentation() {
     }
 }
 
+fn settings_with_effect() -> impl Iterator<Item = &'static Setting> {
+    settings::all().filter(|setting| !setting.is_noted())
+}
+
 #[test]
 fn manual_lists_the_settings() {
     let config = Config::default();
@@ -83,8 +87,7 @@ fn manual_lists_the_settings() {
         (true, "`CONFIG SET` can change these settings:"),
         (false, "These settings are read only at startup:"),
     ] {
-        let lines: Vec<String> = SETTINGS
-            .iter()
+        let lines: Vec<String> = settings_with_effect()
             .filter(|setting| setting.is_mutable == is_mutable)
             .map(|setting| {
                 let value = setting.get(&config);
@@ -114,12 +117,12 @@ fn the_sample_configuration_has_every_setting() {
     for line in text.lines() {
         let line = line.strip_prefix("# ").unwrap_or(line);
         let name = line.split(' ').next().unwrap_or_default();
-        if name == "user" || SETTINGS.iter().any(|setting| setting.name == name) {
+        if name == "user" || settings_with_effect().any(|setting| setting.name == name) {
             all += &format!("{line}\n");
             named.push(name);
         }
     }
-    for setting in SETTINGS {
+    for setting in settings_with_effect() {
         assert_eq!(named.iter().filter(|name| **name == setting.name).count(), 1, "{}", setting.name);
     }
     for text in [text, &all] {
@@ -130,7 +133,7 @@ fn the_sample_configuration_has_every_setting() {
         let has_example = |name: &str| {
             name.starts_with("tls-") || ["nokv-options", "replicaof", "requirepass"].contains(&name)
         };
-        for setting in SETTINGS.iter().filter(|setting| !has_example(setting.name)) {
+        for setting in settings_with_effect().filter(|setting| !has_example(setting.name)) {
             assert_eq!(setting.get(&config), setting.get(&default), "{}", setting.name);
         }
     }

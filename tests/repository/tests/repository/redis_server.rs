@@ -67,7 +67,7 @@ fn no_type_has_over_25_fields_and_no_trait_over_25_methods() {
             sizes.push((body.filter(is_member).count(), name.to_owned()));
         }
     }
-    // `Config` has one field for each setting.
+    // The scan does not see `Config`, which a macro declares with one field for each setting.
     let large = Vec::from_iter(sizes.iter().filter(|(members, _)| *members > 25).map(|(_, name)| name));
-    assert_eq!(large, ["Config"]);
+    assert!(sizes.len() > 100 && large.is_empty(), "{large:?}");
 }

@@ -1,10 +1,14 @@
-//! The flags of `nokv serve` as keys of its configuration file. The argument parser checks their values.
+//! The flags of `nokv serve` as keys of its configuration file.
+//!
+//! A flag's declaration is its only descriptor: the value of a key is checked by the flag's value parser, and
+//! becomes the flag's default. So the command line overrides it.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::error::{ContextKind, ErrorKind};
-use clap::parser::ValueSource;
+use clap::builder::Resettable;
+use clap::error::ContextKind;
 use clap::{Arg, ArgAction, Command};
 use nokv_server::settings::{NodeFlags, Source, Sources, resolve, scalar_text};
 use toml::de::DeValue;
@@ -38,10 +42,11 @@ impl NodeFlags for ServeFlags {
         flags(self.root()).filter_map(Arg::get_long).map(str::to_owned).collect()
     }
 
-    fn arguments(&mut self, flag: &str, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String> {
-        let words = words(find(self.root(), flag).ok_or("is not a flag")?, value)?;
-        words.iter().try_for_each(|word| check(self.root(), word))?;
-        Ok(words)
+    fn values(&mut self, flag: &str, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String> {
+        let arg = find(self.root(), flag).ok_or("is not a flag")?;
+        let texts = texts(arg, value)?;
+        texts.iter().try_for_each(|text| check(arg, text))?;
+        Ok(texts)
     }
 }
 
@@ -56,65 +61,76 @@ fn find<'a>(root: &'a Command, key: &str) -> Option<&'a Arg> {
     flags(root).find(|arg| help::long_names(arg).any(|long| long == name))
 }
 
-/// Converts the value of a key to the arguments of its flag.
-fn words(arg: &Arg, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String> {
-    let long = arg.get_long().unwrap_or_default();
-    let word = |value: &DeValue<'_>| scalar_text(value).map(|text| format!("--{long}={text}"));
-    let (words, expected) = match (arg.get_action(), value) {
-        (ArgAction::SetTrue, DeValue::Boolean(is_on)) => {
-            return Ok(is_on.then(|| format!("--{long}")).into_iter().collect());
-        }
-        (ArgAction::SetTrue, _) => (None, "true or false"),
+/// Converts the value of a key to the texts that the value parser of its flag takes.
+fn texts(arg: &Arg, value: &DeValue<'_>) -> std::result::Result<Vec<String>, String> {
+    let (texts, expected) = match (arg.get_action(), value) {
+        (ArgAction::SetTrue, _) => (value.as_bool().map(|is_on| vec![is_on.to_string()]), "true or false"),
         (ArgAction::Append, DeValue::Array(values)) => {
-            (values.iter().map(|value| word(value.get_ref())).collect(), "a list of strings")
+            (values.iter().map(|value| scalar_text(value.get_ref())).collect(), "a list of strings")
         }
-        _ => (word(value).map(|word| vec![word]), "a string or a number"),
+        _ => (scalar_text(value).map(|text| vec![text]), "a string or a number"),
     };
-    words.ok_or_else(|| format!("must be {expected}"))
+    texts.ok_or_else(|| format!("must be {expected}"))
 }
 
-/// Checks the value of one argument with the flag's own parser.
-fn check(root: &mut Command, word: &str) -> std::result::Result<(), String> {
-    let Err(error) = root.try_get_matches_from_mut(["nokv", "serve", word]) else { return Ok(()) };
+/// Checks a text with the value parser of a flag. Only a command can run such a parser.
+fn check(arg: &Arg, text: &str) -> std::result::Result<(), String> {
+    let value = Arg::new("value").value_parser(arg.get_value_parser().clone());
+    let command = Command::new("key").arg(value.ignore_case(arg.is_ignore_case_set()));
+    let Err(error) = command.try_get_matches_from(["key", "--", text]) else { return Ok(()) };
     let why = match (std::error::Error::source(&error), error.get(ContextKind::ValidValue)) {
-        // Another flag that this one requires is looked for when all arguments are together.
-        _ if error.kind() == ErrorKind::MissingRequiredArgument => return Ok(()),
         (Some(why), _) => why.to_string(),
         (None, Some(values)) if !values.to_string().is_empty() => format!("use one of {values}"),
         (None, _) => error.kind().to_string(),
     };
-    Err(format!("cannot be {:?}: {why}", word.split_once('=').unwrap_or_default().1))
+    Err(format!("cannot be {text:?}: {why}"))
 }
 
-/// For `nokv serve --config`, reads the files, and appends the flags that they add to `args`. `typed` are the
-/// arguments before any rewriting, which still have the switches that were turned off as `--NAME=false`.
-pub(crate) fn apply(root: &Command, typed: &[OsString], args: &mut Vec<OsString>) -> Result<Option<Sources>> {
-    if !args.iter().any(|arg| arg == "serve") {
-        return Ok(None);
-    }
-    // A flag may require a key of the file. The caller's parse reports all errors.
-    let matches = root.clone().ignore_errors(true).try_get_matches_from(&*args).unwrap_or_default();
-    let Some(("serve", given)) = matches.subcommand() else { return Ok(None) };
-    let Some(last) = given.get_one::<PathBuf>("config") else { return Ok(None) };
-
+/// For `nokv serve --config`, reads the files, and returns `root` with their values as the defaults of its
+/// flags. `typed` are the arguments before any rewriting.
+pub(crate) fn apply(
+    root: Command,
+    typed: &[OsString],
+    args: &[OsString],
+) -> Result<(Command, Option<Sources>)> {
+    let Some(files) = files_of_node(&root, args) else { return Ok((root, None)) };
     let mut sources = Sources::default();
     let mut serve = ServeFlags::default();
-    let mut files = config_files::earlier(args);
-    files.retain(|file| !config_files::is_deleted_default(file));
-    for (index, file) in files.iter().chain([last]).enumerate() {
+    for (index, file) in files.iter().enumerate() {
         sources.read_toml(file, Source::File(index), &mut serve, false)?;
     }
 
-    let typed = || typed.iter().filter_map(|word| word.to_str()?.strip_prefix('-')?.split_once('='));
-    for arg in flags(serve.root()) {
-        let Some(long) = arg.get_long() else { continue };
-        let id = arg.get_id();
-        let is_parsed = given.ids().any(|other| other == id)
-            && given.value_source(id.as_str()) == Some(ValueSource::CommandLine);
-        if is_parsed || typed().any(|(name, _)| name.trim_start_matches('-') == long) {
-            sources.note_node_flag(long);
-        }
+    let mut values = resolve(&sources)?.node_flags;
+    // `--NAME=false` overrides a file too, but `go_flags` hides it from the parser.
+    for (name, _) in typed.iter().filter_map(|word| word.to_str()?.strip_prefix('-')?.split_once('=')) {
+        values.remove(name.trim_start_matches('-'));
     }
-    args.extend(resolve(&sources)?.node_flags.into_iter().map(OsString::from));
-    Ok(Some(sources))
+    let fill = |arg| with_default(arg, &values);
+    Ok((root.mut_args(fill).mut_subcommand("serve", |serve| serve.mut_args(fill)), Some(sources)))
+}
+
+/// Returns the files of `--config`, if the command is `nokv serve` and has any.
+fn files_of_node(root: &Command, args: &[OsString]) -> Option<Vec<PathBuf>> {
+    if !args.iter().any(|arg| arg == "serve") {
+        return None;
+    }
+    // A flag may require a key of the file. The caller's parse reports all errors.
+    let matches = root.clone().ignore_errors(true).try_get_matches_from(args).ok()?;
+    let last = matches.subcommand_matches("serve")?.get_one::<PathBuf>("config")?;
+    let mut files = config_files::earlier(args);
+    files.retain(|file| !config_files::is_deleted_default(file));
+    files.push(last.clone());
+    Some(files)
+}
+
+fn with_default(mut arg: Arg, values: &BTreeMap<String, Vec<String>>) -> Arg {
+    // For the parser, a default does not satisfy a flag that requires it.
+    if arg.get_id() == "metrics_allow_remote" && values.contains_key("metrics-addr") {
+        arg = arg.requires(Resettable::Reset);
+    }
+    match arg.get_long().and_then(|long| values.get(long)) {
+        // The parser takes only static texts. A process reads its files once.
+        Some(texts) => arg.default_values(texts.iter().map(|text| &*text.clone().leak())),
+        None => arg,
+    }
 }

@@ -27,8 +27,9 @@ fn parse_files(
     }
     let line = start.iter().map(String::as_str).chain(more.split_whitespace());
     let (typed, command): (Vec<OsString>, _) = (line.map(OsString::from).collect(), help::command());
-    let mut args = go_flags::take(&command, typed.clone());
-    let file = resolve(&apply(&command, &typed, &mut args)?.unwrap())?;
+    let args = go_flags::take(&command, typed.clone());
+    let (command, sources) = apply(command, &typed, &args)?;
+    let file = resolve(&sources.unwrap())?;
     let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
     let args::Command::Serve(serve) = cli.command else { panic!("another command") };
     Ok((cli.workdir.or(file.work_dir.clone()), serve, file))
@@ -84,6 +85,43 @@ fn flags_override_the_file() {
     assert_eq!((dir, args.store_id, args.node.insecure), (Some("other".into()), 2, false));
     assert_eq!(args.node.join, ["c:1"]);
     assert_eq!((args.split_bytes, args.node.service.metrics_allow_remote), (Some(64 << 20), true));
+}
+
+#[test]
+fn a_file_sets_global_flags_and_lists_with_commas() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("node.toml");
+    std::fs::write(&path, "pd_addr = 'file:1'\ntoken_file = 'token'\njoin = 'a:1,b:1'\nzone = '-a'").unwrap();
+    for (before, pd_addr) in [(&[][..], "file:1"), (&["--cluster", "flag:1"], "flag:1")] {
+        let line = [&["nokv"], before, &["serve", "--config", path.to_str().unwrap()]].concat();
+        let args = Vec::from_iter(line.into_iter().map(OsString::from));
+        let (command, _) = apply(help::command(), &args, &args).unwrap();
+        let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
+        assert_eq!(
+            (cli.pd_addr.as_deref(), cli.credentials.token_file),
+            (Some(pd_addr), Some("token".into()))
+        );
+        let args::Command::Serve(serve) = cli.command else { panic!("another command") };
+        assert_eq!(serve.node.join, ["a:1", "b:1"]);
+        assert_eq!(serve.node.zone, "-a");
+    }
+}
+
+/// `with_default` must know each flag that requires another.
+#[test]
+fn only_one_flag_requires_another() {
+    let mut root = help::command();
+    root.build();
+    let lacks_another = |arg: &&Arg| {
+        let long = arg.get_long().unwrap();
+        let value = if long.ends_with("bytes") { "16MiB" } else { "16" };
+        let word =
+            if arg.get_action().takes_values() { format!("--{long}={value}") } else { format!("--{long}") };
+        let parsed = root.clone().try_get_matches_from(["nokv", "serve", &word]);
+        parsed.is_err_and(|error| error.kind() == clap::error::ErrorKind::MissingRequiredArgument)
+    };
+    let requiring = Vec::from_iter(flags(&root).filter(lacks_another).filter_map(Arg::get_long));
+    assert_eq!(requiring, ["metrics-allow-remote"]);
 }
 
 #[test]

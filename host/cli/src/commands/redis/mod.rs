@@ -7,7 +7,7 @@ use nokv_redis::{SyncPolicy, TlsClients};
 use nokv_server::listener::Listener;
 use nokv_server::memory::Budget;
 use nokv_server::redis::{Plan, Server};
-use nokv_server::settings::{RedisFlag, Sources};
+use nokv_server::settings::Sources;
 
 use super::cluster::MemoryArgs;
 use super::cluster::topology::{Scope, Topology};
@@ -75,9 +75,9 @@ pub struct RedisArgs {
     #[arg(long = "cluster", visible_alias = "pd-addr", value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
-    /// One `redis.conf` line. The module `settings` rewrites `--NAME VALUE` arguments to this flag.
-    #[arg(long, hide = true, value_name = "LINE")]
-    pub setting: Vec<String>,
+    /// The `--NAME VALUE` arguments as `redis.conf` lines. The module `settings` takes them before parsing.
+    #[arg(skip)]
+    pub settings: Vec<String>,
 
     /// Metrics and log.
     #[command(flatten)]
@@ -154,25 +154,21 @@ impl RedisArgs {
 
     /// Adds the flags that set Redis settings.
     pub(crate) fn add_flags(&self, sources: &mut Sources) {
-        let flags = [
-            ("--port", self.port.map(RedisFlag::Port)),
-            ("--addr", self.addr.clone().map(RedisFlag::Address)),
-            ("--sync", self.sync.map(|sync| RedisFlag::Sync(sync.into()))),
-            ("--insecure", self.insecure.then_some(RedisFlag::Insecure)),
-            ("--tls-port", self.tls_port.map(RedisFlag::TlsPort)),
-            ("--tls-cert-file", self.tls_cert_file.clone().map(RedisFlag::TlsCert)),
-            ("--tls-key-file", self.tls_key_file.clone().map(RedisFlag::TlsKey)),
-            ("--tls-ca-cert-file", self.tls_ca_cert_file.clone().map(RedisFlag::TlsCaCert)),
-            (
-                "--tls-auth-clients",
-                self.tls_auth_clients.map(|clients| RedisFlag::TlsClients(clients.into())),
-            ),
-        ];
-        for (name, flag) in flags {
-            if let Some(flag) = flag {
-                sources.add_flag(name, flag);
-            }
-        }
+        sources.add_flag("--port", "port", self.port, |config| &mut config.port);
+        sources.add_address_flag("--addr", self.addr.clone());
+        sources.add_flag("--sync", "appendfsync", self.sync.map(Into::into), |config| &mut config.sync);
+        let is_protected = self.insecure.then_some(false);
+        sources.add_flag("--insecure", "protected-mode", is_protected, |config| &mut config.is_protected);
+
+        sources.add_flag("--tls-port", "tls-port", self.tls_port, |config| &mut config.tls.port);
+        let cert = self.tls_cert_file.clone().map(Some);
+        sources.add_flag("--tls-cert-file", "tls-cert-file", cert, |config| &mut config.tls.cert);
+        let key = self.tls_key_file.clone().map(Some);
+        sources.add_flag("--tls-key-file", "tls-key-file", key, |config| &mut config.tls.key);
+        let ca_cert = self.tls_ca_cert_file.clone().map(Some);
+        sources.add_flag("--tls-ca-cert-file", "tls-ca-cert-file", ca_cert, |config| &mut config.tls.ca_cert);
+        let clients = self.tls_auth_clients.map(Into::into);
+        sources.add_flag("--tls-auth-clients", "tls-auth-clients", clients, |config| &mut config.tls.clients);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Settings of the Redis server as arguments: `--NAME VALUE...`, as `redis-server` takes them.
 //!
-//! The flags of `nokv redis` take precedence over settings of the same name. Each setting is rewritten to a
-//! `redis.conf` line and passed through the hidden flag `--setting`.
+//! The flags of `nokv redis` take precedence over settings of the same name. As in Redis, each setting
+//! is a line of `redis.conf`. The argument parser never sees it.
 
 use std::ffi::{OsStr, OsString};
 
@@ -9,9 +9,6 @@ use clap::Command;
 use nokv_redis::{conf_file, settings};
 
 use crate::args::help::long_names;
-
-/// The hidden flag.
-const FLAG: &str = "--setting";
 
 /// The long flags of a command, each with whether it takes a value.
 fn flags(command: &Command) -> Vec<(String, bool)> {
@@ -24,8 +21,11 @@ fn is_setting(name: &str) -> bool {
     settings::find(name).is_some() || ["include", "loadmodule", "rename-command", "user"].contains(&name)
 }
 
-/// Rewrites each `--NAME VALUE...` setting to `--setting LINE`.
-pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+/// Splits `args` into the arguments for the parser, and a line for each `--NAME VALUE...` setting.
+pub(crate) fn take(
+    command: &Command,
+    args: impl IntoIterator<Item = OsString>,
+) -> (Vec<OsString>, Vec<String>) {
     let mut args = args.into_iter().peekable();
     let mut own = flags(command);
 
@@ -43,7 +43,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             break;
         } else if !is_flag {
             out.extend(args);
-            return out;
+            return (out, Vec::new());
         }
     }
 
@@ -52,6 +52,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
     own.retain(|(name, _)| name != "port");
     own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
 
+    let mut lines = Vec::new();
     while let Some(arg) = args.next() {
         let text = arg.to_str().unwrap_or_default();
         let Some(name) = text.strip_prefix("--") else {
@@ -81,7 +82,7 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
         let is_one_value = text.strip_prefix(&format!("--{name}=")).is_some_and(|value| {
             value.trim() == value
                 && !value.contains(['"', '\''])
-                && settings::find(&name).is_some_and(|setting| !setting.is_list)
+                && settings::find(&name).is_some_and(|setting| !setting.is_list())
         });
         let is_joined = text.contains(' ') && !is_one_value;
 
@@ -108,9 +109,9 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
                 _ => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),
             }
         }
-        out.extend([OsString::from(FLAG), line.into()]);
+        lines.push(line);
     }
-    out
+    (out, lines)
 }
 
 /// Returns advice for an argument that `nokv redis` does not take.
@@ -155,32 +156,19 @@ mod tests {
     #[test]
     fn redis_settings_are_extracted_from_arguments_and_flags_are_kept() {
         for (given, expected) in [
-            ("nokv redis --workdir db --port 7000", "nokv redis --workdir db --setting [port 7000]"),
-            (
-                "nokv --workdir redis redis --hz=5 --sync no",
-                "nokv --workdir redis redis --setting [hz 5] --sync no",
-            ),
-            (
-                "nokv redis --save 900 1 --save --json",
-                "nokv redis --setting [save 900 1] --setting [save --json]",
-            ),
-            ("nokv redis --save --port 1", "nokv redis --setting [save \"\"] --setting [port 1]"),
-            ("nokv redis --logfile --x --addr a:1", "nokv redis --setting [logfile --x] --addr a:1"),
-            (
-                "nokv redis --user bob on ~a\" --insecure",
-                "nokv redis --setting [user bob on \"~a\\\"\"] --insecure",
-            ),
+            ("nokv redis --workdir db --port 7000", "nokv redis --workdir db [port 7000]"),
+            ("nokv --workdir redis redis --hz=5 --sync no", "nokv --workdir redis redis --sync no [hz 5]"),
+            ("nokv redis --save 900 1 --save --json", "nokv redis [save 900 1] [save --json]"),
+            ("nokv redis --save --port 1", "nokv redis [save \"\"] [port 1]"),
+            ("nokv redis --logfile --x --addr a:1", "nokv redis --addr a:1 [logfile --x]"),
+            ("nokv redis --user bob on ~a\" --insecure", "nokv redis --insecure [user bob on \"~a\\\"\"]"),
             ("nokv redis --nosuch 1 --help", "nokv redis --nosuch 1 --help"),
             ("nokv scan --port 1", "nokv scan --port 1"),
             ("nokv get redis --port 1", "nokv get redis --port 1"),
         ] {
-            let args = take(&help::command(), given.split(' ').map(OsString::from));
-            let mut shown = Vec::new();
-            for arg in &args {
-                let arg = arg.to_str().expect("text");
-                let is_line = shown.last().is_some_and(|last| last == FLAG);
-                shown.push(if is_line { format!("[{arg}]") } else { arg.to_owned() });
-            }
+            let (args, lines) = take(&help::command(), given.split(' ').map(OsString::from));
+            let mut shown = Vec::from_iter(args.iter().map(|arg| arg.display().to_string()));
+            shown.extend(lines.iter().map(|line| format!("[{line}]")));
             assert_eq!(shown.join(" "), expected);
         }
         for (given, line) in [
@@ -190,7 +178,7 @@ mod tests {
             (&["--save=60 1"], "save 60 1"),
         ] {
             let args = ["nokv", "redis"].iter().chain(given).map(OsString::from);
-            assert_eq!(take(&help::command(), args)[3], line);
+            assert_eq!(take(&help::command(), args).1, [line]);
         }
     }
 }

@@ -8,8 +8,6 @@ enum Secret {
     All,
     /// The passwords and hashes among ACL rules.
     Rules,
-    /// The value is a line of `redis.conf`.
-    Line,
 }
 
 fn secret_of(name: &[u8]) -> Secret {
@@ -17,7 +15,6 @@ fn secret_of(name: &[u8]) -> Secret {
         // A renamed command is as good as a password.
         b"masterauth" | b"primaryauth" | b"rename-command" => Secret::All,
         b"user" => Secret::Rules,
-        b"setting" => Secret::Line,
         name if name.ends_with(b"pass") => Secret::All,
         _ => Secret::None,
     }
@@ -37,11 +34,6 @@ fn mask_value(secret: Secret, value: &mut [u8]) {
         Secret::Rules => {
             let at = value.iter().position(|byte| b"><#!".contains(byte)).unwrap_or(value.len());
             value[at..].fill(b'*');
-        }
-        Secret::Line => {
-            if let (secret @ (Secret::All | Secret::Rules), Some(value)) = split(value) {
-                mask_value(secret, value);
-            }
         }
     }
 }
@@ -86,7 +78,6 @@ mod tests {
             ("--insecure|--tls-key-file-pass|a|b", "--insecure|--tls-key-file-pass|*|*"),
             ("--user|bob|on|>a|#1|+get", "--user|bob|on|**|**|+get"),
             ("--user=bob >a +get|--hz|1", "--user=bob *******|--hz|1"),
-            ("--setting|requirepass a|--setting=hz 1", "--setting|requirepass *|--setting=hz 1"),
             ("s3://a:b@c/d|--expvar=http://a:b@c", "s3://***@c/d|--expvar=http://***@c"),
             ("--redis-password-file|a|a@b://c|--", "--redis-password-file|a|a@b://c|--"),
         ] {

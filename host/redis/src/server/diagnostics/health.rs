@@ -25,7 +25,7 @@ const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: 
 
 impl State {
     fn ignores_backup(&self) -> bool {
-        self.diagnostics.health.backup.is_none() && !self.config.backup.address.is_empty()
+        self.diagnostics.health.backup.is_none() && self.config.backup.address.is_some()
     }
 
     /// The lines of `INFO persistence` about the continuous backup.

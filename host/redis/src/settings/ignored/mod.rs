@@ -132,7 +132,7 @@ mod tests {
             match setting.how {
                 How::Noted { takes: Takes::Only(_, reason), .. } => assert!(!reason.is_empty()),
                 How::Noted { .. } => accepted.push(setting.name),
-                How::Field { .. } => {}
+                How::Field(_) => {}
             }
         }
         classified.sort_unstable();

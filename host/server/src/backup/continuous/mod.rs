@@ -13,21 +13,20 @@ use nokv_backup_embedded::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error as DbError, StdFs};
-use nokv_redis::config::{BackupConfig, Config};
+use nokv_redis::config::{Config, Period};
+use nokv_redis::settings;
 
 use self::status::Status;
 use self::worker::Worker;
-use super::{BackupTarget, millis_of, period, require_outside, retention_note};
+use super::{BackupTarget, millis_of, require_outside, retention_note};
 use crate::directory::is_database;
 use crate::{Error, Result};
 
 pub(crate) mod status;
 mod worker;
 
-/// The name of the setting that holds the backup's address.
+/// The name of the setting that holds the backup's address. The names of the others start with it.
 const ADDRESS: &str = "nokv-backup";
-const BASE_INTERVAL: &str = "nokv-backup-base-interval";
-const RETENTION: &str = "nokv-backup-retention";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the start waits for a refusal: at a new destination, and at one that has had a base of this
 /// database.
@@ -80,37 +79,31 @@ impl Settings {
     /// Reads the backup's settings from `config`. Returns `None` if the server has no backup.
     pub(crate) fn of(config: &Config, is_gateway: bool) -> Result<Option<Self>> {
         let backup = &config.backup;
-        if backup.address.is_empty() {
+        let Some(address) = &backup.address else {
             // An empty address turns off a backup whose other settings remain.
-            let others = [
-                (BASE_INTERVAL, backup.base_interval != BackupConfig::default().base_interval),
-                ("nokv-backup-encryption-key", !backup.key_file.is_empty()),
-                (RETENTION, !backup.retention.is_empty()),
-            ];
-            return match others.into_iter().find(|(_, is_set)| *is_set) {
-                Some((name, _)) if !config.is_chosen(ADDRESS) => {
-                    Err(Error::new("there is no backup", name, "set nokv-backup too"))
+            let default = Config::default();
+            let mut others = settings::all().filter(|setting| setting.name.starts_with(ADDRESS));
+            return match others.find(|setting| setting.get(config) != setting.get(&default)) {
+                Some(setting) if !config.is_chosen(ADDRESS) => {
+                    Err(Error::new("there is no backup", setting.name, "set nokv-backup too"))
                 }
                 _ => Ok(None),
             };
-        }
+        };
         if is_gateway {
             return Err(Error::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
         }
 
-        let ms = |name: &str, text: &str| match text {
-            "" => Ok(None),
-            _ => period(text).map(|period| Some(millis_of(period))).map_err(|why| Error::new(why, name, "")),
-        };
+        let ms = |period: &Period| millis_of(period.time);
         let policy = Policy {
-            base_interval_ms: ms(BASE_INTERVAL, &backup.base_interval)?.unwrap_or(u64::MAX),
-            retention_ms: ms(RETENTION, &backup.retention)?,
+            base_interval_ms: backup.base_interval.as_ref().map_or(u64::MAX, ms),
+            retention_ms: backup.retention.as_ref().map(ms),
         };
 
         Ok(Some(Self {
-            address: expand_home(backup.address.clone()),
-            given_address: backup.address.clone(),
-            key_file: (!backup.key_file.is_empty()).then(|| expand_home(backup.key_file.clone()).into()),
+            address: expand_home(address.clone()),
+            given_address: address.clone(),
+            key_file: backup.key_file.clone().map(|file| expand_home(file).into()),
             policy,
             is_replica: config.starts_as_replica(),
         }))

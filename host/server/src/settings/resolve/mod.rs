@@ -52,7 +52,9 @@ pub fn resolve(sources: &Sources) -> Result<Settings> {
 
     for entry in &entries {
         match &entry.assignment.value {
-            Value::NodeFlag(arguments) => settings.node_flags.extend_from_slice(arguments),
+            Value::NodeFlag(values) => {
+                settings.node_flags.insert(entry.assignment.name.clone(), values.clone());
+            }
             Value::WorkDir(dir) => settings.work_dir = Some(dir.clone()),
             _ => {}
         }
@@ -89,25 +91,24 @@ fn surviving_entries<'s>(layers: &[&'s Layer], overridden: &mut Vec<Overridden>)
 fn resolve_options(layers: &[&Layer], settings: &mut Settings) -> Result<()> {
     let mut options = Options::default();
     for layer in layers {
-        let mut last = None;
+        let mut changed_by = None;
         for assignment in &layer.assignments {
-            if let Value::Option(of_file) = &assignment.value
+            if let Value::Option(file) = &assignment.value
                 && let Some(field) = OptionField::find(&assignment.name)
             {
-                field.copy(of_file, &mut options);
+                field.copy(&file.options, &mut options);
                 settings.explicit.insert(assignment.name.clone());
-                last = Some(assignment);
+                changed_by = Some(file);
             }
         }
 
         // Each file is valid by itself, but a constraint can span two options.
-        if let Some(last) = last
+        if let Some(file) = changed_by
             && let Err(error) = options.validate()
         {
             let next = "this file conflicts with an earlier one: set related options in one file";
             // Any of its lines may be the one that conflicts.
-            let file = last.place.rsplit_once(" line ").map_or(&*last.place, |(file, _)| file);
-            return Err(Error::new(error.to_string(), file, next));
+            return Err(Error::new(error.to_string(), &file.name, next));
         }
     }
     settings.options = Some(options);

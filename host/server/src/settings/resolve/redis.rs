@@ -5,7 +5,7 @@ use nokv_redis::{Config, settings as table};
 
 use super::Entry;
 use crate::memory::redis_defaults;
-use crate::settings::{Layer, RedisFlag, Settings, Source, Sources, Value, conf, redis_table};
+use crate::settings::{Layer, Settings, Source, Sources, Value, conf, redis_table};
 use crate::{Error, Result};
 
 /// The settings that a server rewrites in its own file, for Sentinel or an operator. An argument that
@@ -118,7 +118,7 @@ pub(super) fn resolve(
 
 fn apply(entry: Entry<'_>, config: &mut Config) -> Result<()> {
     if let Value::Flag(flag) = &entry.assignment.value {
-        return flag.apply(config);
+        return (flag.0)(config);
     }
     conf_file::apply(config, None, &mut entry.lines().iter())
         .map_err(|error| redis_table::wrong(error, &entry.assignment.place))
@@ -152,8 +152,7 @@ fn choose_directory(entries: &[Entry<'_>], settings: &mut Settings) {
 }
 
 fn override_sync_writes(entries: &[Entry<'_>], settings: &mut Settings) {
-    let flag =
-        entries.iter().rfind(|entry| matches!(entry.assignment.value, Value::Flag(RedisFlag::Sync(_))));
+    let flag = entries.iter().rfind(|entry| entry.layer.source == Source::Flags && entry.sets("appendfsync"));
     let option = entries.iter().rfind(|entry| entry.assignment.name == "sync_writes");
     if let (Some(flag), Some(option), Some(options)) = (flag, option, &mut settings.options)
         && options.sync_writes

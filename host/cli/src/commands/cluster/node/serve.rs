@@ -260,14 +260,13 @@ impl<B: Backend> Session<'_, B> {
     /// The settings of the files, with the flags of the gateway on top.
     #[cfg(feature = "redis")]
     fn settings_with_gateway(&mut self, args: &GatewayArgs) -> Result<Settings> {
-        use nokv_server::settings::{RedisFlag, read_password};
+        let password =
+            args.redis_password_file.as_deref().map(nokv_server::settings::read_password).transpose()?;
         let sources = self.sources.get_or_insert_default();
-        if let Some(addr) = &args.redis_addr {
-            sources.add_flag("--redis-addr", RedisFlag::Address(addr.clone()));
-        }
-        if let Some(path) = &args.redis_password_file {
-            sources.add_flag("--redis-password-file", RedisFlag::Password(read_password(path)?));
-        }
+        sources.add_address_flag("--redis-addr", args.redis_addr.clone());
+        sources.add_flag("--redis-password-file", "requirepass", password.map(Some), |config| {
+            &mut config.password
+        });
         Ok(resolve(sources)?)
     }
 
