@@ -14,12 +14,13 @@ between opens. For server settings, see [Redis server](../redis.md) and [Deploy 
 [Operate](../operate.md).
 
 `nokv options` lists the current values, with their names in the Go original. `nokv options --toml` prints a complete
-file; load it with `--config FILE` or, with the feature `toml`, `Options::from_toml_file`. The only environment variable is
+file, with each option's meaning and default, which the documentation of `nokv::Options` has too. Load such a file with
+`--config FILE` or, with the feature `toml`, `Options::from_toml_file`. The only environment variable is
 [`NOKV_MMAP=0`](guarantees.md#memory-mapped-writes), which turns off all memory maps. The clock, the event
 listener, the file system, `background_threads` and `seed` can only be set in code.
 
 A node's file takes these keys too. A server sizes the memtables and caches that you do not set by its
-[memory budget](../operate.md#memory), so they can differ from the defaults below.
+[memory budget](../operate.md#memory), so they can differ from the defaults.
 
 - **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MB\"`, `\"1.5GiB\"`. All units are powers of 1024.
 - **duration**: a string with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.
@@ -44,25 +45,11 @@ They apply all options but these, and log a warning if you set one. A gateway ha
 /// Renders the manual's configuration page as Markdown.
 pub fn page() -> String {
     let mut out = String::from(HEAD);
-    let mut group = "";
-    for field in OPTION_FIELDS {
-        if field.group != group {
-            group = field.group;
-            let _ = write!(out, "\n## {group}\n\n| option | type | default | meaning |\n|---|---|---|---|\n");
-        }
-
-        let doc: Vec<&str> = field.doc.iter().map(|line| line.trim()).collect();
-        let doc = doc.join(" ").replace('|', "\\|");
-        let default = match field.name {
-            // These defaults depend on Cargo features. Describe them in words, so that the generated
-            // configuration page is the same in every build.
-            "mem_table_engine" => "`\"art\"`, or `\"skiplist\"` if that is not compiled in".to_string(),
-            "compression" => "`\"lz4\"`, or `\"none\"` if that is not compiled in".to_string(),
-            _ => format!("`{}`", field.default_value()),
-        };
-        let kind = field.kind.name();
+    out.push_str("\n## Options\n\n| group | options |\n|---|---|\n");
+    for fields in OPTION_FIELDS.chunk_by(|a, b| a.group == b.group) {
+        let names: Vec<String> = fields.iter().map(|field| format!("`{}`", field.name)).collect();
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "| `{}` | {kind} | {default} | {doc} |", field.name);
+        let _ = writeln!(out, "| {} | {} |", fields[0].group, names.join(", "));
     }
 
     out.push_str(HOSTS);

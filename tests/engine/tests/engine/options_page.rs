@@ -19,11 +19,10 @@ fn the_options_page_matches_the_option_table() {
 #[test]
 fn every_option_appears_in_the_page_once() {
     let page = nokv_db::options_page();
+    let (_, table) = page.split_once("\n## Options\n").unwrap();
+    let table = table.split("\n## ").next().unwrap();
     for field in nokv_db::OPTION_FIELDS {
-        let rows = page
-            .lines()
-            .filter(|line| line.starts_with(&format!("| `{}` | {} |", field.name, field.kind.name())));
-        assert_eq!(rows.count(), 1, "{}", field.name);
+        assert_eq!(table.matches(&format!("`{}`", field.name)).count(), 1, "{}", field.name);
     }
 }
 
