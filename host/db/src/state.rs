@@ -114,8 +114,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let unfinished = backup_notes::read(fs, dir, IMPORTING_FILE)?;
         if !unfinished.is_empty() && unfinished != fingerprint {
             return Err(Error::InvalidArgument(format!(
-                "an import has stored only a part of another dump: import that file again; to keep that part, \
-                 delete {path}"
+                "an import has stored only a part of another dump: import that file or pipe again; to keep \
+                 that part, delete {path}"
             )));
         }
 

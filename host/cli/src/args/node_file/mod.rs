@@ -124,10 +124,15 @@ fn files_of_node(root: &Command, args: &[OsString]) -> Option<Vec<PathBuf>> {
 }
 
 fn with_default(mut arg: Arg, values: &BTreeMap<String, Vec<String>>) -> Arg {
-    // For the parser, a default does not satisfy a flag that requires it.
-    if arg.get_id() == "metrics_allow_remote" && values.contains_key("metrics-addr") {
-        arg = arg.requires(Resettable::Reset);
+    // For the parser, a default neither requires another flag nor satisfies one that requires it.
+    let has_address = values.contains_key("metrics-addr");
+    let allows_remote = values.get("metrics-allow-remote").is_some_and(|texts| *texts == ["true"]);
+    match arg.get_id().as_str() {
+        "metrics_allow_remote" if has_address => arg = arg.requires(Resettable::Reset),
+        "metrics_addr" if allows_remote && !has_address => arg = arg.required(true),
+        _ => {}
     }
+
     match arg.get_long().and_then(|long| values.get(long)) {
         // The parser takes only static texts. A process reads its files once.
         Some(texts) => arg.default_values(texts.iter().map(|text| &*text.clone().leak())),

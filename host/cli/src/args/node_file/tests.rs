@@ -107,6 +107,19 @@ fn a_file_sets_global_flags_and_lists_with_commas() {
     }
 }
 
+#[test]
+fn a_file_that_allows_remote_metrics_needs_their_address() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("node.toml");
+    std::fs::write(&path, "metrics_allow_remote = true").unwrap();
+    for (more, is_valid) in [(&[][..], false), (&["--metrics-addr", "9090"], true)] {
+        let line = [&["nokv", "serve", "--config", path.to_str().unwrap()], more].concat();
+        let args = Vec::from_iter(line.into_iter().map(OsString::from));
+        let (command, _) = apply(help::command(), &args, &args).unwrap();
+        assert_eq!(command.try_get_matches_from(args).is_ok(), is_valid);
+    }
+}
+
 /// `with_default` must know each flag that requires another.
 #[test]
 fn only_one_flag_requires_another() {
