@@ -81,6 +81,8 @@ REDIS = Measurement(
     theirs="valkey",
 )
 SHAPES = replace(REDIS, name="shapes", command="redis/ranking.py NOKV", sizes="", smoke_sizes="hash")
+CLUSTER_SHAPES = replace(SHAPES, name="clustershapes", command="redis/ranking.py NOKV --cluster")
+JOBS = replace(SHAPES, name="jobs", command="redis/jobs.py NOKV", smoke_sizes="flush")
 COLD = Measurement(
     name="cold",
     command="redis/beyond_memory.py NOKV embedded --random-order",
@@ -210,6 +212,10 @@ TABLES = {
     "shapes": [
         cost(SHAPES, "mean", "Every command, pipelined: geometric mean, CPU µs", "mean"),
         cost(SHAPES, "worst", "Every command, pipelined: the worst shape, CPU µs", "worst"),
+        cost(CLUSTER_SHAPES, "mean", "Every command on three nodes: geometric mean, CPU µs", "mean"),
+        cost(CLUSTER_SHAPES, "worst", "Every command on three nodes: the worst shape, CPU µs", "worst"),
+        cost(JOBS, "mean", "Whole jobs: geometric mean, CPU µs a key", "mean"),
+        cost(JOBS, "worst", "Whole jobs: the worst job, CPU µs a key", "worst"),
     ],
     "latency": [
         cost(LATENCY, "get", "Fixed rate: `GET`, p99, ms", "any `GET`: p99, ms"),

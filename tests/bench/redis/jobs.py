@@ -12,10 +12,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import tsv
 from resp import Client
 from servers import RedisServer, cpu_seconds, settle, unwind_on_sigterm, wait_for
 
@@ -110,6 +112,19 @@ def idle_connections(run: Run) -> None:
 JOBS = {job.__name__: job for job in (pipe, load_dump, full_sync, scan, flush, expire, idle_connections)}
 
 
+@dataclass(frozen=True)
+class Row:
+    job: str
+    ours_us: float
+    peer_us: float
+    # Our cost of a key at the larger size, over that at the smaller one.
+    growth: float
+
+    @property
+    def ratio(self) -> float:
+        return self.ours_us / self.peer_us
+
+
 def micros_per_key(job: str, command: Callable[[Path], list[object]], size: int) -> float:
     with contextlib.ExitStack() as stack:
         run = Run(stack, command, size)
@@ -122,6 +137,7 @@ def main() -> None:
     parser.add_argument("nokv", metavar="NOKV", type=os.path.abspath, help="an optimized nokv")
     parser.add_argument("jobs", metavar="JOB", nargs="*", help="default: all of " + " ".join(JOBS))
     parser.add_argument("--peer", metavar="PROGRAM", default="valkey-server", help="valkey-server or redis-server")
+    parser.add_argument("--tsv", metavar="FILE", type=Path, help="also write the mean and the worst job, in µs a key")
     args = parser.parse_intermixed_args()
     if unknown := set(args.jobs) - set(JOBS):
         parser.error(f"unknown jobs: {' '.join(sorted(unknown))}")
@@ -138,14 +154,16 @@ def main() -> None:
     rows = []
     for job in args.jobs or JOBS:
         small, large = (micros_per_key(job, ours, size) for size in SIZES)
-        theirs = micros_per_key(job, peer, SIZES[-1])
-        rows.append(
-            (large / theirs, f"| {job} | {large:.2f} | {theirs:.2f} | {large / theirs:.1f} | {large / small:.1f} |")
-        )
+        rows.append(Row(job, large, micros_per_key(job, peer, SIZES[-1]), large / small))
+    rows.sort(key=lambda row: row.ratio, reverse=True)
 
     print("| job | NoKV, µs a key | Valkey, µs a key | ratio | growth |\n|---|---:|---:|---:|---:|")
-    print(*(line for _, line in sorted(rows, reverse=True)), sep="\n")
-    print(f"\ngeometric mean of {len(rows)} ratios: {statistics.geometric_mean(ratio for ratio, _ in rows):.2f}")
+    for row in rows:
+        print(f"| {row.job} | {row.ours_us:.2f} | {row.peer_us:.2f} | {row.ratio:.1f} | {row.growth:.1f} |")
+    print(f"\ngeometric mean of {len(rows)} ratios: {statistics.geometric_mean(row.ratio for row in rows):.2f}")
+    if args.tsv:
+        costs = {"nokv": [row.ours_us for row in rows], "valkey": [row.peer_us for row in rows]}
+        tsv.save(args.tsv, {name: {"mean": statistics.geometric_mean(us), "worst": us[0]} for name, us in costs.items()})
 
 
 if __name__ == "__main__":
