@@ -33,7 +33,12 @@ impl PanicFlag {
 
     #[inline]
     pub(crate) fn check(&self) -> Result<()> {
-        if self.0.load(Ordering::Acquire) { Err(interrupted()) } else { Ok(()) }
+        if self.is_set() { Err(interrupted()) } else { Ok(()) }
+    }
+
+    #[inline]
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Acquire)
     }
 
     pub(crate) fn set(&self) {

@@ -34,13 +34,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let sealed = view.sealed.len();
         let level0 = view.tables.levels()[0].tables.len();
         let options = &self.options;
-        let active_full = self.is_full(&view.active);
         let coming = if counts_flushes { sealed } else { 0 };
 
         // Without space for the compaction, only deletes can help. The reserve then limits the other writes.
         let is_level0_full =
             level0 + coming >= options.level0_stop_tables && !self.space.lacks_room_for_merges();
-        if (sealed >= options.sealed_memtables_max && active_full) || is_level0_full {
+        if (sealed >= options.sealed_memtables_max && self.is_full(&view.active)) || is_level0_full {
             return Stall::Stop;
         }
 

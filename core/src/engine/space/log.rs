@@ -77,8 +77,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// grow to its full size, for the deletes that free some.
     #[inline]
     pub(in crate::engine) fn is_full(&self, active: &Memtable<I>) -> bool {
-        active.memory_bytes() >= self.options.memtable_bytes
-            || (self.unflushed_bytes(active) >= self.space_share() && !self.health.is_out_of_space())
+        let bytes = active.memory_bytes();
+        let share = self.space_share();
+        // The memory is an upper bound of the entries, and spares most writes the exact figure.
+        let fills_share =
+            bytes as u64 + active.value_bytes() >= share && self.unflushed_bytes(active) >= share;
+        bytes >= self.options.memtable_bytes || (fills_share && !self.health.is_out_of_space())
     }
 
     /// The size of a memtable's entries and separated values.

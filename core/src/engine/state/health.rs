@@ -98,6 +98,12 @@ impl Health {
     /// The first fatal error, if any.
     #[inline]
     pub(crate) fn failure(&self) -> Option<Error> {
+        // Every write asks several times, so building the error stays out of line.
+        if self.failed.load(Ordering::Acquire) || self.panics.is_set() { self.first_failure() } else { None }
+    }
+
+    #[cold]
+    fn first_failure(&self) -> Option<Error> {
         if !self.failed.load(Ordering::Acquire) {
             return self.panics.check().err();
         }

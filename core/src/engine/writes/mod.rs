@@ -199,7 +199,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if commit.paused {
             return Err(Error::Busy("an ingest is in progress"));
         }
-        let batch_log = self.wal.log().ok_or(Error::Closed)?;
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         check_seqs(commit.next_seq)?;
 
         // Rotate before any ticket is issued, so that the whole group goes to one memtable.
@@ -342,7 +342,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
             }
         }
-        last.ok_or(Error::Busy("nothing to log"))
+        // `ok_or` would build and drop the error for every write.
+        let Some(last) = last else { return Err(Error::Busy("nothing to log")) };
+        Ok(last)
     }
 
     /// Checks whether the batch may commit after the group members in `before`.

@@ -517,7 +517,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let log_alone = |counts: &mut LeaderCounts| {
             let mut own = Member { batch: own, disable_wal: options.disable_wal, outcome: None };
             Self::log(target, core::slice::from_mut(&mut own), counts);
-            own.outcome.unwrap_or(Err(NOT_TAKEN))
+            let Some(outcome) = own.outcome else { return Err(NOT_TAKEN) };
+            outcome
         };
         let logged = if followers.0.is_empty() {
             log_alone(&mut counts)
