@@ -163,7 +163,8 @@ def main() -> None:
     print(f"\ngeometric mean of {len(rows)} ratios: {statistics.geometric_mean(row.ratio for row in rows):.2f}")
     if args.tsv:
         costs = {"nokv": [row.ours_us for row in rows], "valkey": [row.peer_us for row in rows]}
-        tsv.save(args.tsv, {name: {"mean": statistics.geometric_mean(us), "worst": us[0]} for name, us in costs.items()})
+        figures = {name: {"mean": statistics.geometric_mean(us), "worst": us[0]} for name, us in costs.items()}
+        tsv.save(args.tsv, figures)
 
 
 if __name__ == "__main__":
