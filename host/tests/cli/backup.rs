@@ -240,6 +240,10 @@ fn health_warns_of_an_unusable_destination_until_it_works() {
     assert_eq!(client.ask("SET a 1"), "+OK");
     let health = until(|| Some(page("/health")).filter(|page| page.contains("the backup is")));
     assert!(health.contains(" 200 "), "{health}");
+    for command in ["top --once --interval 100ms", "stats"] {
+        let screen = run(dir, &format!("{command} --expvar {metrics}")).unwrap();
+        assert!(screen.contains("warning: the backup is"), "{screen}");
+    }
     std::fs::remove_file(obstacle).unwrap();
     until(|| (!page("/health").contains("the backup is")).then_some(()));
     assert!(page("/metrics").contains("\nnokv_backup_age_seconds "));

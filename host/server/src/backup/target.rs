@@ -35,6 +35,11 @@ impl BackupTarget {
                 "this database has had a backup here, but it is gone".to_owned(),
                 "mount it; to start a new one, create the subdirectory pieces there",
             ),
+            DbError::Io { source, file, .. }
+                if source.kind == IoErrorKind::NotFound && *file == self.address =>
+            {
+                (error.to_string(), "check the address, and whether its disk is mounted")
+            }
             DbError::Busy(what) => ((*what).to_owned(), "try again later"),
             error if nokv_backup_embedded::files::is_damage(error) => (
                 error.to_string(),

@@ -54,7 +54,13 @@ impl Sources {
         })?;
 
         let file = Text { text: &text, name: &name };
-        let table = parse_toml(&text).map_err(|error| file.wrong_option(error, flags))?;
+        let table = parse_toml(&text).map_err(|error| {
+            let mut wrong = file.wrong_option(error, flags);
+            if path.extension().is_some_and(|extension| extension == "conf") {
+                wrong.next = "this file must be TOML; only nokv redis reads a redis.conf".to_owned();
+            }
+            wrong
+        })?;
         let mut keys = Keys::default();
         keys.sort(&file, &table, flags)?;
         let options = options_of_toml(&keys.options).map_err(|error| file.wrong_option(error, flags))?;

@@ -474,6 +474,14 @@ fn statistics_include_the_counters_and_shutdown_is_clean() {
     let stats = server.db.stats().redis;
     assert_eq!((stats.commands_total, stats.connections_active), (1, 1));
     assert_eq!(stats.commands_per_operation.get("set"), Some(&1));
+
+    assert_eq!(client.ask("config resetstat"), "OK");
+    assert_eq!(client.ask("get a"), "1");
+    while !server.db.stats().redis.commands_per_operation.contains_key("get") {
+        assert!(Instant::now() < end);
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    assert_eq!(server.db.stats().redis.commands_per_operation.get("set"), Some(&0));
     send(&mut client, "shutdown\r\n");
     assert!(is_closed(&mut client));
     server.end();

@@ -49,6 +49,16 @@ fn part(vars: &mut Json, key: &str) -> Json {
     vars.get_mut(key).map_or(Json::Null, Json::take)
 }
 
+/// A line for each condition in the body of `/health`.
+fn condition_lines(health: &Json) -> Vec<String> {
+    let line = |condition: &Json| {
+        let [severity, cause] =
+            ["severity", "cause"].map(|name| condition[name].as_str().unwrap_or_default());
+        crate::output::units::clip(format!("  {severity}: {cause}").as_bytes(), screen::WIDTH)
+    };
+    health["conditions"].as_array().into_iter().flatten().map(line).collect()
+}
+
 impl<B: Backend> Session<'_, B> {
     pub(crate) fn stats(&mut self, dir: Option<&Path>, args: &StatsArgs) -> Result<()> {
         let (mut stats, health, source) = match &args.expvar {
@@ -85,6 +95,7 @@ impl<B: Backend> Session<'_, B> {
         let mut lines = vec![crate::output::units::clip(source.as_bytes(), screen::WIDTH), String::new()];
         lines.extend(screen::lines("", &STATS, &stats, now()));
         if health.is_object() {
+            let conditions = condition_lines(&health);
             lines.push(String::new());
             lines.extend(screen::lines(
                 "health",
@@ -92,6 +103,7 @@ impl<B: Backend> Session<'_, B> {
                 &without_lists(health),
                 now(),
             ));
+            lines.extend(conditions);
         }
         self.print(&lines)
     }

@@ -268,6 +268,9 @@ mod tests {
         assert!(!dir.path().join("db").exists());
         let (exit, _, err) = nokv(&["options", "--config", &path(".")]);
         assert!(exit == Exit::Error && err.starts_with("nokv: this is a directory: "), "{err}");
+        std::fs::write(path("redis.conf"), "port 6380\n").expect("a writable directory");
+        let (exit, _, err) = nokv(&["options", "--config", &path("redis.conf")]);
+        assert!(exit == Exit::Error && err.contains("only nokv redis reads a redis.conf"), "{err}");
         // What is wrong binds the file's option to two that are not in it.
         std::fs::write(path("c.toml"), "num_level_zero_tables = 100\n").expect("a writable directory");
         let (exit, _, err) = nokv(&["options", "--config", &path("c.toml")]);

@@ -122,6 +122,8 @@ impl Published {
         shared.errors_total = counters.errors;
         if shared.commands_total != counters.commands {
             shared.commands_total = counters.commands;
+            // `CONFIG RESETSTAT` may have reset them.
+            shared.commands_per_operation.values_mut().for_each(|count| *count = 0);
             for entry in table.entries() {
                 let calls = counters.by_command.get(entry.index).map_or(0, |counters| counters.calls);
                 if calls > 0 {

@@ -38,7 +38,7 @@ struct Facts {
     earlier_bytes: u64,
     base_progress: Option<(u64, u64)>,
     /// The last error, until something is stored again.
-    failure: Option<String>,
+    failure: Option<Error>,
     base_failure: Option<String>,
     prune_failure: Option<String>,
     loss: Option<String>,
@@ -74,7 +74,9 @@ impl Facts {
             Condition::new(name, Severity::Warning, cause, "check the backup's destination").measured()
         };
         let lag = self.lag_warning().map(|cause| {
-            warning("backup", cause).about(format_args!("{} {:?}", self.failure.is_some(), self.exclusion))
+            // A failure that needs another step is logged again.
+            let next = self.failure.as_ref().map(|failure| &failure.next);
+            warning("backup", cause).about(format_args!("{next:?} {:?}", self.exclusion))
         });
         self.reporter.report(
             lag.into_iter().chain(self.prune_failure.clone().map(|cause| warning("backup_retention", cause))),
@@ -90,7 +92,8 @@ impl Facts {
             return Some(format!("this server is not backed up: {exclusion}"));
         }
 
-        let failure = self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref());
+        let failure = self.failure.as_ref().map(Error::to_string);
+        let failure = self.loss.as_ref().or(failure.as_ref()).or(self.base_failure.as_ref());
         let why = match (failure, self.base_progress) {
             (Some(failure), _) => format!("it fails: {failure}"),
             _ if self.age_ms() < LAG_MS_MAX => return None,
@@ -164,7 +167,7 @@ impl Status {
 
     pub(super) fn fail(&self, failure: &Error) {
         let facts = &mut *self.facts.lock();
-        facts.failure = Some(failure.to_string());
+        facts.failure = Some(failure.clone());
         facts.report();
     }
 

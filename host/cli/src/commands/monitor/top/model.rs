@@ -80,26 +80,18 @@ impl Model {
 
     /// Returns the status line, and whether the process is healthy.
     pub(super) fn status(&self) -> (String, bool) {
-        let text = |name: &str| self.health.get(name).and_then(Json::as_str);
         if let Some(missed) = &self.missed {
             return (format!("no answer: {missed}"), false);
         }
 
         let worst = &self.health["conditions"][0];
-        if let Some(cause) = worst["cause"].as_str()
-            && worst["severity"] != "warning"
-        {
+        let is_warning = worst["severity"] == "warning";
+        let cause = worst["cause"].as_str();
+        if let Some(cause) = cause.filter(|_| !is_warning) {
             return (cause.to_owned(), false);
         }
 
-        // Earlier releases list no conditions.
-        if let Some(cause) = text("cause") {
-            return (format!("rejecting writes: {cause}"), false);
-        }
-        if let Some(hindrance) = text("hindrance") {
-            return (format!("background work is blocked: {hindrance}"), false);
-        }
-
+        // A stall becomes a condition only after some seconds, but matters more than a warning.
         let state = self.stats().map_or("", |stats| stats.engine.stall.state.as_str());
         match state {
             "stop" => ("write stall: waiting for compactions".to_owned(), false),
@@ -107,7 +99,9 @@ impl Model {
             _ if self.stats().is_some_and(|s| s.write.throttle_active) => {
                 ("write stall: writes are slowed down".to_owned(), false)
             }
-            _ => ("well".to_owned(), true),
+            _ => {
+                cause.map_or_else(|| ("well".to_owned(), true), |cause| (format!("warning: {cause}"), false))
+            }
         }
     }
 }

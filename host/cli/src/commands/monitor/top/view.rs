@@ -288,10 +288,12 @@ user/1                             900  w                                    5
         model.miss("the process is gone".to_owned());
         assert_eq!(shown(&model)[1], "no answer: the process is gone");
         assert!(shown(&model)[4].starts_with("reads"), "the last numbers stay");
-        let mut sick = vars(json!({}));
-        sick[HEALTH_KEY]["cause"] = "disk \u{1b}[2J died".into();
-        model.take(sick, Instant::now());
-        assert_eq!(shown(&model)[1], "rejecting writes: disk \\x1b[2J died");
+        for (severity, prefix) in [("failed", ""), ("warning", "warning: ")] {
+            let mut sick = vars(json!({}));
+            sick[HEALTH_KEY]["conditions"] = json!([{"severity": severity, "cause": "disk \u{1b}[2J died"}]);
+            model.take(sick, Instant::now());
+            assert_eq!(shown(&model)[1], format!("{prefix}disk \\x1b[2J died"));
+        }
     }
 
     #[test]
