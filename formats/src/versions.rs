@@ -2,8 +2,8 @@
 //!
 //! # The promise
 //! Data that any release has stored opens whole in every later release, unchanged or through a tested
-//! migration. `tests/compat/golden` keeps data of each release, up to the current one: 0.8.0, commit
-//! `641c239b`. The other promise, to programs that follow the user docs, is in `.github/CONTRIBUTING.md`.
+//! migration. `tests/compat/golden` keeps data of each release that `docs/reference/releases.md`
+//! lists. The other promise, to programs that follow the user docs, is in `.github/CONTRIBUTING.md`.
 //! Right and safe defaults come before both: a wrong result, a loss or a leak under default settings is a
 //! fault to fix, whatever was promised.
 //!

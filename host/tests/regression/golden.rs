@@ -22,7 +22,7 @@ pub fn unpack(name: &str, dir: &Path) {
 }
 
 /// Sends the commands of a file, and compares the replies with those that it has.
-fn compare(server: &Server, expected: &Path) {
+pub fn compare(server: &Server, expected: &Path) {
     let (text, mut redis) = (std::fs::read_to_string(expected).expect("a file"), server.connect());
     let mut deadlines = 0;
     // A cursor is no stored data.
@@ -56,10 +56,14 @@ fn sorted(list: &str) -> Vec<&str> {
 }
 
 /// Starts the three nodes of an archive at other addresses, and checks their content.
-fn open_cluster(host: &str, archive: &str) -> Nodes {
+pub fn open_cluster(host: &str, archive: &str) -> Nodes {
     let mut nodes = Nodes::new(host);
     unpack(archive, nodes.dir.path());
     for id in [3, 1, 2] {
+        // Since 0.9.0, a directory knows that it is a copy.
+        if nodes.workdir(id).join("ORIGIN").exists() {
+            nodes.ok(&format!("take-over --workdir {}", nodes.workdir(id).display()));
+        }
         nodes.start_with(id, &format!("--addr @{id} --join @1"));
     }
     nodes.await_roles("@1,@2,@3", &[1, 2, 3], &[]);

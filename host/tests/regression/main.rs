@@ -3,6 +3,7 @@
 
 mod gateway_simulation;
 mod golden;
+mod golden_0_9;
 mod golden_packed;
 
 #[path = "../cluster/recovery/bank.rs"]
