@@ -122,7 +122,7 @@ impl Source {
 
 /// The part of a scan that needs no GIL.
 struct Reader {
-    /// `None` after the last row or an error, which releases the files that it pins.
+    /// `None` after the last row or an error of the scan, which releases the files that it pins.
     source: Option<Source>,
     chunk: Chunk,
     columns: Columns,
@@ -139,14 +139,16 @@ impl Reader {
         let chunk = &mut self.chunk;
         chunk.bytes.clear();
         while let Some(source) = &mut self.source
+            && self.failure.is_none()
             && chunk.rows.len() < rows
             && chunk.bytes.len() < CHUNK_BYTES_MAX
         {
             let read = source.read_row(chunk, self.columns);
-            if !matches!(read, Ok(true)) {
-                self.failure = read.err();
+            // A collection fails only its own row, so a caller that skips it must get the others.
+            if !matches!(read, Ok(true) | Err(Error::RedisCollection(_))) {
                 self.source = None;
             }
+            self.failure = read.err();
         }
         self.rows_read += chunk.rows.len();
     }

@@ -39,6 +39,23 @@ def test_the_fixture_gives_each_test_an_empty_server(nokv_server, run_number):
     assert ask(nokv_server, "INCR", "runs") == 1
 
 
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_scan_goes_on_behind_a_collection(path, reverse):
+    expected = [None if n % 10 < 2 or n == 99 else (b"%02d" % n, b"v") for n in range(100)]
+    with nokv.serve(path) as server, redis.Redis.from_url(server.url) as client:
+        for n, row in enumerate(expected):
+            client.execute_command("SET" if row else "SADD", b"%02d" % n, "v")
+
+    def row_of(scan):
+        with contextlib.suppress(nokv.InvalidArgumentError):
+            return next(scan)
+        return None
+
+    with nokv.Db(path) as db, db.scan(reverse=reverse) as scan:
+        assert [row_of(scan) for _ in expected] == expected[:: -1 if reverse else 1]
+        assert list(scan) == []
+
+
 @pytest.mark.parametrize("name", ["a b%20?#é", "long" * 50])
 def test_the_last_close_stops_the_server_and_the_data_stays(tmp_path, name):
     path = tmp_path / name
