@@ -32,8 +32,16 @@ add_target() { have_target "$1" || rustup target add "$1"; }
 
 add_clippy() { cargo clippy --version >/dev/null 2>&1 || rustup component add clippy; }
 
-bare_metal() { add_target "$1" && cargo build --locked --no-default-features --target "$1" "${no_std_packages[@]}"; }
-without_atomics() { add_target thumbv6m-none-eabi && cargo check --locked --target thumbv6m-none-eabi -p nokv-flash; }
+# for_chip COMMAND ARGUMENTS...: runs cargo for a target without `std`. It builds `core` and `alloc` from their source, because
+# not every mirror of rustup has them for microcontrollers. Cargo allows that only with RUSTC_BOOTSTRAP, which would make it
+# build other things again, so the output has its own directory.
+for_chip() {
+  [ -d "$(rustc --print sysroot)/lib/rustlib/src" ] || rustup component add rust-src || return
+  RUSTC_BOOTSTRAP=1 CARGO_TARGET_DIR=$CARGO_TARGET_DIR/chips cargo "$1" -Zbuild-std=core,alloc --locked "${@:2}"
+}
+
+bare_metal() { for_chip build --no-default-features --target "$1" "${no_std_packages[@]}"; }
+without_atomics() { for_chip check --target thumbv6m-none-eabi -p nokv-flash; }
 
 print_timings() {
   printf '\nelapsed    CPU\n'

@@ -23,7 +23,7 @@ jobs:
     timeout-minutes: 90
     env:
       # A newer toolchain can bring new warnings, which fail the gate.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
       CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v5
@@ -34,7 +34,7 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       # Some tests pass without running if one of these is missing, so this step fails instead.
       - name: Install and try what the tests need

@@ -87,8 +87,8 @@ pub use vfs::{Vfs, VfsFile};
 //   sizes       arithmetic on the sizes of entries and tables
 //   splitmix    the SplitMix64 generator
 //   write_back  sends a large file to the disk while it is written
-cfg_if::cfg_if! {
-    if #[cfg(target_has_atomic = "ptr")] {
+cfg_select! {
+    target_has_atomic = "ptr" => {
         mod access;
         pub mod arena;
         mod buffer;
@@ -137,4 +137,5 @@ cfg_if::cfg_if! {
         pub use index::MemIndex;
         pub use keys::{KeyRange, Prefix};
     }
+    _ => {}
 }

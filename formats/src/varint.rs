@@ -23,7 +23,7 @@ pub fn encode(mut value: u64, out: &mut Vec<u8>) {
 /// How many bytes [`encode`] appends for `value`.
 #[inline]
 pub const fn len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
+    ((value | 1).bit_width() as usize).div_ceil(7)
 }
 
 /// The value at the start of `bytes` and how many bytes it took; `None` if it is cut off, too large, or not

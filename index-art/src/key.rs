@@ -67,7 +67,7 @@ impl<'k> TreeKey<'k> {
         }
         let (a, b) = (self.user_key, other.user_key);
         let mut shared = 0;
-        for (a, b) in a.chunks_exact(8).zip(b.chunks_exact(8)) {
+        for (a, b) in a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0) {
             if a != b {
                 break;
             }

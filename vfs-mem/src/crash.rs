@@ -280,8 +280,8 @@ impl<'a> Plan<'a> {
                     bytes.copy_from_slice(&page[at..at + SECTOR as usize]);
                 }
                 None => {
-                    for b in bytes.chunks_exact_mut(8) {
-                        b.copy_from_slice(&self.rng.next().to_le_bytes());
+                    for b in bytes.as_chunks_mut().0 {
+                        *b = self.rng.next().to_le_bytes();
                     }
                 }
             }

@@ -87,7 +87,7 @@ impl NoWait {
         } else {
             let count = |fast: u8| (fast < FAST_READS_MIN).then_some(fast + 1);
             // An error means that the count is at its maximum.
-            let _ = self.fast_reads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
+            let _ = self.fast_reads.try_update(Ordering::Relaxed, Ordering::Relaxed, count);
         }
     }
 

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use nokv_core::vfs::IoResult;
 
 use crate::chip::{CHUNK_BYTES, Geometry};
-use crate::format::{self, ESCAPED, Op, PATH_BYTES_MAX, number};
+use crate::format::{self, ESCAPED, Op, PATH_BYTES_MAX};
 use crate::pool::{AVOIDED, Pool};
 
 /// The size of a file's head. The engine rewrites this much at the start of a log segment after every sync.
@@ -156,8 +156,8 @@ impl Entry {
         let mut data = [0; 8 + HEAD_BYTES];
         let mut index = usize::from(blocks.start);
         for piece in self.blocks[index..blocks.end.into()].chunks(PIECE_BYTES / 2) {
-            for (stored, block) in data.chunks_exact_mut(2).zip(piece) {
-                stored.copy_from_slice(&block.to_le_bytes());
+            for (stored, block) in data.as_chunks_mut().0.iter_mut().zip(piece) {
+                *stored = block.to_le_bytes();
             }
             emit(format::BLOCKS, index, &data[..2 * piece.len()])?;
             index += piece.len();
@@ -204,8 +204,8 @@ impl Entry {
             }
             format::TAIL if self.tail.len() < CHUNK_BYTES => self.tail.extend_from_slice(data),
             format::BLOCKS if arg <= self.blocks.len() && arg + data.len() / 2 <= pool.flags.len() => {
-                for (index, stored) in (arg..).zip(data.chunks_exact(2)) {
-                    let stored = number(stored) as u16;
+                for (index, stored) in (arg..).zip(data.as_chunks().0) {
+                    let stored = u16::from_le_bytes(*stored);
                     pool.flags.get(usize::from(stored & !ESCAPED))?;
                     if let Some(old) = self.set_block(index, stored) {
                         pool.set(old, AVOIDED);

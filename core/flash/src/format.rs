@@ -95,8 +95,8 @@ impl Header {
         bytes[8..12].copy_from_slice(&(geometry.block_bytes as u32).to_le_bytes());
         bytes[12..14].copy_from_slice(&(geometry.unit_bytes as u16).to_le_bytes());
         bytes[14..LIST_AT].copy_from_slice(&self.generation.to_le_bytes());
-        for (stored, block) in bytes[LIST_AT..].chunks_exact_mut(2).zip(self.blocks()) {
-            stored.copy_from_slice(&block.to_le_bytes());
+        for (stored, block) in bytes[LIST_AT..].as_chunks_mut().0.iter_mut().zip(self.blocks()) {
+            *stored = block.to_le_bytes();
         }
         let crc = crc32c(&bytes[..HEADER_CRC_AT]);
         bytes[HEADER_CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
@@ -124,8 +124,8 @@ impl Header {
     pub fn decode(bytes: &[u8; HEADER_BYTES], block: u16, geometry: Geometry) -> Result<Self, MountError> {
         let mut header =
             Self { generation: number(&bytes[14..LIST_AT]), count: bytes[5].into(), ..Self::default() };
-        for (block, stored) in header.list.iter_mut().zip(bytes[LIST_AT..].chunks_exact(2)) {
-            *block = number(stored) as u16;
+        for (block, stored) in header.list.iter_mut().zip(bytes[LIST_AT..].as_chunks().0) {
+            *block = u16::from_le_bytes(*stored);
         }
         let is_valid = (1..=JOURNAL_BLOCKS_MAX).contains(&header.count)
             && header.list[0] == block

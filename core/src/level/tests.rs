@@ -119,7 +119,7 @@ proptest! {
     #[test]
     fn lookups_equal_a_scan_of_all_tables(cuts in prop::collection::btree_set("[a-z]{1,2}", 0..20), probe in "[a-z]{1,2}") {
         let cuts: alloc::vec::Vec<_> = cuts.into_iter().collect();
-        let tables = cuts.chunks_exact(2).enumerate().map(|(n, pair)| {
+        let tables = cuts.as_chunks::<2>().0.iter().enumerate().map(|(n, pair)| {
             (1, false, table(&alloc::format!("{n}:{}..{}", pair[0], pair[1])))
         });
         let version = Tree::new(tables);

@@ -119,71 +119,31 @@ impl Condvar {
     }
 }
 
-/// A reader-writer lock that allows recursive reads. In `std`, a queued writer blocks new readers, so a
-/// recursive read would deadlock. Here a writer queues only while there is no recursive reader, and admits
-/// none until it has the lock.
-#[derive(Debug, Default)]
-pub struct RwLock<T> {
-    inner: sync::RwLock<T>,
-    recursive: RecursiveReaders,
-}
+pub use sync::RwLockReadGuard;
 
 #[derive(Debug, Default)]
-struct RecursiveReaders {
-    count: Mutex<usize>,
-    none_left: Condvar,
-}
-
-/// Counts one recursive reader until it is dropped.
-struct Counted<'a>(&'a RecursiveReaders);
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        let mut count = self.0.count.lock();
-        *count -= 1;
-        if *count == 0 {
-            self.0.none_left.notify_all();
-        }
-    }
-}
-
-pub struct RwLockReadGuard<'a, T> {
-    guard: sync::RwLockReadGuard<'a, T>,
-    _counted: Option<Counted<'a>>,
-}
-
-impl<T> Deref for RwLockReadGuard<'_, T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.guard
-    }
-}
+pub struct RwLock<T>(sync::RwLock<T>);
 
 impl<T> RwLock<T> {
     pub const fn new(value: T) -> Self {
-        let recursive = RecursiveReaders { count: Mutex::new(0), none_left: Condvar::new() };
-        Self { inner: sync::RwLock::new(value), recursive }
+        Self(sync::RwLock::new(value))
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
-        RwLockReadGuard { guard: unpoisoned(self.inner.read()), _counted: None }
+        unpoisoned(self.0.read())
     }
 
-    /// Takes a read lock that may nest, but only inside other recursive reads. Inside [`RwLock::read`], it
-    /// deadlocks with a waiting writer.
-    pub fn read_recursive(&self) -> RwLockReadGuard<'_, T> {
-        *self.recursive.count.lock() += 1;
-        let counted = Counted(&self.recursive);
-        RwLockReadGuard { _counted: Some(counted), ..self.read() }
+    /// Fails only while a writer holds the lock or waits for it.
+    pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
+        match self.0.try_read() {
+            Ok(guard) => Some(guard),
+            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
     }
 
     pub fn write(&self) -> sync::RwLockWriteGuard<'_, T> {
-        let mut count = self.recursive.count.lock();
-        while *count > 0 {
-            self.recursive.none_left.wait(&mut count);
-        }
-        unpoisoned(self.inner.write())
+        unpoisoned(self.0.write())
     }
 }
 
@@ -194,18 +154,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recursive_read_passes_a_waiting_writer() {
+    fn only_a_writer_fails_a_try_read() {
         let lock = RwLock::new(0);
-        let outer = lock.read_recursive();
-        thread::scope(|scope| {
-            scope.spawn(|| *lock.write() = 1);
-            while lock.recursive.none_left.waiters.load(Ordering::Relaxed) == 0 {
-                thread::yield_now();
-            }
-            assert_eq!(*lock.read_recursive(), 0);
-            drop(outer);
-        });
-        assert_eq!(*lock.read(), 1);
+        let both = [lock.try_read(), lock.try_read()];
+        assert!(both.iter().all(Option::is_some));
+        drop(both);
+        let _writer = lock.write();
+        assert!(lock.try_read().is_none());
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Locks and cells: `parking_lot` and `arc-swap` with `std`, spin locks without. The feature `fork-safe`
 //! replaces `parking_lot` by locks that work in a forked child.
 //!
+//! A lock that is held across a sync is a `FairMutex`. A thread that syncs in a loop would take a `Mutex` again
+//! before a waiter wakes, and so starve it. Only `parking_lot` tells the two apart.
+//!
 //! Built with `--cfg loom` or `--cfg shuttle` they are those of the checker of that name instead (`model`):
 //! the tests that run the engine over all or many schedules are built so, nothing else is.
 
@@ -8,7 +11,7 @@
 pub use alloc::sync::Arc;
 
 pub(crate) use lazy::Lazy;
-pub(crate) use panics::{PanicFlag, PanicWatch, WatchedGuard, WatchedMutex, is_unwinding};
+pub(crate) use panics::{PanicFlag, PanicWatch, WatchedFairMutex, WatchedGuard, WatchedMutex, is_unwinding};
 
 #[cfg(feature = "fork-safe")]
 #[doc(hidden)]
@@ -32,14 +35,19 @@ pub use real::{
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,
 };
 
+#[cfg(any(loom, shuttle))]
+pub(crate) use model::Mutex as FairMutex;
+#[cfg(not(any(loom, shuttle)))]
+pub(crate) use real::FairMutex;
+
 /// The locks that `nokv-db` sleeps on.
 #[cfg(feature = "std")]
 #[doc(hidden)]
 pub mod blocking {
     #[cfg(all(feature = "fork-safe", not(all(feature = "keep-parking-lot", feature = "planted"))))]
-    pub use super::fork_safe::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+    pub use super::fork_safe::{Condvar, Mutex, Mutex as FairMutex, MutexGuard, RwLock, RwLockReadGuard};
     #[cfg(any(not(feature = "fork-safe"), all(feature = "keep-parking-lot", feature = "planted")))]
-    pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+    pub use parking_lot::{Condvar, FairMutex, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 }
 
 /// An owned `Arc` that stands in for the `ArcSlot` guard in builds without `arc-swap`.

@@ -7,7 +7,7 @@ use core::ops::{Deref, DerefMut};
 // Not the model checkers' atomic: a panic ends their run.
 use portable_atomic::{AtomicBool, Ordering};
 
-use super::{Arc, Mutex, MutexGuard};
+use super::{Arc, FairMutex, Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Whether the thread is unwinding. A destructor must not call the `Vfs` then: a second panic would abort the
@@ -49,6 +49,11 @@ impl PanicFlag {
     pub(crate) fn mutex<T>(&self, value: T) -> WatchedMutex<T> {
         WatchedMutex { mutex: Mutex::new(value), flag: self.clone() }
     }
+
+    /// Like [`PanicFlag::mutex`], for a lock that is held across a sync.
+    pub(crate) fn fair_mutex(&self) -> WatchedFairMutex {
+        WatchedFairMutex { mutex: FairMutex::new(()), flag: self.clone() }
+    }
 }
 
 #[cold]
@@ -83,6 +88,19 @@ impl<T> WatchedMutex<T> {
 
     pub(crate) fn try_lock(&self) -> Option<WatchedGuard<'_, T>> {
         Some(WatchedGuard { _watch: self.flag.watch(), guard: self.mutex.try_lock()? })
+    }
+}
+
+pub(crate) struct WatchedFairMutex {
+    mutex: FairMutex<()>,
+    flag: PanicFlag,
+}
+
+impl WatchedFairMutex {
+    #[must_use]
+    pub(crate) fn lock(&self) -> impl Sized {
+        // The watch comes first, so that it is dropped under the lock.
+        (self.flag.watch(), self.mutex.lock())
     }
 }
 

@@ -14,15 +14,18 @@ pub use portable_atomic::{
     not(all(feature = "keep-parking-lot", feature = "planted")),
     not(miri)
 ))]
-pub use super::fork_safe::{Mutex, MutexGuard, RwLock};
+pub use super::fork_safe::{Mutex, Mutex as FairMutex, MutexGuard, RwLock};
 #[cfg(all(
     feature = "std",
     any(not(feature = "fork-safe"), all(feature = "keep-parking-lot", feature = "planted")),
     not(miri)
 ))]
-pub use parking_lot::{Mutex, MutexGuard, RwLock};
+pub use parking_lot::{FairMutex, Mutex, MutexGuard, RwLock};
 #[cfg(any(not(feature = "std"), miri))]
-pub use spin::{Mutex, MutexGuard, RwLock};
+pub use spin::{Mutex, Mutex as FairMutex, MutexGuard, RwLock};
+// Cargo cannot leave out a dependency when a feature is on, and would call this one unused.
+#[cfg(all(feature = "std", not(miri)))]
+use spin as _;
 
 /// A field written once before it is published. A plain value here; `loom` checks that each read happens
 /// after the write.

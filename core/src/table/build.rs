@@ -115,7 +115,7 @@ impl<F: VfsFile> TableBuilder<F> {
 
         let (low, high) = options.seqs;
         let span = high.0.saturating_sub(low.0);
-        let seq_width = (64 - span.leading_zeros()).div_ceil(8).min(7) as u8;
+        let seq_width = span.bit_width().div_ceil(8).min(7) as u8;
         let props = TableProps {
             uid,
             seq_min: Seq::MAX,

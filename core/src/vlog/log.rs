@@ -23,7 +23,7 @@ use crate::access::budget::{Loader, ReadTier};
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
-use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
+use crate::sync::{Arc, AtomicBool, AtomicU64, FairMutex, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile};
 use crate::write_back::WriteBack;
 
@@ -126,7 +126,7 @@ pub struct ValueLog<V: Vfs> {
     /// Whether a segment has a step for [`ValueLog::write_back`].
     pub(super) write_back_due: AtomicBool,
     /// Serialises syncs and write-backs. Reads and the appends of writers never take it.
-    pub(super) sync_lock: Mutex<()>,
+    pub(super) sync_lock: FairMutex<()>,
 }
 
 impl<V: Vfs> ValueLog<V> {
@@ -208,7 +208,7 @@ impl<V: Vfs> ValueLog<V> {
             head_updates: AtomicU64::new(0),
             size_limit: AtomicU64::new(opts.segment_bytes),
             write_back_due: AtomicBool::new(false),
-            sync_lock: Mutex::new(()),
+            sync_lock: FairMutex::new(()),
         })
     }
 

@@ -12,7 +12,7 @@ use nokv_core::engine::Engine;
 use nokv_core::read::point::Hit;
 
 use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::{CloseLock, Mutex};
+use crate::sync::{CloseLock, FairMutex, Mutex};
 
 // The methods of `Db` are documented in the order of these modules.
 mod open;
@@ -188,7 +188,7 @@ struct Inner<V: Vfs, I: MemIndex> {
     /// The Redis server has used the database, so plain calls go through `redis_view`.
     has_redis_families: AtomicBool,
     /// Held by a plain write to such a database, which depends on the values that it replaces.
-    plain_writes: Mutex<()>,
+    plain_writes: FairMutex<()>,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
     /// The threads that hold `close_lock` while they run a closure of the caller.

@@ -52,11 +52,12 @@ impl<V: Vfs, I: MemIndex> Drop for Entered<'_, V, I> {
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Registers a call that modifies the database. `close` waits until the returned guard is dropped.
     pub(crate) fn enter(&self) -> Result<Entered<'_, V, I>> {
-        // The read lock is recursive because one call may invoke another while `close` is waiting.
-        let guard = self.inner.close_lock.read_recursive();
-        if self.inner.closing.load(Ordering::Acquire) {
+        // One call may invoke another while `close` waits for the first, so this must not wait. Only `close`
+        // makes the attempt fail, and it has set `closing` before.
+        let guard = self.inner.close_lock.try_read();
+        let Some(guard) = guard.filter(|_| !self.inner.closing.load(Ordering::Acquire)) else {
             return Err(Error::Closed);
-        }
+        };
         Ok(Entered { inner: &self.inner, was_panicking: panicking(), has_callback: false, _guard: guard })
     }
 

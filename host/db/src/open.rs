@@ -13,7 +13,7 @@ use crate::lifecycle::Closer;
 use crate::random::Ids;
 use crate::signals::HostSignals;
 use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::{CloseLock, Mutex};
+use crate::sync::{CloseLock, FairMutex, Mutex};
 use crate::{Db, Event, Inner, Options, SharedCache, StdFs, maintenance, stats, system_clock};
 
 /// # Open and close
@@ -121,7 +121,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             closing: AtomicBool::new(false),
             may_be_loading: AtomicBool::new(has_redis_data),
             has_redis_families: AtomicBool::new(has_redis_data),
-            plain_writes: Mutex::new(()),
+            plain_writes: FairMutex::new(()),
             close_lock: CloseLock::new(()),
             callback_threads: Mutex::default(),
             close_result: Mutex::new(None),

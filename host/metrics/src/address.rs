@@ -8,7 +8,7 @@ use super::ServeError;
 /// Resolves `text`, and rejects non-loopback addresses unless `allow_remote` is set.
 pub(super) fn parse(text: &str, allow_remote: bool) -> Result<Vec<SocketAddr>, ServeError> {
     let wrong = |what: String| ServeError::Address { address: text.to_owned(), what };
-    let port = text.strip_prefix(':').unwrap_or(text);
+    let port = text.trim_prefix(':');
     let found: Vec<SocketAddr> = if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) {
         let port = port.parse().map_err(|_| wrong("a port is a number up to 65535".to_owned()))?;
         vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]

@@ -144,7 +144,7 @@ impl Reader {
             && chunk.bytes.len() < CHUNK_BYTES_MAX
         {
             let read = source.read_row(chunk, self.columns);
-            // A collection fails only its own row, so a caller that skips it must get the others.
+            // A collection fails only its own row, so a caller may skip it. Only a transaction's iterator ends there.
             if !matches!(read, Ok(true) | Err(Error::RedisCollection(_))) {
                 self.source = None;
             }

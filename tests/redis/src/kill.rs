@@ -383,13 +383,15 @@ impl Reader {
             b"hash" => {
                 let all = self.texts(&format!("HGETALL {key}"))?;
                 let pairs: Vec<_> =
-                    all.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+                    all.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect();
                 Value::Hash(self.counted(&format!("HLEN {key}"), pairs)?.into_iter().collect())
             }
             b"zset" => {
                 let all = self.texts(&format!("ZRANGE {key} 0 -1 WITHSCORES"))?;
-                let pair = |pair: &[String]| Ok((pair[0].clone(), pair[1].parse().map_err(|_| "no score")?));
-                let pairs = all.chunks_exact(2).map(pair).collect::<Result<Vec<(String, i64)>, String>>()?;
+                let pair =
+                    |pair: &[String; 2]| Ok((pair[0].clone(), pair[1].parse().map_err(|_| "no score")?));
+                let pairs =
+                    all.as_chunks().0.iter().map(pair).collect::<Result<Vec<(String, i64)>, String>>()?;
                 for (at, (member, _)) in pairs.iter().enumerate() {
                     if self.number(&format!("ZRANK {key} {member}"))? != at {
                         return Err(format!("{key}: {member} stands at {at}, and ZRANK differs"));

@@ -137,7 +137,7 @@ fn seen(client: &mut Client, acknowledged: Copied) -> Result<Copied, String> {
 fn is_whole(all: Reply, len: Reply) -> bool {
     let Reply::Items(_, items) = all else { return false };
     let mut pairs: Vec<(Reply, Reply)> =
-        items.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+        items.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     pairs.sort_by(|a, b| a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal));
     let expected = |n: usize| (Reply::Bulk(format!("f{n:04}").into_bytes()), Reply::Bulk(value(n)));
     len == Reply::Int(FIELDS as i64)

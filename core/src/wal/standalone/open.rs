@@ -122,8 +122,8 @@ impl<V: Vfs> Log<V> {
 
 /// Is `name` that of a segment, its index file, or one of these that was still being made?
 pub(crate) fn is_own_file_name(name: &str, ext: &str) -> bool {
-    let name = name.strip_suffix(".tmp").unwrap_or(name);
-    parse_segment_file_name(name.strip_suffix(".idx").unwrap_or(name), ext).is_some()
+    let name = name.trim_suffix(".tmp");
+    parse_segment_file_name(name.trim_suffix(".idx"), ext).is_some()
 }
 
 /// Deletes temporary files left by a crash and returns their count. Do not call it from an open that

@@ -24,7 +24,7 @@ use super::read::read_payload;
 use super::readers::Readers;
 use super::segment_reader::SegmentReader;
 use crate::error::{Error, IoContext, IoOp, Result};
-use crate::sync::Mutex;
+use crate::sync::{FairMutex, Mutex};
 use crate::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, join};
 use crate::wal::origin::copy_unknown;
 use crate::wal::segment::make_dir;
@@ -59,7 +59,7 @@ pub struct SegmentFile<V: Vfs> {
     sync_every_write: bool,
     pub(super) read_only: bool,
     pub(in crate::wal) readers: Readers,
-    pub(in crate::wal) flush: Mutex<()>,
+    pub(in crate::wal) flush: FairMutex<()>,
     pub(in crate::wal) state: Mutex<State<V>>,
     pub(in crate::wal) lock: Mutex<Option<V::Lock>>,
     _anchor: Anchor,
@@ -130,7 +130,7 @@ impl<V: Vfs> SegmentFile<V> {
             sync_every_write: options.sync_every_write,
             read_only: options.read_only,
             readers: Readers::default(),
-            flush: Mutex::new(()),
+            flush: FairMutex::new(()),
             state: Mutex::new(state),
             lock: Mutex::new(lock),
             _anchor: anchor,

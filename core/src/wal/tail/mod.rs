@@ -29,7 +29,9 @@ use super::segment::{Segment, Shape};
 use super::survey::{SegmentInfo, read_segment};
 use crate::clock::Clock;
 use crate::error::{Error, IoContext, IoOp, Result};
-use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering, PanicFlag, WatchedGuard, WatchedMutex};
+use crate::sync::{
+    Arc, AtomicU32, AtomicU64, Mutex, Ordering, PanicFlag, WatchedFairMutex, WatchedGuard, WatchedMutex,
+};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 
 pub(crate) struct Config {
@@ -252,7 +254,7 @@ pub(crate) struct Tail<V: Vfs> {
     pub fs: V,
     pub config: Config,
     pub(super) state: WatchedMutex<State<V>>,
-    pub(super) flush: WatchedMutex<()>,
+    pub(super) flush: WatchedFairMutex,
     /// Preallocated segments, in order.
     pub(super) next: WatchedMutex<VecDeque<Segment<V>>>,
     /// Number of the active segment; changes only under `next`.
@@ -288,7 +290,7 @@ impl<V: Vfs> Tail<V> {
                 remains_bytes: 0,
                 panics: panics.clone(),
             }),
-            flush: panics.mutex(()),
+            flush: panics.fair_mutex(),
             next: panics.mutex(VecDeque::new()),
             active_number: AtomicU32::new(number),
             durable: Mutex::new(durable),

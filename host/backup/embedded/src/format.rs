@@ -199,7 +199,8 @@ pub(crate) fn encode(format: Format, name: String, header: &impl Serialize, body
     let head = [&json[..], b"\n", &(body.len() as u32).to_le_bytes()].concat();
     let mut bytes = vec![0; head.len() + lz4_flex::block::get_maximum_output_size(body.len()) + 4];
     bytes[..head.len()].copy_from_slice(&head);
-    let packed = lz4_flex::compress_into(body, &mut bytes[head.len()..]).expect("it has the maximum size");
+    let packed =
+        lz4_flex::block::compress_into(body, &mut bytes[head.len()..]).expect("it has the maximum size");
     bytes.truncate(head.len() + packed);
     bytes.extend(crc32c(&bytes).to_le_bytes());
     bytes.shrink_to_fit();
@@ -316,7 +317,7 @@ impl<D: Vfs> Archive<D> {
         // LZ4 expands by less than 256 times.
         let is_bounded =
             packed.first_chunk().is_some_and(|len| u32::from_le_bytes(*len) as usize / 256 <= packed.len());
-        let body = is_bounded.then(|| lz4_flex::decompress_size_prepended(packed).ok()).flatten();
+        let body = is_bounded.then(|| lz4_flex::block::decompress_size_prepended(packed).ok()).flatten();
         Ok((header, body.ok_or_else(|| damaged("the body does not decompress"))?))
     }
 

@@ -55,7 +55,7 @@ pub(crate) fn parse(text: &str) -> Result<Moment, String> {
 }
 
 fn number(text: &str) -> Option<Moment> {
-    let text = text.strip_prefix('@').unwrap_or(text);
+    let text = text.trim_prefix('@');
     let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
     match whole.parse().ok()? {
         // Before September 2001. More likely a year or a backup number.

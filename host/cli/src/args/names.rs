@@ -21,7 +21,7 @@ pub(crate) enum Name {
 /// The program's file name, without `.exe` on Windows.
 fn program_name(path: &OsString) -> Option<&str> {
     let name = Path::new(path).file_name()?.to_str()?;
-    Some(name.strip_suffix(std::env::consts::EXE_SUFFIX).unwrap_or(name))
+    Some(name.trim_suffix(std::env::consts::EXE_SUFFIX))
 }
 
 impl Name {

@@ -190,62 +190,15 @@ impl<R: BufRead> Read for Zstd<R> {
 
 /// Decompresses a sequence of lz4 frames.
 struct Lz4<R: BufRead> {
-    frame: Option<Lz4Frame<Ended<R>>>,
+    /// Reads the frame's magic, which is already consumed, and then the input.
+    frame: Option<Lz4Frame<io::Chain<io::Cursor<[u8; 4]>, R>>>,
     /// Holds the input between frames, while there is no decoder.
-    compressed: Option<Ended<R>>,
-}
-
-/// Remembers the last bytes read, to detect truncation: the decoder accepts a file that ends between two
-/// blocks.
-struct Ended<R> {
-    compressed: R,
-    last: [u8; 8],
-    /// The frame's magic, already consumed from the input and still to be passed to the decoder.
-    magic: Option<[u8; 4]>,
-    /// Bytes read of the current frame. `flags` is the frame's FLG byte.
-    read: u64,
-    flags: u8,
+    compressed: Option<R>,
 }
 
 impl<R: BufRead> Lz4<R> {
     fn new(compressed: R) -> Self {
-        Self {
-            frame: None,
-            compressed: Some(Ended { compressed, last: [0; 8], magic: None, read: 0, flags: 0 }),
-        }
-    }
-}
-
-impl<R: BufRead> Read for Ended<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if let Some(magic) = self.magic.take() {
-            // The decoder's first read is for exactly the four magic bytes.
-            let Some(start) = buf.get_mut(..4) else {
-                return Err(invalid("the buffer is too small for the frame header"));
-            };
-            start.copy_from_slice(&magic);
-            self.read = 4;
-            return Ok(4);
-        }
-        let read = self.compressed.read(buf)?;
-        if self.read == 4 && read > 0 {
-            self.flags = buf[0];
-        }
-        self.read += read as u64;
-        let new = &buf[..read];
-        let kept = 8 - read.min(8);
-        self.last.copy_within(8 - kept.., 0);
-        self.last[kept..].copy_from_slice(&new[read - read.min(8)..]);
-        Ok(read)
-    }
-}
-
-impl<R> Ended<R> {
-    /// Returns whether the frame ended with its end mark: four zero bytes, then a checksum if the flags call
-    /// for one.
-    fn is_whole(&self) -> bool {
-        const HAS_CHECKSUM: u8 = 1 << 2;
-        if self.flags & HAS_CHECKSUM != 0 { self.last[..4] == [0; 4] } else { self.last[4..] == [0; 4] }
+        Self { frame: None, compressed: Some(compressed) }
     }
 }
 
@@ -257,14 +210,8 @@ impl<R: BufRead> Read for Lz4<R> {
 
         loop {
             if let Some(mut compressed) = self.compressed.take() {
-                compressed.magic = next_frame(&mut compressed.compressed)?;
-                // No end mark yet.
-                compressed.last = [0xff; 8];
-                if compressed.magic.is_none() {
-                    self.compressed = Some(compressed);
-                    return Ok(0);
-                }
-                self.frame = Some(Lz4Frame::new(compressed));
+                let Some(magic) = next_frame(&mut compressed)? else { return Ok(0) };
+                self.frame = Some(Lz4Frame::new(io::Cursor::new(magic).chain(compressed)));
             }
 
             let Some(frame) = &mut self.frame else { return Ok(0) };
@@ -272,12 +219,7 @@ impl<R: BufRead> Read for Lz4<R> {
             if read > 0 {
                 return Ok(read);
             }
-
-            let compressed = self.frame.take().map(Lz4Frame::into_inner);
-            if compressed.as_ref().is_some_and(|compressed| !compressed.is_whole()) {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-            self.compressed = compressed;
+            self.compressed = self.frame.take().map(|frame| frame.into_inner().into_inner().1);
         }
     }
 }

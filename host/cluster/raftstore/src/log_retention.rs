@@ -61,8 +61,9 @@ impl LogRetention {
     /// number `seq`.
     pub fn flushed(&mut self, seq: Seq) {
         for need in self.peers.values_mut() {
-            while need.rows.front().is_some_and(|write| write.seq <= seq) {
-                let Some(AppliedWrite { index, vote, .. }) = need.rows.pop_front() else { break };
+            while let Some(AppliedWrite { index, vote, .. }) =
+                need.rows.pop_front_if(|write| write.seq <= seq)
+            {
                 while need.entries.front().is_some_and(|(last, _)| *last <= index) {
                     need.entries.pop_front();
                 }

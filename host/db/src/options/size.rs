@@ -29,8 +29,8 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     let wrong =
         || "write a number of bytes, or a size with a unit, such as 64KiB, 512MiB or 1.5GiB".to_owned();
     let text = text.trim();
-    let text = text.strip_prefix('+').unwrap_or(text);
-    let text = text.strip_suffix("/s").unwrap_or(text);
+    let text = text.trim_prefix('+');
+    let text = text.trim_suffix("/s");
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let shift = shift(unit.trim_start()).ok_or_else(wrong)?;

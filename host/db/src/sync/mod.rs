@@ -8,7 +8,7 @@ mod model;
 
 #[cfg(not(shuttle))]
 pub(crate) use {
-    nokv_core::sync::blocking::{Condvar, Mutex, MutexGuard, RwLock},
+    nokv_core::sync::blocking::{Condvar, FairMutex, Mutex, MutexGuard, RwLock},
     std::hint::spin_loop,
     std::sync::atomic,
     std::thread,
@@ -17,7 +17,7 @@ pub(crate) use {
 #[cfg(shuttle)]
 pub(crate) use {
     model::{CallGuard, CloseLock, Condvar, atomic, now},
-    nokv_core::sync::model::{Mutex, MutexGuard, RwLock, spin_loop, thread},
+    nokv_core::sync::model::{Mutex, Mutex as FairMutex, MutexGuard, RwLock, spin_loop, thread},
 };
 
 /// The lock that makes closing the database wait for in-flight calls: each call holds it shared, and `close`

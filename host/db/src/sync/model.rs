@@ -80,7 +80,7 @@ impl Condvar {
     }
 }
 
-/// A model of `parking_lot::RwLock<()>` with recursive read locking.
+/// A model of `parking_lot::RwLock<()>` whose readers never wait.
 #[derive(Debug)]
 pub(crate) struct CloseLock {
     state: Mutex<Calls>,
@@ -98,14 +98,14 @@ impl CloseLock {
         Self { state: Mutex::new(Calls::default()), left: model::Condvar::new() }
     }
 
-    /// Takes a shared lock. Waits for a writer that holds the lock, but not for writers that are only queued.
-    pub(crate) fn read_recursive(&self) -> CallGuard<'_> {
+    /// Takes a shared lock, unless a writer holds the lock.
+    pub(crate) fn try_read(&self) -> Option<CallGuard<'_>> {
         let mut state = self.state.lock();
-        while state.is_taken {
-            self.left.wait(&mut state);
+        if state.is_taken {
+            return None;
         }
         state.inside += 1;
-        CallGuard(self)
+        Some(CallGuard(self))
     }
 
     /// Takes the exclusive lock once all other holders have released it.

@@ -140,7 +140,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
 /// [`Unreadable::LoneCr`] if CR separates lines, and there is no LF.
 pub fn check_line_ends(text: &[u8]) -> Result<(), Unreadable> {
     // Accept a single line that ends with a lone CR, as left by an editor that stripped the LF.
-    let lines = text.strip_suffix(b"\r").unwrap_or(text);
+    let lines = text.trim_suffix(b"\r");
     if lines.contains(&b'\r') && !lines.contains(&b'\n') { Err(Unreadable::LoneCr) } else { Ok(()) }
 }
 
@@ -157,8 +157,8 @@ pub fn settings(bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
 /// Splits a text into lines, without their terminators.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|b| *b == b'\n').map(|line| {
-        let line = line.strip_suffix(b"\n").unwrap_or(line);
-        line.strip_suffix(b"\r").unwrap_or(line)
+        let line = line.trim_suffix(b"\n");
+        line.trim_suffix(b"\r")
     })
 }
 

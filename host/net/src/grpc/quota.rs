@@ -177,8 +177,7 @@ impl ConnectionQuota {
     fn reclassify(&self, table: &mut Table, usage: &Usage, to: Option<Class>) {
         let index = to.map_or(CLASSES.len(), |class| class as usize) as u64;
         let change = |state| Some((state & BYTES_MASK) | (index << CLASS_SHIFT));
-        let (Ok(before) | Err(before)) =
-            usage.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+        let (Ok(before) | Err(before)) = usage.state.try_update(Ordering::Relaxed, Ordering::Relaxed, change);
         let (from, bytes) = unpack(before);
         if let Some(from) = from {
             table.counts[from as usize] -= 1;

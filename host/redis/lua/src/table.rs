@@ -203,7 +203,7 @@ impl Table {
         let mut total = self.filled as usize;
         for key in self.nodes.iter().filter(|node| !node.value.is_nil()).map(|node| node.key).chain([new]) {
             total += 1;
-            let bits = offset(key).map(|at| (usize::BITS - at.leading_zeros()) as usize);
+            let bits = offset(key).map(|at| at.bit_width() as usize);
             if let Some(count) = bits.and_then(|bits| counts.get_mut(bits)) {
                 *count += 1;
             }

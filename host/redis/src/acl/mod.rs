@@ -163,7 +163,7 @@ impl Acl {
             self.default_rules = line[1..].to_vec();
         }
         self.set(name, &rules).map_err(|what| {
-            let what = what.strip_prefix(BAD_RULE).unwrap_or(&what);
+            let what = what.trim_prefix(BAD_RULE);
             format!("user {name}: the rule {}", without_secrets(what, &rules))
         })?;
         self.declared.push(name.to_owned());

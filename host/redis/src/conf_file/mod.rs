@@ -358,7 +358,7 @@ fn unknown(name: &str) -> String {
 /// Is this the file of a module whose type is built in?
 fn is_built_in(file: &str) -> bool {
     let name = Path::new(file).file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-    let name = name.strip_prefix("lib").unwrap_or(name);
+    let name = name.trim_prefix("lib");
     ["rejson", "json", "redisbloom", "valkey_bloom"].contains(&name)
 }
 

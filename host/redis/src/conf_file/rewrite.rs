@@ -195,7 +195,7 @@ fn store_users(lines: &mut Vec<Vec<u8>>, config: &Config, users: &[UserLine]) {
 }
 
 fn joined(lines: Vec<Vec<u8>>) -> Vec<u8> {
-    lines.into_iter().flat_map(|line| line.into_iter().chain([b'\n'])).collect()
+    lines.into_iter().flat_map(|line| line.into_iter().chain(*b"\n")).collect()
 }
 
 pub(super) fn setting_line(setting: &Setting, config: &Config) -> String {

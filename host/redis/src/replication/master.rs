@@ -36,14 +36,12 @@ const NO_REPLICAS: Fail = Fail::of("ERR this server has no replicas: its data is
 /// The Redis error for an invalid option.
 pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
     let id = call.client.borrow().id;
-    let options = call.args[1..].chunks_exact(2);
-    if !options.remainder().is_empty() {
-        return Err(Fail::SYNTAX);
-    }
+    let (options, []) = call.args[1..].as_chunks() else { return Err(Fail::SYNTAX) };
 
     let number = |value: &[u8]| parse_integer(value).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);
     let options: Vec<(String, &[u8])> = options
-        .filter_map(|pair| Some((String::from_utf8_lossy(pair.first()?).to_ascii_lowercase(), *pair.get(1)?)))
+        .iter()
+        .map(|&[name, value]| (String::from_utf8_lossy(name).to_ascii_lowercase(), value))
         .collect();
 
     if options.first().is_some_and(|(name, _)| name == "ack") {

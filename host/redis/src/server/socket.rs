@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{RecursiveRwLock, RecursiveRwLockReadGuard};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -27,7 +27,7 @@ enum Stream {
 /// A socket that the connection, or its I/O thread, shares with the client. The lock is never held during a
 /// wait.
 #[derive(Debug, Clone)]
-pub struct Socket(Arc<RwLock<Stream>>);
+pub struct Socket(Arc<RecursiveRwLock<Stream>>);
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
@@ -43,7 +43,7 @@ impl From<UnixStream> for Socket {
 }
 
 /// Direct non-blocking access to the socket, bypassing the async runtime: see [`Socket::plain`].
-pub struct Plain<'s>(RwLockReadGuard<'s, Stream>);
+pub struct Plain<'s>(RecursiveRwLockReadGuard<'s, Stream>);
 
 impl Plain<'_> {
     /// The non-blocking socket.
@@ -60,7 +60,7 @@ impl Socket {
     /// Accesses the socket directly, bypassing the async runtime. `Read` and `Write` return
     /// [`io::ErrorKind::WouldBlock`] instead of blocking.
     pub fn plain(&self) -> Plain<'_> {
-        Plain(self.0.read_recursive())
+        Plain(self.0.read())
     }
 
     /// The file descriptor, or -1 on platforms without one.
@@ -74,7 +74,7 @@ impl Socket {
     /// Returns whether the runtime has seen the peer close its side. There may still be unread input.
     pub(in crate::server) fn is_read_closed(&self) -> bool {
         let context = &mut Context::from_waker(Waker::noop());
-        let ready = match &*self.0.read_recursive() {
+        let ready = match &*self.0.read() {
             Stream::Tcp(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),
             #[cfg(unix)]
             Stream::Unix(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),

@@ -27,7 +27,7 @@ impl Access for OutputClasses {
         }
 
         let mut output = config.output;
-        for class in words.chunks_exact(4) {
+        for class in words.as_chunks::<4>().0 {
             let size = |text: &str| memory(text, 0, MEMORY).map(|n| n as usize);
             let wrong =
                 |_| "Error in hard, soft or soft_seconds setting in buffer limit configuration.".to_owned();

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use nokv_net::internal::x509::Certificate;
 use rcgen::KeyPair;
-use rustix::fs::{FlockOperation, flock};
 
 use crate::{Error, Result};
 
@@ -36,7 +35,7 @@ impl Directory {
         let open = || {
             nokv_db::internal::owner_only::dir().recursive(true).create(path)?;
             let handle = File::open(path)?;
-            flock(&handle, FlockOperation::LockExclusive)?;
+            handle.lock()?;
             Ok(Self { path: path.to_owned(), handle })
         };
         open().map_err(|error| failure(path, &error))

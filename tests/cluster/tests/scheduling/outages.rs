@@ -79,7 +79,7 @@ impl Site {
             for (number, ttl_ms) in (0..).zip([5_000, 20_000, 40_000, 80_000, 1_800_000]) {
                 write_lease(&cluster, &shared, number, ttl_ms).await;
             }
-            for number in 100.. {
+            for number in 100..u64::MAX {
                 check_leases(&cluster, &shared).await;
                 write_lease(&cluster, &shared, number, 25_000).await;
                 cluster.net().sleep(700).await;

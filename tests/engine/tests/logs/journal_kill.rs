@@ -19,7 +19,7 @@ fn key(i: u64) -> String {
 fn child_appends_until_it_is_killed() {
     let Ok(dir) = std::env::var(DIR) else { return };
     let journal = Journal::open(StdFs::new(), &dir, SyncMode::None).unwrap();
-    for i in 0.. {
+    for i in 0..u64::MAX {
         let (key, data) = (key(i), vec![i as u8; (i % 5000) as usize]);
         let entry =
             Entry { op: Op::Put, entity: "processes", key: &key, data: Some(&data), timestamp_ns: i as i64 };

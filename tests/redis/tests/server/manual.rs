@@ -115,7 +115,7 @@ fn the_sample_configuration_has_every_setting() {
     let mut all = String::new();
     let mut named = Vec::new();
     for line in text.lines() {
-        let line = line.strip_prefix("# ").unwrap_or(line);
+        let line = line.trim_prefix("# ");
         let name = line.split(' ').next().unwrap_or_default();
         if name == "user" || settings_with_effect().any(|setting| setting.name == name) {
             all += &format!("{line}\n");

@@ -1,7 +1,7 @@
 //! Opens the directories of stopped nodes, replays their Raft logs, and chooses the best copy of each key
 //! range.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use nokv_client::space::FIRST_KEY;
@@ -17,8 +17,6 @@ use nokv_raftstore::internal::{last_flush, tombstones_of_flush};
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 
 use super::super::{BackupError, Result};
 use super::overlay::Overlay;
@@ -261,7 +259,7 @@ struct SharedLock(File);
 impl Drop for SharedLock {
     fn drop(&mut self) {
         // Closing is not enough: a child process holds a copy of the file, and so the lock, until its `exec`.
-        let _ = flock(&self.0, FlockOperation::Unlock);
+        let _ = self.0.unlock();
     }
 }
 
@@ -281,10 +279,10 @@ fn share_lock(dir: &str) -> nokv_db::Result<Option<SharedLock>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(|error| failed("open", error))?,
     };
-    match flock(&file, FlockOperation::NonBlockingLockShared) {
+    match file.try_lock_shared() {
         Ok(()) => Ok(Some(SharedLock(file))),
-        Err(Errno::WOULDBLOCK) => Err(Error::Locked { file: path, pid: None }),
-        Err(error) => Err(failed("lock", error.into())),
+        Err(TryLockError::WouldBlock) => Err(Error::Locked { file: path, pid: None }),
+        Err(TryLockError::Error(error)) => Err(failed("lock", error)),
     }
 }
 

@@ -118,7 +118,7 @@ impl Bucket {
         }
         let cause = self.0.last_error.lock().clone().filter(|last| IoError::new(last.kind) == *source)?;
         let what = format!("cannot {op} ({})", cause.what);
-        Some(LocationError::new(what, file.strip_suffix(TEMPORARY).unwrap_or(file), cause.next))
+        Some(LocationError::new(what, file.trim_suffix(TEMPORARY), cause.next))
     }
 
     fn key(&self, path: &str) -> IoResult<Path> {

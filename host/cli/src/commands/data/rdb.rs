@@ -69,7 +69,7 @@ pub(super) fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
         }
         Trouble::Taker(fail) => {
             let line = fail.line();
-            Failure::new(line.strip_prefix("ERR ").unwrap_or(&line), name, stored.to_owned())
+            Failure::new(line.trim_prefix("ERR "), name, stored.to_owned())
         }
     }
 }

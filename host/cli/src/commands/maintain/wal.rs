@@ -309,7 +309,7 @@ fn each_line(input: &mut impl BufRead, mut visit: impl FnMut(&[u8]) -> Result<()
         if read == 0 {
             return Ok(());
         }
-        visit(line.strip_suffix(b"\n").unwrap_or(&line))?;
+        visit(line.trim_suffix(b"\n"))?;
     }
 }
 

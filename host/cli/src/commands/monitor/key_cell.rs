@@ -37,15 +37,16 @@ pub(super) fn key_cell(key: &[u8], width: usize) -> String {
 }
 
 fn is_visible_mark(character: char) -> bool {
-    // The grapheme joiner, the Hangul fillers and the variation selectors.
-    let is_invisible = matches!(
-        character,
-        '\u{34f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' | '\u{180b}'..='\u{180f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}'
+    // Unicode's default ignorable code points, such as bidi overrides and variation selectors.
+    let is_ignorable = matches!(
+        u32::from(character),
+        0xad | 0x34f | 0x61c | 0x115f..=0x1160 | 0x17b4..=0x17b5 | 0x180b..=0x180f | 0x200b..=0x200f | 0x202a..=0x202e
+            | 0x2060..=0x206f | 0x3164 | 0xfe00..=0xfe0f | 0xfeff | 0xffa0 | 0xfff0..=0xfff8 | 0x1bca0..=0x1bca3
+            | 0x1d173..=0x1d17a | 0xe0000..=0xe0fff
     );
-    // After a letter, `escape_debug` keeps marks. It escapes control and format characters, such as bidi
-    // overrides.
-    let is_printable = format!("a{character}").escape_debug().count() == 2;
-    character.width() == Some(0) && is_printable && !is_invisible
+    // The other format characters that take no column.
+    let is_format = matches!(u32::from(character), 0x605 | 0x70f | 0x890..=0x891 | 0x8e2);
+    character.width() == Some(0) && !is_ignorable && !is_format
 }
 
 fn width_of(text: &str) -> usize {
@@ -78,9 +79,20 @@ mod tests {
 
     #[test]
     fn control_bidi_and_invisible_characters_are_escaped() {
-        for character in
-            ['\u{1b}', '\u{9b}', '\u{61c}', '\u{200b}', '\u{200f}', '\u{202e}', '\u{2066}', '\u{fe0f}']
-        {
+        for character in [
+            '\u{1b}',
+            '\u{9b}',
+            '\u{ad}',
+            '\u{605}',
+            '\u{61c}',
+            '\u{200b}',
+            '\u{200f}',
+            '\u{202e}',
+            '\u{2066}',
+            '\u{fe0f}',
+            '\u{feff}',
+            '\u{e0041}',
+        ] {
             assert!(key_cell(format!("a{character}").as_bytes(), 20).is_ascii(), "{character:?}");
         }
     }

@@ -45,7 +45,7 @@ impl Endpoint {
             return Err(wrong("metrics are only served over plain HTTP"));
         }
 
-        let digits = text.strip_prefix(':').unwrap_or(text);
+        let digits = text.trim_prefix(':');
         let full = match text {
             _ if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
                 format!("http://127.0.0.1:{digits}")

@@ -150,7 +150,7 @@ impl<'a> Client<'a> {
             _ if error.contains("unknown command") => OTHER_SERVER,
             _ => advice,
         };
-        Failure::new(error.strip_prefix("ERR ").unwrap_or(&error), self.at, next)
+        Failure::new(error.trim_prefix("ERR "), self.at, next)
     }
 }
 

@@ -29,7 +29,7 @@ use super::text::Head;
 use super::{ReadError, Record, RecordReader, check_limits, limits, list_names};
 
 /// The candidate delimiters, the most common first.
-pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Maximum total size of the column names, which every record repeats.
 const NAMES_BYTES_MAX: usize = 1 << 20;
@@ -370,8 +370,7 @@ fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> R
     }
     to.push(b'"');
     while !text.is_empty() {
-        let end = (PIECE_BYTES..text.len()).find(|at| text.is_char_boundary(*at));
-        let (piece, rest) = text.split_at(end.unwrap_or(text.len()));
+        let (piece, rest) = text.split_at(text.ceil_char_boundary(PIECE_BYTES));
         let quoted = serde_json::to_vec(piece).map_err(not_json)?;
         let escaped = &quoted[1..quoted.len() - 1];
         limits::reserve(to, escaped.len() + 1, bytes_max, line)?;

@@ -26,7 +26,7 @@ pub fn integer(arg: &[u8]) -> Answer<i64> {
 
 /// As [`integer`], but returns `None` for invalid input.
 pub fn parse_integer(arg: &[u8]) -> Option<i64> {
-    let digits = arg.strip_prefix(b"-").unwrap_or(arg);
+    let digits = arg.trim_prefix(b"-");
     let is_plain = match digits {
         [b'0'] => digits.len() == arg.len(),
         [b'1'..=b'9', rest @ ..] => rest.len() < 19 && rest.iter().all(u8::is_ascii_digit),

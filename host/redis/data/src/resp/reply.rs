@@ -1,6 +1,7 @@
 //! Reply values and their RESP2 and RESP3 encodings.
 
 use std::borrow::Cow;
+use std::fmt::NumBuffer;
 
 use nokv_core::read::point::Value;
 
@@ -270,26 +271,12 @@ fn integer(out: &mut Vec<u8>, mark: u8, n: i64) {
 
 /// Appends a number in decimal.
 pub fn push_integer(out: &mut Vec<u8>, n: i64) {
-    if n < 0 {
-        out.push(b'-');
-    }
-    push_unsigned(out, n.unsigned_abs());
+    out.extend_from_slice(n.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Appends an unsigned number in decimal, like [`push_integer`].
 pub(crate) fn push_unsigned(out: &mut Vec<u8>, n: u64) {
-    let mut digits = [0u8; 20];
-    let mut at = digits.len();
-    let mut rest = n;
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
+    out.extend_from_slice(n.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Appends a byte string.

@@ -258,7 +258,7 @@ fn reply(args: &mut Args<'_>, tag: &str) -> Result<(), Error> {
             let text = args.heap.shared(text);
             args.has_room(LINE_FACTOR * text.len())?;
             if tag == "err" {
-                error_table(args.heap, &[b"-", text.strip_prefix(b"-").unwrap_or(&text)].concat())
+                error_table(args.heap, &[b"-", text.trim_prefix(b"-")].concat())
             } else {
                 tagged(args.heap, tag, &text)
             }

@@ -272,10 +272,7 @@ impl Bridge<'_, '_> {
             let Site::Server(server) = site else { return Err(site.need_server()) };
             return server.check_access(spec, args, Origin::Script).map_err(|fail| {
                 let line = fail.line();
-                Fail::text(format!(
-                    "NOPERM ACL failure in script: {}",
-                    line.strip_prefix("NOPERM ").unwrap_or(&line)
-                ))
+                Fail::text(format!("NOPERM ACL failure in script: {}", line.trim_prefix("NOPERM ")))
             });
         }
 

@@ -128,8 +128,9 @@ impl Heap {
     fn weakness(&self, table: TableId) -> [bool; 2] {
         const MODE_BYTES_MAX: usize = 64;
         match self.event(Value::Table(table), Event::Mode) {
-            Some(Value::Text(mode)) => [b'k', b'v']
-                .map(|part| self.bytes(mode).iter().take(MODE_BYTES_MAX).any(|byte| *byte == part)),
+            Some(Value::Text(mode)) => {
+                b"kv".map(|part| self.bytes(mode).iter().take(MODE_BYTES_MAX).any(|byte| *byte == part))
+            }
             _ => [false; 2],
         }
     }

@@ -22,7 +22,7 @@ const OF_REDIS: &str = "\
 
 fn of_redis() -> Vec<u8> {
     let digits: Vec<u8> = OF_REDIS.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pairs = digits.chunks_exact(2).map(|pair| std::str::from_utf8(pair).expect("digits"));
+    let pairs = digits.as_chunks::<2>().0.iter().map(|pair| std::str::from_utf8(pair).expect("digits"));
     pairs.map(|pair| u8::from_str_radix(pair, 16).expect("a byte")).collect()
 }
 

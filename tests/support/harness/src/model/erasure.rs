@@ -52,5 +52,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
 fn has_part_of(bytes: &[u8], secret: &[u8]) -> bool {
     let word = |bytes: &[u8]| bytes.first_chunk().map(|word| u64::from_le_bytes(*word));
     let parts = Vec::from_iter(secret.windows(16).filter_map(word));
-    bytes.chunks_exact(16).filter_map(word).any(|word| word != 0 && parts.contains(&word))
+    bytes
+        .as_chunks::<16>()
+        .0
+        .iter()
+        .filter_map(|part| word(part))
+        .any(|word| word != 0 && parts.contains(&word))
 }

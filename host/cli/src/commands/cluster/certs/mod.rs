@@ -78,13 +78,13 @@ fn host(text: &str) -> Result<String, &'static str> {
         };
     }
 
-    let host = host.strip_suffix('.').unwrap_or(host);
+    let host = host.trim_suffix('.');
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
             && label.trim_matches('-') == label
     };
-    let labels = host.strip_prefix("*.").unwrap_or(host).split('.');
+    let labels = host.trim_prefix("*.").split('.');
     // A name that ends in a number is a mistyped IP address.
     let is_numeric = labels.clone().next_back().is_some_and(|last| last.parse::<u64>().is_ok());
     if host.len() > 253 || is_numeric || !labels.into_iter().all(is_label) {

@@ -13,6 +13,10 @@ mod change;
 mod codec;
 pub mod eraftpb;
 
+// Only `codec` needs it.
+#[cfg(not(published_protobuf))]
+use protobuf as _;
+
 pub use change::{ConfChangeI, new_conf_change_single};
 
 /// The types that users of `raft` import together.

@@ -32,7 +32,8 @@ impl Followers {
 
     fn decode(row: &[u8]) -> Self {
         let number = |bytes: &[u8]| bytes.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        Self(row.chunks_exact(24).map(|one| (number(one), (number(&one[8..]), number(&one[16..])))).collect())
+        let (records, _) = row.as_chunks::<24>();
+        Self(records.iter().map(|one| (number(one), (number(&one[8..]), number(&one[16..])))).collect())
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -194,9 +194,7 @@ impl Raft {
     /// Reports that the log batches up to `durable` are durable. The next [`Work`] advances the commit index.
     pub(crate) fn stored_up_to(&mut self, durable: u64) -> AfterPersist {
         let mut messages = Vec::new();
-        while self.pending.front().is_some_and(|ready| ready.batch <= durable)
-            && let Some(mut ready) = self.pending.pop_front()
-        {
+        while let Some(mut ready) = self.pending.pop_front_if(|ready| ready.batch <= durable) {
             self.durable = ready.vote;
             self.node.on_persist_ready(ready.number);
             if let Some((index, members)) = ready.snapshot {

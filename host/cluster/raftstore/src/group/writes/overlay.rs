@@ -188,8 +188,7 @@ impl Overlay {
 
     /// Drops the writes of the entries up to `index`, which are now applied.
     pub fn applied(&mut self, index: u64) {
-        while self.order.front().is_some_and(|(at, _)| *at <= index) {
-            let Some((at, key)) = self.order.pop_front() else { return };
+        while let Some((at, key)) = self.order.pop_front_if(|(at, _)| *at <= index) {
             match self.keys.entry(key) {
                 Entry::Occupied(pending) if pending.get().until == at => drop(pending.remove()),
                 // A continuously written key is never removed from the map of unapplied writes, so drop its

@@ -85,8 +85,8 @@ impl Frontend {
             }
             [WATCHED, swapped, ref pairs @ ..] => {
                 // Tracking goes by the name of a key, whatever its database.
-                let version = |pair: &[&[u8]]| Some((number_of(pair[0])?, (0, pair[1].to_vec())));
-                let versions = pairs.chunks_exact(2).map(version).collect::<Option<Vec<_>>>()?;
+                let version = |[version, key]: &[&[u8]; 2]| Some((number_of(version)?, (0, key.to_vec())));
+                let versions = pairs.as_chunks().0.iter().map(version).collect::<Option<Vec<_>>>()?;
                 self.deliver_swap(state, number_of(swapped)?);
                 self.deliver_changes(state, versions);
                 Some(self.peers.borrow().own.to_string())

@@ -118,8 +118,8 @@ fn geoadd(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::SYNTAX);
     }
     let mut members = Vec::with_capacity(rest.len() / 3);
-    for place_and_name in rest.chunks_exact(3) {
-        members.push((parse_point(place_and_name[0], place_and_name[1])?.to_score(), place_and_name[2]));
+    for &[longitude, latitude, name] in rest.as_chunks().0 {
+        members.push((parse_point(longitude, latitude)?.to_score(), name));
     }
     put_scored(call, options, members)
 }

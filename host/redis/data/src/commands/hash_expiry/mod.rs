@@ -386,7 +386,7 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     let mut kept = Vec::new();
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let (_, time) = hash::set_with(call.keys, &mut of, pair[0], pair[1], expiry)?;
         if expiry == Expiry::Keep && time != 0 {
             kept.push((pair[0], time));

@@ -248,8 +248,8 @@ fn set_all(call: &mut Call<'_>) -> Answer<i64> {
     call.keys.expect_elements(&mut of, pairs.len() / 2);
     call.keys.prefetch_field_expiries(&of, pairs.iter().step_by(2).copied());
     let mut added = 0;
-    for pair in pairs.chunks_exact(2) {
-        let (is_new, _) = hash::set_with(call.keys, &mut of, pair[0], pair[1], Expiry::At(0))?;
+    for &[field, value] in pairs.as_chunks().0 {
+        let (is_new, _) = hash::set_with(call.keys, &mut of, field, value, Expiry::At(0))?;
         added += i64::from(is_new);
     }
     call.keys.save_hash(&mut of)?;

@@ -268,7 +268,7 @@ fn zincrby(call: &mut Call<'_>) -> Answer<Reply> {
 /// Adds pairs of scores and members.
 fn put(call: &mut Call<'_>, options: Options, pairs: &[&[u8]]) -> Answer<Reply> {
     let mut members = Vec::with_capacity(pairs.len() / 2);
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         members.push((score(pair[0])?, pair[1]));
     }
     put_scored(call, options, members)

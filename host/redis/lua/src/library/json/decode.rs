@@ -183,7 +183,7 @@ impl Reader<'_> {
             }
         }
 
-        let is_invalid = match rest.strip_prefix(b"-").unwrap_or(rest) {
+        let is_invalid = match rest.trim_prefix(b"-") {
             [b'0', b'x' | b'X' | b'0'..=b'9', ..] => true,
             [a, b, c, ..] if matches!(&[a, b, c].map(u8::to_ascii_lowercase), b"inf" | b"nan") => true,
             _ => rest.starts_with(b"+"),
