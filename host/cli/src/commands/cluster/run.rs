@@ -268,15 +268,13 @@ impl<B: Backend> Session<'_, B> {
                 bound.run_with(rows, Some(gateway.server_connector()), stopped)
             });
             #[cfg(not(feature = "redis"))]
-            let served: std::result::Result<(), std::convert::Infallible> = {
-                let _ = signals.forever().next();
-                Ok(())
-            };
+            signals.forever().next();
 
             drop(page);
             end.store(true, Ordering::Release);
             let watched = watcher.join();
             client.close();
+            #[cfg(feature = "redis")]
             served.map_err(|error| Failure::new(error.to_string(), location(), "start it again"))?;
             watched.unwrap_or(Ok(())).map_err(system)
         })?;

@@ -87,6 +87,7 @@ impl Group {
     }
 
     /// How many milliseconds this leader has waited for wall clocks; `None` if it does not wait.
+    #[cfg(feature = "server")]
     pub(crate) fn clock_wait_ms(&self) -> Option<u64> {
         self.duties.clock_wait.map(|wait| wait.waited_ms)
     }

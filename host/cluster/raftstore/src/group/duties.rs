@@ -12,6 +12,7 @@ pub(super) struct ClockWait {
     /// The monotonic time at which it began.
     pub since_ms: u64,
     /// Its length when the store last looked at the clocks.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only a server reports it"))]
     pub waited_ms: u64,
 }
 

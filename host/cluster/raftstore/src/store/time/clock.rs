@@ -204,6 +204,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Whether this store leads the control region, and has waited for wall clocks for longer than stores
     /// that start together need.
+    #[cfg(feature = "server")]
     pub(in crate::store) fn lacks_wall_clocks(&self) -> bool {
         self.groups.get(&control::REGION).and_then(|group| group.clock_wait_ms()) > Some(WITNESS_MS)
     }
