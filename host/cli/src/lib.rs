@@ -86,13 +86,17 @@ pub fn run(
     let args = go_flags::take(&command, typed.iter().cloned());
     let has_go_flags = args != typed;
     #[cfg(feature = "redis")]
-    let (args, redis_settings) = commands::redis::settings::take(&command, args);
-
-    let (command, sources) = match node_file::apply(command, &typed, &args) {
-        Ok(applied) => applied,
+    let (args, redis_settings) = match commands::redis::settings::take(&command, args) {
+        Ok(taken) => taken,
         Err(failure) => return name.report_failure(&failure, err),
     };
 
+    let (file_flags, sources) = match node_file::read(&command, &typed, &args) {
+        Ok(read) => read,
+        Err(failure) => return name.report_failure(&failure, err),
+    };
+
+    let command = file_flags.fill(command);
     let earlier_configs = args::config_files::earlier(&args);
     let mut cli = match command.try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches))
     {
@@ -132,7 +136,7 @@ pub fn run(
             Some(addresses) => cluster::run(&addresses, &cli, out, err, draw),
             None if cli.command.read_time().is_some() => Err(moment::needs_cluster()),
             None => {
-                Session { has_go_flags, sources, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
+                Session { has_go_flags, sources, file_flags, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
             }
         }
     });

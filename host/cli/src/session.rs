@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nokv_db::Options;
 use nokv_server::settings::{Settings, Source, Sources, resolve};
 
-use crate::args::node_file::ServeFlags;
+use crate::args::node_file::{FileFlags, ServeFlags};
 use crate::args::{Cli, Command};
 use crate::output;
 use crate::process::hangup;
@@ -49,6 +49,8 @@ pub(crate) struct Session<'a, B> {
     /// The files and arguments, once they are read, and the settings that they give.
     pub sources: Option<Sources>,
     pub settings: Settings,
+    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only a node has such flags"))]
+    pub file_flags: FileFlags,
     /// The Redis server runs on a cluster.
     #[cfg(feature = "redis")]
     pub is_gateway: bool,
@@ -74,6 +76,7 @@ impl<'a, B: Backend> Session<'a, B> {
             config: None,
             sources: None,
             settings: Settings::default(),
+            file_flags: FileFlags::default(),
             #[cfg(feature = "redis")]
             is_gateway: false,
             #[cfg(feature = "cluster")]

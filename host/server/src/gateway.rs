@@ -69,7 +69,7 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
             what,
             "--tokens",
             "add --redis-password-file, or set requirepass below [redis]",
-        ));
+        ).about_flag("tokens"));
     }
 
     continuous::Settings::of(&config, true)?;
@@ -149,11 +149,11 @@ fn encrypt(config: &mut Config, node: &NodeOptions) -> Result<()> {
     tls.port = if tls.port == 0 { port } else { tls.port };
     config.takes_free_port = false;
     match (tls.port, &tls.cert) {
-        (0, _) => Err(Error::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr")),
+        (0, _) => Err(Error::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr").about_flag("redis-tls")),
         (_, None) => {
             let next =
                 "add --cluster-ca, --cluster-cert and --cluster-key, or set tls-cert-file below [redis]";
-            Err(Error::new("the node has no certificate", "--redis-tls", next))
+            Err(Error::new("the node has no certificate", "--redis-tls", next).about_flag("redis-tls"))
         }
         _ => Ok(()),
     }

@@ -45,13 +45,21 @@ pub struct Error {
     pub place: String,
     /// What to do next. May be empty.
     pub next: String,
+    /// The long name of the flag whose value is wrong. If a file has set it, the program names that line instead.
+    pub flag: Option<&'static str>,
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     pub fn new(what: impl Into<String>, place: impl Into<String>, next: impl Into<String>) -> Self {
-        Self { what: what.into(), place: place.into(), next: next.into() }
+        Self { what: what.into(), place: place.into(), next: next.into(), flag: None }
+    }
+
+    /// Sets [`Self::flag`].
+    #[must_use]
+    pub fn about_flag(self, flag: &'static str) -> Self {
+        Self { flag: Some(flag), ..self }
     }
 }
 

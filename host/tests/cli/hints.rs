@@ -273,6 +273,29 @@ fn a_server_checks_config_and_nokv_options_together() {
 
 #[cfg(feature = "cluster")]
 #[test]
+fn an_error_about_a_flag_names_the_line_that_has_set_it() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let errors_with = |key: &str, flags: &[&str]| {
+        fs::write(dir.path().join("n.toml"), format!("workdir = 'db'\n{key}\n")).expect("a file");
+        text(&nokv(dir.path(), &[&["serve", "--config", "n.toml"], flags].concat()).stderr)
+    };
+    for key in [
+        "addr = 'no port'",
+        "peer = ['no port']",
+        "election_tick = 1",
+        "log_file = '.'",
+        "memory = '1MiB'",
+        "redis_addr = 'no port'",
+    ] {
+        let said = errors_with(key, &[]);
+        assert!(said.contains(": n.toml line 2: "), "{key}: {said}");
+    }
+    let said = errors_with("addr = '127.0.0.1:0'", &["--addr", "no port"]);
+    assert!(said.contains(": --addr no port: "), "{said}");
+}
+
+#[cfg(feature = "cluster")]
+#[test]
 fn a_node_skips_a_missing_earlier_file_only_if_it_is_the_default() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     // The start ends at the directory, which is a file.

@@ -66,6 +66,8 @@ pub struct Failure {
     pub place: String,
     /// What to do next. May be empty.
     pub next: String,
+    /// The long name of the flag whose value is wrong. If a file has set it, its line replaces `place`.
+    pub flag: Option<&'static str>,
     /// Print no message, because the output pipe was closed or the problem is already reported.
     pub quiet: bool,
     /// The outcome of the failed write is unknown: it may have been stored.
@@ -80,9 +82,15 @@ impl Failure {
             what: what.into(),
             place: place.into(),
             next: next.into(),
+            flag: None,
             quiet: false,
             is_unknown: false,
         }
+    }
+
+    /// Sets [`Self::flag`].
+    pub fn about_flag(self, flag: &'static str) -> Self {
+        Self { flag: Some(flag), ..self }
     }
 
     /// Replaces the exit status.
@@ -122,7 +130,7 @@ impl std::error::Error for Failure {}
 #[doc(hidden)]
 impl From<nokv_server::Error> for Failure {
     fn from(error: nokv_server::Error) -> Self {
-        Self::new(error.what, error.place, error.next)
+        Self { flag: error.flag, ..Self::new(error.what, error.place, error.next) }
     }
 }
 

@@ -130,7 +130,7 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
     Ok(())
 }
 
-/// A valid line of settings.
+/// A setting or another directive, from a line of a file, an argument or a TOML key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directive {
     /// The name, in lower case.
@@ -138,8 +138,23 @@ pub struct Directive {
     pub words: Vec<Vec<u8>>,
     /// The file, if it was included.
     pub file: Option<PathBuf>,
-    /// The line, from 1.
+    /// The line, from 1; 0 if it is from no `redis.conf`.
     pub line: usize,
+}
+
+impl Directive {
+    /// A directive that is from no `redis.conf`.
+    pub fn new(name: &str, words: Vec<Vec<u8>>) -> Self {
+        Self { name: name.to_ascii_lowercase(), words, file: None, line: 0 }
+    }
+}
+
+/// Splits a text into words, with the quotes and escapes of `redis.conf`.
+///
+/// # Errors
+/// A quote is not closed.
+pub fn split(text: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+    split_words(text).ok_or("quotes do not end")
 }
 
 /// Returns the lines of a file, with those of the included files in their place. They are checked by applying
@@ -151,14 +166,17 @@ pub fn directives_of_file(path: &Path, checked: &mut Config) -> Result<Vec<Direc
     read_file(path, checked, Some(Vec::new()))
 }
 
-/// Parses and checks one line that is not from a file, like [`directives_of_file`].
+/// Checks a directive that is from no `redis.conf`, like [`directives_of_file`]. Returns the directive, or for an
+/// `include` the lines of its files.
 ///
 /// # Errors
 /// [`ConfError`].
-pub fn directives_of_line(line: &str, checked: &mut Config) -> Result<Vec<Directive>, ConfError> {
+pub fn expand(directive: Directive, checked: &mut Config) -> Result<Vec<Directive>, ConfError> {
     let mut reader = Reader::new(checked, Source::Flag)?;
     reader.directives = Some(Vec::new());
-    reader.text(line.as_bytes());
+    if let Err(what) = reader.take(directive) {
+        reader.note(0, what);
+    }
     reader.finish()
 }
 
@@ -276,17 +294,21 @@ impl<'c> Reader<'c> {
 
     fn line(&mut self, line: &[u8], number: usize) -> Result<(), String> {
         let Some((name, words)) = words(line)? else { return Ok(()) };
-        if self.directives.is_none() || name == "include" {
-            return self.directive(&name, words);
+        self.take(Directive { name, words, file: self.included_file(), line: number })
+    }
+
+    /// Applies a directive, and keeps it if the caller wants it.
+    fn take(&mut self, directive: Directive) -> Result<(), String> {
+        if self.directives.is_none() || directive.name == "include" {
+            return self.directive(&directive.name, directive.words);
         }
 
-        self.directive(&name, words.clone())?;
-        let file = self.included_file();
+        self.directive(&directive.name, directive.words.clone())?;
         let directives = self.directives.get_or_insert_default();
         if directives.len() >= DIRECTIVES_MAX {
             return Err(format!("the configuration has more than {DIRECTIVES_MAX} settings and users"));
         }
-        directives.push(Directive { name, words, file, line: number });
+        directives.push(directive);
         Ok(())
     }
 
@@ -392,7 +414,7 @@ fn words(line: &[u8]) -> Result<Option<Words>, String> {
     if line.is_empty() || line.starts_with(b"#") {
         return Ok(None);
     }
-    let mut words = split_words(line).ok_or("quotes do not end")?.into_iter();
+    let mut words = split(line)?.into_iter();
     let Some(name) = words.next() else { return Ok(None) };
     let name = String::from_utf8(name).map_err(|_| "this is no UTF-8")?;
     Ok(Some((name.to_ascii_lowercase(), words.collect())))

@@ -17,7 +17,7 @@ pub fn not_served(error: &ServeError) -> Error {
         ServeError::Listen { .. } => "use another port; 0 picks a free one",
         _ => "use HOST:PORT, or PORT for 127.0.0.1",
     };
-    Error::new(error.to_string(), "--metrics-addr", next)
+    Error::new(error.to_string(), "--metrics-addr", next).about_flag("metrics-addr")
 }
 
 /// Serves the metrics of an embedded database, and of this process's certificates.

@@ -14,9 +14,8 @@ fn is_toml(path: &Path) -> bool {
 }
 
 impl Sources {
-    /// Reads the `files` of `--config`, the `arguments` in the form of `redis.conf` lines, and the options
-    /// file that they name.
-    pub fn of_redis(files: &[&Path], arguments: &[String], flags: &mut dyn NodeFlags) -> Result<Self> {
+    /// Reads the `files` of `--config`, the settings among the `arguments`, and the options file that they name.
+    pub fn of_redis(files: &[&Path], arguments: &[Directive], flags: &mut dyn NodeFlags) -> Result<Self> {
         let mut sources = Self::default();
         // Some lines are valid only after others, so each is checked on top of those before it.
         let mut checked = redis_defaults();
@@ -29,17 +28,10 @@ impl Sources {
         }
 
         let mut assignments = Vec::new();
-        for line in arguments {
-            let name = line.split(' ').next().unwrap_or_default().to_lowercase();
-            let is_secret = name == "user" || name.ends_with("pass") || name.ends_with("auth");
-            let lines = conf_file::directives_of_line(line, &mut checked).map_err(|error| {
-                // An argument has no line number, but a file that it includes has.
-                let number = if error.file.is_some() { error.line } else { 0 };
-                wrong(
-                    &format!("--{}", if is_secret { &name } else { line }),
-                    ConfError { line: number, ..error },
-                )
-            })?;
+        for argument in arguments {
+            let lines = conf_file::expand(argument.clone(), &mut checked)
+                .map_err(|error| wrong(&shown(argument), error))?;
+            let name = argument.name.clone();
             assignments.push(Assignment { place: format!("--{name}"), name, value: Value::Lines(lines) });
         }
         let is_named_by_argument = assignments.iter().any(|argument| argument.name == "nokv-options");
@@ -75,6 +67,16 @@ impl Sources {
         }
         Ok(())
     }
+}
+
+/// An argument for an error message, without its values if they may be secret.
+fn shown(Directive { name, words, .. }: &Directive) -> String {
+    let mut parts = vec![format!("--{name}")];
+    let is_secret = name == "user" || name.ends_with("pass") || name.ends_with("auth");
+    if !is_secret {
+        parts.extend(words.iter().map(|word| conf_file::quoted(word)));
+    }
+    parts.join(" ")
 }
 
 fn line_of_file(line: Directive, path: &Path) -> Assignment {

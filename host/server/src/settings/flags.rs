@@ -38,11 +38,12 @@ impl Sources {
         });
     }
 
-    /// Adds a flag that takes `HOST:PORT`, if it has a value.
-    pub fn add_address_flag(&mut self, flag: &str, addr: Option<String>) {
-        if let Some(addr) = addr {
-            self.push_flag(flag, "port", move |config| set_address(config, &addr));
-        }
+    /// Adds the flag with the long name `flag`, which takes `HOST:PORT`, if it has a value.
+    pub fn add_address_flag(&mut self, flag: &'static str, addr: Option<String>) {
+        let Some(addr) = addr else { return };
+        self.push_flag(&format!("--{flag}"), "port", move |config| {
+            set_address(config, &addr).map_err(|error| error.about_flag(flag))
+        });
     }
 
     fn push_flag(&mut self, flag: &str, setting: &str, assign: impl Fn(&mut Config) -> Result<()> + 'static) {

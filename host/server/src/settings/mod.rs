@@ -107,12 +107,21 @@ pub struct Settings {
     /// A `work_dir` that `dir` has overridden. Whether that matters depends on what the directories hold.
     pub unused_work_dir: Option<(PathBuf, Overridden)>,
     /// The flags of `nokv serve` that the files set, by their long names.
-    pub node_flags: BTreeMap<String, Vec<String>>,
+    pub node_flags: BTreeMap<String, NodeFlag>,
     /// The Redis settings; `None` if no source has one.
     #[cfg(feature = "redis")]
     pub redis: Option<nokv_redis::Config>,
     /// The values that were overridden where the user may not expect it.
     pub overridden: Vec<Overridden>,
+}
+
+/// A flag of `nokv serve` that a file sets.
+#[derive(Debug)]
+pub struct NodeFlag {
+    /// One checked text, or those of a list.
+    pub values: Vec<String>,
+    /// The file and line.
+    pub place: String,
 }
 
 /// A value that does not apply.

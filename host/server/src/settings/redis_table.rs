@@ -1,14 +1,15 @@
-//! Reads the table `[redis]` of a node's file. A value has the syntax of `redis.conf`, and a list of a
-//! directive stands for several lines.
+//! Reads the table `[redis]` of a node's file. A string is one value, unless its setting takes several words:
+//! those are written as in `redis.conf`. A list repeats a directive, and gives a setting all its elements.
 
 use nokv_db::OptionField;
 use nokv_db::internal::toml_entries;
-use nokv_redis::{conf_file, settings};
+use nokv_redis::conf_file::{self, Directive};
+use nokv_redis::settings;
 use toml::de::{DeTable, DeValue};
 
 use super::toml_file::{NodeFlags, Text, nearest, scalar_text};
 use super::{Assignment, Value};
-use crate::{Error, Result};
+use crate::Error;
 
 /// The lines of `redis.conf` that are not settings, and may be repeated.
 const DIRECTIVES: [&str; 3] = ["include", "rename-command", "user"];
@@ -19,7 +20,7 @@ pub(super) fn read<'a>(
     file: &Text<'_>,
     table: &'a DeTable<'a>,
     flags: &mut dyn NodeFlags,
-) -> Result<Vec<Assignment>> {
+) -> Result<Vec<Assignment>, Error> {
     let mut checked = crate::memory::redis_defaults();
     let mut assignments = Vec::new();
     for entry in toml_entries(file.text, table) {
@@ -35,13 +36,11 @@ pub(super) fn read<'a>(
             return Err(Error::new(what, place, NEXT));
         }
 
-        let Some(lines) = lines(&name, entry.value) else {
-            let what = format!("{key} must be a string, a number, true, false or a list of them");
-            return Err(Error::new(what, place, NEXT));
-        };
-        for words in lines {
-            let read = conf_file::directives_of_line(&format!("{name} {words}"), &mut checked);
-            let value = Value::Lines(read.map_err(|error| wrong(error, &place))?);
+        let directives = directives(&name, entry.value)
+            .map_err(|what| Error::new(format!("{key} {what}"), &place, NEXT))?;
+        for directive in directives {
+            let lines = conf_file::expand(directive, &mut checked).map_err(|error| wrong(error, &place))?;
+            let value = Value::Lines(lines);
             assignments.push(Assignment { name: name.clone(), value, place: place.clone() });
         }
     }
@@ -65,22 +64,27 @@ pub(super) fn is_setting(key: &str) -> bool {
     settings::find(&name_of(key)).is_some() || DIRECTIVES.contains(&name_of(key).as_str())
 }
 
-/// Converts one value to the words of its line. A setting of several words is written as in `redis.conf`.
-fn words(name: &str, value: &DeValue<'_>) -> Option<String> {
+fn words(name: &str, value: &DeValue<'_>) -> Result<Vec<Vec<u8>>, String> {
     let text = match value {
         DeValue::Boolean(is_on) => if *is_on { "yes" } else { "no" }.to_owned(),
-        other => scalar_text(other)?,
+        other => scalar_text(other).ok_or("must be a string, a number, true, false or a list of them")?,
     };
     let has_words = settings::find(name).map_or(name != "include", |setting| setting.is_list());
     if has_words && !text.is_empty() {
-        Some(text.replace(['\r', '\n'], " "))
+        conf_file::split(text.as_bytes()).map_err(|what| format!("cannot be split into words: {what}"))
     } else {
-        Some(conf_file::quoted(text.as_bytes()))
+        Ok(vec![text.into_bytes()])
     }
 }
 
-fn lines(name: &str, value: &DeValue<'_>) -> Option<Vec<String>> {
-    let DeValue::Array(values) = value else { return Some(vec![words(name, value)?]) };
-    let all = values.iter().map(|value| words(name, value.get_ref())).collect::<Option<Vec<_>>>()?;
-    Some(if DIRECTIVES.contains(&name) { all } else { vec![all.join(" ")] })
+fn directives(name: &str, value: &DeValue<'_>) -> Result<Vec<Directive>, String> {
+    let elements = match value {
+        DeValue::Array(values) => values.iter().map(|value| words(name, value.get_ref())).collect(),
+        value => words(name, value).map(|words| vec![words]),
+    }?;
+    if DIRECTIVES.contains(&name) {
+        Ok(elements.into_iter().map(|words| Directive::new(name, words)).collect())
+    } else {
+        Ok(vec![Directive::new(name, elements.concat())])
+    }
 }

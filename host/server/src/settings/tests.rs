@@ -20,6 +20,11 @@ impl NodeFlags for NoFlags {
     }
 }
 
+fn argument(text: &str) -> Directive {
+    let (name, values) = text.split_once(' ').expect("a value");
+    Directive::new(name, nokv_redis::conf_file::split(values.as_bytes()).expect("words"))
+}
+
 /// The command line of `nokv redis`, with its files.
 struct Start {
     dir: tempfile::TempDir,
@@ -76,7 +81,8 @@ impl Start {
 
     fn resolve(&self) -> Settings {
         let files = Vec::from_iter(self.files.iter().map(PathBuf::as_path));
-        let mut sources = Sources::of_redis(&files, &self.arguments, &mut NoFlags).expect("sources");
+        let arguments = Vec::from_iter(self.arguments.iter().map(|text| argument(text)));
+        let mut sources = Sources::of_redis(&files, &arguments, &mut NoFlags).expect("sources");
         sources.add_flag("--sync", "appendfsync", self.sync, |config| &mut config.sync);
         resolve(&sources).expect("settings")
     }
@@ -163,7 +169,7 @@ fn an_empty_argument_does_not_remove_the_password_of_a_file() {
     for (text, is_refused) in [("requirepass secret", true), ("timeout 1", false)] {
         let mut start = Start::new();
         start.config("a.conf", text);
-        let arguments = ["requirepass \"\"".to_owned()];
+        let arguments = [Directive::new("requirepass", vec![Vec::new()])];
         let sources = Sources::of_redis(&[&start.files[0]], &arguments, &mut NoFlags).expect("sources");
         assert_eq!(resolve(&sources).is_err(), is_refused, "{text}");
     }

@@ -1,7 +1,7 @@
 //! The flags of `nokv serve` as keys of its configuration file.
 //!
 //! A flag's declaration is its only descriptor: the value of a key is checked by the flag's value parser, and
-//! becomes the flag's default. So the command line overrides it.
+//! becomes the flag's default. So the command line overrides it. A later error about the flag names the key's line.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -9,12 +9,13 @@ use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::error::ContextKind;
-use clap::{Arg, ArgAction, Command};
-use nokv_server::settings::{NodeFlags, Source, Sources, resolve, scalar_text};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use nokv_server::settings::{NodeFlag, NodeFlags, Source, Sources, resolve, scalar_text};
 use toml::de::DeValue;
 
 use super::{config_files, help};
-use crate::store::Result;
+use crate::store::{Failure, Result};
 
 #[cfg(all(test, feature = "redis"))]
 mod tests;
@@ -86,56 +87,86 @@ fn check(arg: &Arg, text: &str) -> std::result::Result<(), String> {
     Err(format!("cannot be {text:?}: {why}"))
 }
 
-/// For `nokv serve --config`, reads the files, and returns `root` with their values as the defaults of its
-/// flags. `typed` are the arguments before any rewriting.
-pub(crate) fn apply(
-    root: Command,
+/// The flags whose values come from files, by their long names.
+#[derive(Debug, Default)]
+pub(crate) struct FileFlags(BTreeMap<String, NodeFlag>);
+
+impl FileFlags {
+    /// Names the file and line in a failure about one of these flags.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
+        if let Some(flag) = failure.flag.and_then(|name| self.0.get(name)) {
+            failure.place.clone_from(&flag.place);
+        }
+        failure
+    }
+
+    /// Makes the values the defaults of their flags.
+    pub(crate) fn fill(&self, root: Command) -> Command {
+        if self.0.is_empty() {
+            return root;
+        }
+        let fill = |arg| self.with_default(arg);
+        root.mut_args(fill).mut_subcommand("serve", |serve| serve.mut_args(fill))
+    }
+
+    fn with_default(&self, mut arg: Arg) -> Arg {
+        // For the parser, a default does not satisfy a flag that requires it.
+        if arg.get_id() == "metrics_allow_remote" && self.0.contains_key("metrics-addr") {
+            arg = arg.requires(Resettable::Reset);
+        }
+        match arg.get_long().and_then(|long| self.0.get(long)) {
+            // The parser takes only static texts. A process reads its files once.
+            Some(flag) => arg.default_values(flag.values.iter().map(|text| &*text.clone().leak())),
+            None => arg,
+        }
+    }
+}
+
+/// For `nokv serve --config`, reads the files. `typed` are the arguments before any rewriting.
+pub(crate) fn read(
+    root: &Command,
     typed: &[OsString],
     args: &[OsString],
-) -> Result<(Command, Option<Sources>)> {
-    let Some(files) = files_of_node(&root, args) else { return Ok((root, None)) };
+) -> Result<(FileFlags, Option<Sources>)> {
+    let Some((files, given)) = files_of_node(root, args) else { return Ok((FileFlags::default(), None)) };
     let mut sources = Sources::default();
     let mut serve = ServeFlags::default();
     for (index, file) in files.iter().enumerate() {
         sources.read_toml(file, Source::File(index), &mut serve, false)?;
     }
 
-    let mut values = resolve(&sources)?.node_flags;
+    let mut of_files = resolve(&sources)?.node_flags;
+    let has_address = of_files.contains_key("metrics-addr") || given.contains_id("metrics_addr");
+    let is_given = |arg: &Arg| given.value_source(arg.get_id().as_str()) > Some(ValueSource::DefaultValue);
+    of_files.retain(|name, _| !find(serve.root(), name).is_some_and(is_given));
     // `--NAME=false` overrides a file too, but `go_flags` hides it from the parser.
     for (name, _) in typed.iter().filter_map(|word| word.to_str()?.strip_prefix('-')?.split_once('=')) {
-        values.remove(name.trim_start_matches('-'));
+        of_files.remove(name.trim_start_matches('-'));
     }
-    let fill = |arg| with_default(arg, &values);
-    Ok((root.mut_args(fill).mut_subcommand("serve", |serve| serve.mut_args(fill)), Some(sources)))
+
+    // For the parser, a default requires no other flag.
+    if let Some(remote) = of_files.get("metrics-allow-remote")
+        && remote.values == ["true"]
+        && !has_address
+    {
+        let next = "set metrics_addr too, or pass --metrics-addr";
+        return Err(Failure::new("metrics_allow_remote needs an address", &remote.place, next));
+    }
+    Ok((FileFlags(of_files), Some(sources)))
 }
 
-/// Returns the files of `--config`, if the command is `nokv serve` and has any.
-fn files_of_node(root: &Command, args: &[OsString]) -> Option<Vec<PathBuf>> {
+/// Returns the files of `--config` and the other arguments, if the command is `nokv serve` and has such files.
+fn files_of_node(root: &Command, args: &[OsString]) -> Option<(Vec<PathBuf>, ArgMatches)> {
     if !args.iter().any(|arg| arg == "serve") {
         return None;
     }
     // A flag may require a key of the file. The caller's parse reports all errors.
     let matches = root.clone().ignore_errors(true).try_get_matches_from(args).ok()?;
-    let last = matches.subcommand_matches("serve")?.get_one::<PathBuf>("config")?;
+    let serve = matches.subcommand_matches("serve")?;
+    let last = serve.get_one::<PathBuf>("config")?;
     let mut files = config_files::earlier(args);
     files.retain(|file| !config_files::is_deleted_default(file));
     files.push(last.clone());
-    Some(files)
-}
-
-fn with_default(mut arg: Arg, values: &BTreeMap<String, Vec<String>>) -> Arg {
-    // For the parser, a default neither requires another flag nor satisfies one that requires it.
-    let has_address = values.contains_key("metrics-addr");
-    let allows_remote = values.get("metrics-allow-remote").is_some_and(|texts| *texts == ["true"]);
-    match arg.get_id().as_str() {
-        "metrics_allow_remote" if has_address => arg = arg.requires(Resettable::Reset),
-        "metrics_addr" if allows_remote && !has_address => arg = arg.required(true),
-        _ => {}
-    }
-
-    match arg.get_long().and_then(|long| values.get(long)) {
-        // The parser takes only static texts. A process reads its files once.
-        Some(texts) => arg.default_values(texts.iter().map(|text| &*text.clone().leak())),
-        None => arg,
-    }
+    Some((files, serve.clone()))
 }

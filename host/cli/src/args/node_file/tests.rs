@@ -28,7 +28,8 @@ fn parse_files(
     let line = start.iter().map(String::as_str).chain(more.split_whitespace());
     let (typed, command): (Vec<OsString>, _) = (line.map(OsString::from).collect(), help::command());
     let args = go_flags::take(&command, typed.clone());
-    let (command, sources) = apply(command, &typed, &args)?;
+    let (file_flags, sources) = read(&command, &typed, &args)?;
+    let command = file_flags.fill(command);
     let file = resolve(&sources.unwrap())?;
     let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
     let args::Command::Serve(serve) = cli.command else { panic!("another command") };
@@ -95,7 +96,7 @@ fn a_file_sets_global_flags_and_lists_with_commas() {
     for (before, pd_addr) in [(&[][..], "file:1"), (&["--cluster", "flag:1"], "flag:1")] {
         let line = [&["nokv"], before, &["serve", "--config", path.to_str().unwrap()]].concat();
         let args = Vec::from_iter(line.into_iter().map(OsString::from));
-        let (command, _) = apply(help::command(), &args, &args).unwrap();
+        let command = read(&help::command(), &args, &args).unwrap().0.fill(help::command());
         let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
         assert_eq!(
             (cli.pd_addr.as_deref(), cli.credentials.token_file),
@@ -109,18 +110,13 @@ fn a_file_sets_global_flags_and_lists_with_commas() {
 
 #[test]
 fn a_file_that_allows_remote_metrics_needs_their_address() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("node.toml");
-    std::fs::write(&path, "metrics_allow_remote = true").unwrap();
-    for (more, is_valid) in [(&[][..], false), (&["--metrics-addr", "9090"], true)] {
-        let line = [&["nokv", "serve", "--config", path.to_str().unwrap()], more].concat();
-        let args = Vec::from_iter(line.into_iter().map(OsString::from));
-        let (command, _) = apply(help::command(), &args, &args).unwrap();
-        assert_eq!(command.try_get_matches_from(args).is_ok(), is_valid);
-    }
+    let file = "\nmetrics_allow_remote = true";
+    assert!(parse(file, "--metrics-addr 9090").is_ok());
+    assert!(parse(file, "--metrics-allow-remote=false").is_ok());
+    assert!(parse(file, "").err().unwrap().place.ends_with("node.toml line 2"));
 }
 
-/// `with_default` must know each flag that requires another.
+/// `read` and `with_default` must know each flag that requires another.
 #[test]
 fn only_one_flag_requires_another() {
     let mut root = help::command();
@@ -212,6 +208,7 @@ fn a_mistake_names_its_line_and_the_remedy() {
         ("[[block_bytes]]\nx = 1", 1, "not a table"),
         ("[redis]\nmaxclients = 1\nzone = 'a'", 3, "move it above the line [redis]"),
         ("[redis]\nrequirepas = 'x'", 2, "did you mean requirepass?"),
+        ("[redis]\nuser = ['ann on', 'bob \"on']", 2, "quotes do not end"),
         ("[redis]\n\nmaxclients = 'many'", 3, "maxclients: "),
         ("[redis]\nbind = \"127.0.0.1\"\n[redis.tls]\nport = 1", 3, "is not a Redis setting"),
     ] {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use nokv_redis::conf_file::Directive;
 use nokv_redis::{SyncPolicy, TlsClients};
 use nokv_server::listener::Listener;
 use nokv_server::memory::Budget;
@@ -75,9 +76,9 @@ pub struct RedisArgs {
     #[arg(long = "cluster", visible_alias = "pd-addr", value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
-    /// The `--NAME VALUE` arguments as `redis.conf` lines. The module `settings` takes them before parsing.
+    /// The `--NAME VALUE` arguments. The module `settings` takes them before parsing.
     #[arg(skip)]
-    pub settings: Vec<String>,
+    pub settings: Vec<Directive>,
 
     /// Metrics and log.
     #[command(flatten)]
@@ -155,7 +156,7 @@ impl RedisArgs {
     /// Adds the flags that set Redis settings.
     pub(crate) fn add_flags(&self, sources: &mut Sources) {
         sources.add_flag("--port", "port", self.port, |config| &mut config.port);
-        sources.add_address_flag("--addr", self.addr.clone());
+        sources.add_address_flag("addr", self.addr.clone());
         sources.add_flag("--sync", "appendfsync", self.sync.map(Into::into), |config| &mut config.sync);
         let is_protected = self.insecure.then_some(false);
         sources.add_flag("--insecure", "protected-mode", is_protected, |config| &mut config.is_protected);

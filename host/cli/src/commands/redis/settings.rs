@@ -1,14 +1,16 @@
 //! Settings of the Redis server as arguments: `--NAME VALUE...`, as `redis-server` takes them.
 //!
-//! The flags of `nokv redis` take precedence over settings of the same name. As in Redis, each setting
-//! is a line of `redis.conf`. The argument parser never sees it.
+//! The flags of `nokv redis` take precedence over settings of the same name. The argument parser never
+//! sees a setting.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::Command;
-use nokv_redis::{conf_file, settings};
+use nokv_redis::conf_file::{self, Directive};
+use nokv_redis::settings;
 
 use crate::args::help::long_names;
+use crate::store::{Failure, Result};
 
 /// The long flags of a command, each with whether it takes a value.
 fn flags(command: &Command) -> Vec<(String, bool)> {
@@ -21,11 +23,11 @@ fn is_setting(name: &str) -> bool {
     settings::find(name).is_some() || ["include", "loadmodule", "rename-command", "user"].contains(&name)
 }
 
-/// Splits `args` into the arguments for the parser, and a line for each `--NAME VALUE...` setting.
+/// Splits `args` into the arguments for the parser, and the `--NAME VALUE...` settings.
 pub(crate) fn take(
     command: &Command,
     args: impl IntoIterator<Item = OsString>,
-) -> (Vec<OsString>, Vec<String>) {
+) -> Result<(Vec<OsString>, Vec<Directive>)> {
     let mut args = args.into_iter().peekable();
     let mut own = flags(command);
 
@@ -43,7 +45,7 @@ pub(crate) fn take(
             break;
         } else if !is_flag {
             out.extend(args);
-            return (out, Vec::new());
+            return Ok((out, Vec::new()));
         }
     }
 
@@ -52,7 +54,7 @@ pub(crate) fn take(
     own.retain(|(name, _)| name != "port");
     own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
 
-    let mut lines = Vec::new();
+    let mut directives = Vec::new();
     while let Some(arg) = args.next() {
         let text = arg.to_str().unwrap_or_default();
         let Some(name) = text.strip_prefix("--") else {
@@ -100,18 +102,23 @@ pub(crate) fn take(
 
         // `--user "bob on +get"`, as a script may have it.
         let is_joined = is_joined || (name == "user" && values.len() == 1);
-        let mut line = name;
-        for value in &values {
-            line.push(' ');
-            // A value that was passed as a single argument carries its own quoting.
-            match value.to_str() {
-                Some(text) if is_joined => line.push_str(text),
-                _ => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),
-            }
+        let mut words = Vec::from_iter(values.into_iter().map(OsString::into_encoded_bytes));
+        if is_joined {
+            words = split(&name, &words)?;
         }
-        lines.push(line);
+        directives.push(Directive::new(&name, words));
     }
-    (out, lines)
+    Ok((out, directives))
+}
+
+/// Splits values that have several words each, and carry their own quotes.
+fn split(name: &str, values: &[Vec<u8>]) -> Result<Vec<Vec<u8>>> {
+    let wrong = |what| Failure::new(what, format!("--{name}"), "pass each value as an argument of its own");
+    let mut words = Vec::new();
+    for value in values {
+        words.extend(conf_file::split(value).map_err(wrong)?);
+    }
+    Ok(words)
 }
 
 /// Returns advice for an argument that `nokv redis` does not take.
@@ -153,32 +160,47 @@ mod tests {
     use super::*;
     use crate::args::help;
 
+    /// The remaining arguments, and then each setting as `[name|value|value]`.
+    fn taken<'a>(args: impl IntoIterator<Item = &'a str>) -> Result<String> {
+        let (args, directives) = take(&help::command(), args.into_iter().map(OsString::from))?;
+        let mut shown = Vec::from_iter(args.iter().map(|arg| arg.display().to_string()));
+        for Directive { name, words, .. } in directives {
+            shown.push(format!("[{name}|{}]", String::from_utf8_lossy(&words.join(&b'|'))));
+        }
+        Ok(shown.join(" "))
+    }
+
     #[test]
     fn redis_settings_are_extracted_from_arguments_and_flags_are_kept() {
         for (given, expected) in [
-            ("nokv redis --workdir db --port 7000", "nokv redis --workdir db [port 7000]"),
-            ("nokv --workdir redis redis --hz=5 --sync no", "nokv --workdir redis redis --sync no [hz 5]"),
-            ("nokv redis --save 900 1 --save --json", "nokv redis [save 900 1] [save --json]"),
-            ("nokv redis --save --port 1", "nokv redis [save \"\"] [port 1]"),
-            ("nokv redis --logfile --x --addr a:1", "nokv redis --addr a:1 [logfile --x]"),
-            ("nokv redis --user bob on ~a\" --insecure", "nokv redis --insecure [user bob on \"~a\\\"\"]"),
+            ("nokv redis --workdir db --port 7000", "nokv redis --workdir db [port|7000]"),
+            ("nokv --workdir redis redis --HZ=5 --sync no", "nokv --workdir redis redis --sync no [hz|5]"),
+            ("nokv redis --save 900 1 --save --json", "nokv redis [save|900|1] [save|--json]"),
+            ("nokv redis --save --port 1", "nokv redis [save|] [port|1]"),
+            ("nokv redis --logfile --x --addr a:1", "nokv redis --addr a:1 [logfile|--x]"),
+            ("nokv redis --user bob on ~a\" --insecure", "nokv redis --insecure [user|bob|on|~a\"]"),
             ("nokv redis --nosuch 1 --help", "nokv redis --nosuch 1 --help"),
             ("nokv scan --port 1", "nokv scan --port 1"),
             ("nokv get redis --port 1", "nokv get redis --port 1"),
         ] {
-            let (args, lines) = take(&help::command(), given.split(' ').map(OsString::from));
-            let mut shown = Vec::from_iter(args.iter().map(|arg| arg.display().to_string()));
-            shown.extend(lines.iter().map(|line| format!("[{line}]")));
-            assert_eq!(shown.join(" "), expected);
+            assert_eq!(taken(given.split(' ')).unwrap(), expected);
         }
-        for (given, line) in [
-            (&["--save '60 1'"][..], "save '60 1'"),
-            (&["--user", "bob on"], "user bob on"),
-            (&["--requirepass=a b"], "requirepass \"a b\""),
-            (&["--save=60 1"], "save 60 1"),
+    }
+
+    #[test]
+    fn only_a_joined_argument_has_quotes_and_it_is_one_setting() {
+        let taken = |given: &[&'static str]| taken([&["nokv", "redis"], given].concat());
+        for (given, setting) in [
+            (&["--save '60 1'"][..], "save|60 1"),
+            (&["--user", "bob on '>a b'"], "user|bob|on|>a b"),
+            (&["--requirepass=a b"], "requirepass|a b"),
+            (&["--requirepass", "'a\n"], "requirepass|'a\n"),
+            (&["--save=60 1"], "save|60|1"),
+            (&["--hz 1\nport 2"], "hz|1|port|2"),
         ] {
-            let args = ["nokv", "redis"].iter().chain(given).map(OsString::from);
-            assert_eq!(take(&help::command(), args).1, [line]);
+            assert_eq!(taken(given).unwrap(), format!("nokv redis [{setting}]"));
         }
+        let failure = taken(&["--requirepass 'secret"]).unwrap_err();
+        assert_eq!((&*failure.what, &*failure.place), ("quotes do not end", "--requirepass"));
     }
 }

@@ -7,7 +7,7 @@
 
 use nokv_db::{OptionField, Options};
 
-use super::{Assignment, Layer, Overridden, Settings, Source, Sources, Value};
+use super::{Assignment, Layer, NodeFlag, Overridden, Settings, Source, Sources, Value};
 use crate::{Error, Result};
 
 #[cfg(feature = "redis")]
@@ -53,7 +53,8 @@ pub fn resolve(sources: &Sources) -> Result<Settings> {
     for entry in &entries {
         match &entry.assignment.value {
             Value::NodeFlag(values) => {
-                settings.node_flags.insert(entry.assignment.name.clone(), values.clone());
+                let flag = NodeFlag { values: values.clone(), place: entry.assignment.place.clone() };
+                settings.node_flags.insert(entry.assignment.name.clone(), flag);
             }
             Value::WorkDir(dir) => settings.work_dir = Some(dir.clone()),
             _ => {}

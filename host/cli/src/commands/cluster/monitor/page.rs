@@ -41,7 +41,7 @@ fn start(listener: Listener, source: impl Source + 'static) -> Result<MetricsSer
 }
 
 fn no_client(error: ClusterError) -> Failure {
-    Failure::new(error.to_string(), "--metrics-addr", "leave it out")
+    Failure::new(error.to_string(), "--metrics-addr", "leave it out").about_flag("metrics-addr")
 }
 
 /// What `/ready` needs to know from the thread that runs a node.

@@ -63,7 +63,7 @@ pub(crate) fn complete(options: &mut NodeOptions) -> Result<()> {
         None => {
             let what = "cannot determine the address at which other machines reach this node";
             let next = "check the addresses of --join, or pass --advertise HOST:PORT";
-            return Err(Failure::new(what, format!("--addr {listen}"), next));
+            return Err(Failure::new(what, format!("--addr {listen}"), next).about_flag("addr"));
         }
     }
     Ok(())

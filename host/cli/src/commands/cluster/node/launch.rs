@@ -108,7 +108,7 @@ pub(super) fn is_node(dir: &Path) -> bool {
 fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     whole.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or_else(|| {
-        Failure::new("invalid address", format!("--addr {text}"), "use IP:PORT, such as 127.0.0.1:20160")
+        Failure::new("invalid address", format!("--addr {text}"), "use IP:PORT, such as 127.0.0.1:20160").about_flag("addr")
     })
 }
 
@@ -120,7 +120,7 @@ fn peer(text: &str) -> Result<(u64, String)> {
     };
     parts.map(|(id, address)| (id, address.to_owned())).ok_or_else(|| {
         let next = "use HOST:PORT or N=HOST:PORT, such as 10.0.0.2:20160";
-        Failure::new("invalid peer", format!("--peer {text}"), next)
+        Failure::new("invalid peer", format!("--peer {text}"), next).about_flag("peer")
     })
 }
 
@@ -248,7 +248,7 @@ impl Launch {
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {
                 let what = format!("the regions have replicas on node {store}, whose address is unknown");
-                return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")));
+                return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")).about_flag("peer"));
             }
             _ => {}
         }

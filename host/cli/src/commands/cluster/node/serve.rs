@@ -39,7 +39,7 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         NodeError::Unprotected(_) => {
             let next =
                 "use TLS (--cluster-ca) or a loopback address, or add --insecure if you trust the network";
-            Failure::new(error.to_string(), "--addr", next)
+            Failure::new(error.to_string(), "--addr", next).about_flag("addr")
         }
         NodeError::Credentials(_) => Failure::new(
             error.to_string(),
@@ -48,11 +48,11 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         ),
         NodeError::Join { .. } => {
             let next = "check the addresses of --join: at least one must be a node of the running cluster";
-            Failure::new(error.to_string(), place, next)
+            Failure::new(error.to_string(), place, next).about_flag("join")
         }
         NodeError::Taken { .. } => {
             let next = "choose another --store-id, or omit it; nokv cluster stores lists those in use";
-            Failure::new(error.to_string(), place, next)
+            Failure::new(error.to_string(), place, next).about_flag("store-id")
         }
         NodeError::Repaired => Failure::new(error.to_string(), place, NODE_DAMAGE_ADVICE),
         NodeError::Copy => {
@@ -62,7 +62,7 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
             );
             Failure::new(error.to_string(), place, next)
         }
-        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
+        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr").about_flag("addr"),
         _ => Failure::new(error.to_string(), place, ""),
     }
 }
@@ -147,9 +147,13 @@ impl<B: Backend> Session<'_, B> {
         args: &ServeArgs,
     ) -> Result<()> {
         let (id, last_address) = launch::identity(dir, args)?;
-        args.node.service.start_log_of_node(id, args.raft.raft_debug_log, args.node.log_file.as_deref())?;
+        let log_file = args.node.log_file.as_deref();
+        let logging = args.node.service.start_log_of_node(id, args.raft.raft_debug_log, log_file);
+        logging.map_err(|failure| self.file_flags.locate(failure))?;
+
         let launch = Launch::of_store(id, last_address, dir, pd, args);
-        logged(launch.and_then(|launch| self.run_node(launch, &args.node, &args.gateway)), &args.node)
+        let served = launch.and_then(|launch| self.run_node(launch, &args.node, &args.gateway));
+        logged(served.map_err(|failure| self.file_flags.locate(failure)), &args.node)
     }
 
     pub(crate) fn serve_pd(&mut self, cli: &Cli, args: &PdArgs) -> Result<()> {
@@ -263,7 +267,7 @@ impl<B: Backend> Session<'_, B> {
         let password =
             args.redis_password_file.as_deref().map(nokv_server::settings::read_password).transpose()?;
         let sources = self.sources.get_or_insert_default();
-        sources.add_address_flag("--redis-addr", args.redis_addr.clone());
+        sources.add_address_flag("redis-addr", args.redis_addr.clone());
         sources.add_flag("--redis-password-file", "requirepass", password.map(Some), |config| {
             &mut config.password
         });
@@ -274,7 +278,7 @@ impl<B: Backend> Session<'_, B> {
     fn settings_with_gateway(&mut self, args: &GatewayArgs) -> Result<Settings> {
         if args.redis_addr.is_some() || args.redis_tls || args.redis_password_file.is_some() {
             let next = "build nokv with the feature redis";
-            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next));
+            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next).about_flag("redis-addr"));
         }
         Ok(resolve(self.sources.get_or_insert_default())?)
     }
