@@ -135,9 +135,13 @@ pub fn run(
         match addresses {
             Some(addresses) => cluster::run(&addresses, &cli, out, err, draw),
             None if cli.command.read_time().is_some() => Err(moment::needs_cluster()),
-            None => {
-                Session { has_go_flags, sources, file_flags, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
+            None => Session {
+                has_go_flags,
+                sources,
+                file_flags,
+                ..Session::new(backend, out, err, cli.json, draw)
             }
+            .run(&cli),
         }
     });
     // Flush on failure too: `wal dump` must show the records that precede a corruption.

@@ -30,7 +30,8 @@ impl Metrics {
         }
 
         for figure in whole.parts {
-            for (label, value) in elements(figure, &values[figure.name]) {
+            let value = if figure.is_flat { values } else { &values[figure.name] };
+            for (label, value) in elements(figure, value) {
                 let labels = Labels::from_iter(labels.iter().cloned().chain(label));
                 match number(value, figure.unit) {
                     Some(number) => self.add_sample(whole, figure, labels, &number),
@@ -79,6 +80,7 @@ fn number(value: &Json, unit: Unit) -> Option<String> {
     match (value, unit) {
         (Json::Bool(flag), _) => Some(u8::from(*flag).to_string()),
         (Json::Number(ms), Unit::Millis) => Some((ms.as_f64()? / 1e3).to_string()),
+        (Json::Number(micros), Unit::Micros) => Some((micros.as_f64()? / 1e6).to_string()),
         (Json::Number(ns), Unit::Nanos) => Some((ns.as_f64()? / 1e9).to_string()),
         (Json::Number(number), _) => Some(number.to_string()),
         _ => None,
@@ -86,14 +88,14 @@ fn number(value: &Json, unit: Unit) -> Option<String> {
 }
 
 /// The first paragraph of a doc comment, on one line and without markup.
-fn help_line(doc: &str) -> String {
+pub(super) fn help_line(doc: &str) -> String {
     let paragraph = doc.lines().take_while(|line| !line.is_empty());
     paragraph.collect::<String>().trim().replace('`', "")
 }
 
 #[cfg(test)]
 mod tests {
-    use nokv_db::stats::{Figures, RedisKeyspace, RedisReplication, RedisWaits, StatsSnapshot};
+    use nokv_db::stats::{BackupFigures, Figures, ProcessFigures, RedisFigures, StatsSnapshot};
     use serde_json::json;
 
     use super::*;
@@ -184,7 +186,7 @@ nokv_reads_total 3
     #[test]
     fn metric_names_are_unique_and_follow_prometheus_conventions() {
         let roots =
-            [StatsSnapshot::FIGURES, RedisKeyspace::FIGURES, RedisReplication::FIGURES, RedisWaits::FIGURES];
+            [StatsSnapshot::FIGURES, RedisFigures::FIGURES, ProcessFigures::FIGURES, BackupFigures::FIGURES];
         let mut figures: Vec<&Figure> = roots.into_iter().flatten().collect();
         let mut seen = BTreeMap::new();
         while let Some(figure) = figures.pop() {
@@ -197,7 +199,10 @@ nokv_reads_total 3
             assert!(name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'_')), "{name}");
             assert_eq!(matches!(figure.export, Export::Counter(_)), name.ends_with("_total"), "{name}");
             assert!(help_line(figure.help).ends_with('.'), "{name}");
-            let is_time = matches!(figure.unit, Unit::Nanos | Unit::Millis | Unit::Seconds | Unit::Moment);
+            let is_time = matches!(
+                figure.unit,
+                Unit::Nanos | Unit::Micros | Unit::Millis | Unit::Seconds | Unit::Moment
+            );
             assert_eq!(is_time, name.contains("_seconds"), "{name}");
         }
         assert!(seen.len() > 200, "{}", seen.len());

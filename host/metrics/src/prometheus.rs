@@ -8,17 +8,6 @@ use serde_json::Value as Json;
 /// The content type of the response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Appends the budget and the heap of the process, if the program has registered them.
-pub(crate) fn render_process_memory(out: &mut String) {
-    let Some(memory) = nokv_db::internal::PROCESS_MEMORY.get() else { return };
-    let help = "Memory budget of the process, for the engine and all buffers.";
-    gauge(out, "nokv_process_memory_budget_bytes", help, "", &[(0, memory.budget_bytes as f64)]);
-    if let Some(heap) = (memory.heap_bytes)() {
-        let help = "Resident memory of the process that no file backs.";
-        gauge(out, "nokv_process_heap_bytes", help, "", &[(0, heap as f64)]);
-    }
-}
-
 /// Appends the number of denials on each port of the process.
 pub(crate) fn render_denials(text: &mut String) {
     let name = "nokv_access_denied_total";

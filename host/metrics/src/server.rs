@@ -21,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use nokv_db::stats::{Figures, StatsSnapshot};
+use nokv_db::stats::{Figures, ProcessFigures, StatsSnapshot};
 use nokv_net::conditions::{self, Condition, Severity};
 use nokv_net::internal::ShutdownOnDrop;
 use nokv_net::internal::audit::{Actor, Port};
@@ -271,7 +271,8 @@ impl State {
 
         let path = request.uri().path();
         let part = PARTS.iter().find(|part| part.path == path);
-        if part.is_none() && !["/", "/metrics", "/debug/vars", "/health", "/ready", "/live"].contains(&path) {
+        let paths = ["/", "/figures.json", "/metrics", "/debug/vars", "/health", "/ready", "/live"];
+        if part.is_none() && !paths.contains(&path) {
             let text = format!("no such path; the paths are\n{PATHS}");
             return Route::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
         }
@@ -287,6 +288,7 @@ impl State {
             "/health" => Route::Health,
             "/ready" => Route::Ready,
             "/live" => Route::Live,
+            "/figures.json" => Route::Known(json(StatusCode::OK, &page::declarations())),
             _ => Route::Known(part.map_or_else(|| start(request), file)),
         }
     }
@@ -328,8 +330,9 @@ impl State {
         let verdict = self.verdict();
         let mut text = String::with_capacity(32 << 10);
         figures::render(&mut text, StatsSnapshot::FIGURES, &stats);
-        prometheus::render_process(&mut text, &self.source.process(), verdict.is_healthy());
-        prometheus::render_process_memory(&mut text);
+        let process = self.source.process();
+        prometheus::render_process(&mut text, &process, verdict.is_healthy());
+        figures::render(&mut text, ProcessFigures::FIGURES, &process);
         prometheus::render_denials(&mut text);
         verdict.render(&mut text);
         self.source.add_metrics(&mut text);

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
+use nokv_db::stats::ProcessFigures;
 use nokv_db::{CfId, Db};
 use nokv_net::conditions::Condition;
 use serde_json::{Value as Json, json};
@@ -63,13 +64,13 @@ pub trait Source: Send + Sync {
 /// Returns the process information for `/debug/vars`. `since` is when the process began serving `dir`.
 pub fn process(dir: &str, since: Instant) -> Json {
     let memory = nokv_db::internal::PROCESS_MEMORY.get();
-    json!({
-        "memory_budget_bytes": memory.map(|memory| memory.budget_bytes),
-        "heap_bytes": memory.and_then(|memory| (memory.heap_bytes)()),
-        "pid": std::process::id(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "work_dir": dir,
-        "served_ms": u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX),
+    json!(ProcessFigures {
+        memory_budget_bytes: memory.map(|memory| memory.budget_bytes),
+        heap_bytes: memory.and_then(|memory| (memory.heap_bytes)()),
+        pid: std::process::id(),
+        version: env!("CARGO_PKG_VERSION"),
+        work_dir: dir.to_owned(),
+        served_ms: u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX),
     })
 }
 

@@ -69,7 +69,8 @@ pub(crate) fn config(resolved: Option<Config>, has_tls: bool, node: &NodeOptions
             what,
             "--tokens",
             "add --redis-password-file, or set requirepass below [redis]",
-        ).about_flag("tokens"));
+        )
+        .about_flag("tokens"));
     }
 
     continuous::Settings::of(&config, true)?;
@@ -149,7 +150,8 @@ fn encrypt(config: &mut Config, node: &NodeOptions) -> Result<()> {
     tls.port = if tls.port == 0 { port } else { tls.port };
     config.takes_free_port = false;
     match (tls.port, &tls.cert) {
-        (0, _) => Err(Error::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr").about_flag("redis-tls")),
+        (0, _) => Err(Error::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr")
+            .about_flag("redis-tls")),
         (_, None) => {
             let next =
                 "add --cluster-ca, --cluster-cert and --cluster-key, or set tls-cert-file below [redis]";

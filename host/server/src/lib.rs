@@ -9,7 +9,6 @@
 //! | `native_port` | closes a node's own port when its gateway asks for credentials |
 //! | `listener`, `host` | the sockets of all Redis servers, and the name under which a gateway is listed |
 //! | `memory`, `backup`, `monitor` | the memory budget, the continuous backup, metrics and health |
-//! | `role` | a standalone server's role and master, for the status page |
 //! | `certs` | the certificate authority that secures the servers |
 //! | `directory` | what a directory holds |
 #![doc(hidden)]
@@ -33,8 +32,6 @@ mod native_port;
 pub mod node;
 #[cfg(feature = "redis")]
 pub mod redis;
-#[cfg(feature = "redis")]
-mod role;
 pub mod settings;
 
 /// Why a server cannot start, in the user's terms.

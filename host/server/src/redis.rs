@@ -21,7 +21,6 @@ use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_redis::internal::{Connector, Directory};
-use nokv_redis::server::diagnostics::role_status::SharedStanding;
 use nokv_redis::store::backend::Backend;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
@@ -31,7 +30,6 @@ use crate::directory::{is_database, locate, server_database_dir};
 use crate::listener::Listener;
 use crate::memory::{self, Budget, Parts};
 use crate::monitor::serve_source;
-use crate::role::WithRole;
 use crate::settings::{Overridden, Settings};
 use crate::{Error, Result};
 
@@ -203,7 +201,6 @@ pub struct Server {
     storage: PathBuf,
     db: Option<Db>,
     backup: Option<continuous::Running>,
-    standing: SharedStanding,
 }
 
 impl Server {
@@ -221,17 +218,14 @@ impl Server {
             (_, None) => None,
         };
         if let Some(backup) = &backup {
-            bound.report_backup(backup.status.info.clone());
+            bound.report_backup(backup.status.published.clone(), backup.status.standing.clone());
         }
-        let standing = backup.as_ref().map(|backup| backup.status.standing.clone()).unwrap_or_default();
-        bound.share_standing(standing.clone());
-        Ok(Self { listener, bound, storage, db, backup, standing })
+        Ok(Self { listener, bound, storage, db, backup })
     }
 
     /// Serves the metrics of the database and its backup. `None` for a gateway.
     pub fn serve_metrics(&self, addr: &str, options: MetricsOptions) -> Option<Result<MetricsServer>> {
         let source = Handle::beside_log(self.db.clone()?);
-        let source = WithRole { source, standing: self.standing.clone() };
         let backup = self.backup.as_ref().map(|backup| backup.status.clone());
         Some(serve_source(WithBackup { source, backup }, addr, options))
     }

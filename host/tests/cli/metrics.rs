@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use nokv::core::engine::figure::{Export, Figure, Label};
 use nokv::metrics::internal::render_figures;
 use nokv::metrics::{MetricsOptions, ServeError, serve, serve_with};
-use nokv::stats::{Figures, RedisKeyspace, RedisReplication, RedisWaits};
+use nokv::stats::{BackupFigures, Figures, RedisFigures};
 use nokv::{Db, Options, StatsSnapshot};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
@@ -490,7 +490,7 @@ fn every_metric_in_the_manual_exists() {
     render_figures(&mut text, StatsSnapshot::FIGURES, &full());
     let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
     let mut known = names_in(&samples.join("\n"));
-    let of_redis = [RedisKeyspace::FIGURES, RedisReplication::FIGURES, RedisWaits::FIGURES];
+    let of_redis = [RedisFigures::FIGURES, BackupFigures::FIGURES];
     known.extend(names_in(&format!("{of_redis:?}")));
     // Only nodes and servers export these, so their names are taken from the source. Crate names are not
     // metrics.

@@ -16,6 +16,8 @@ pub enum Unit {
     BytesPerSecond,
     /// Nanoseconds.
     Nanos,
+    /// Microseconds.
+    Micros,
     /// Milliseconds.
     Millis,
     /// Seconds.
@@ -71,12 +73,14 @@ pub struct Figure {
     pub export: Export,
     /// The label in Prometheus.
     pub label: Label,
-    /// The name in the `Stats` section of Redis's `INFO`.
+    /// The name in Redis's `INFO`. In a map, each key is appended to it.
     pub info: Option<&'static str>,
     /// A short name for the head of a column.
     pub heading: Option<&'static str>,
     /// Whether a table keeps the column even if it has only zeros.
     pub is_essential: bool,
+    /// Whether JSON has the parts in place of the group.
+    pub is_flat: bool,
     /// The figures of a group, or of each element of a list or map.
     pub parts: &'static [Figure],
 }
@@ -97,6 +101,11 @@ impl Unit {
         self.exported(Export::Counter(metric))
     }
 
+    /// A figure in this unit that is a field of `INFO`, and no metric.
+    pub const fn info(self, name: &'static str) -> Figure {
+        self.plain().info(name)
+    }
+
     /// A figure in this unit with any role.
     pub const fn exported(self, export: Export) -> Figure {
         Figure {
@@ -108,6 +117,7 @@ impl Unit {
             info: None,
             heading: None,
             is_essential: false,
+            is_flat: false,
             parts: &[],
         }
     }
@@ -116,6 +126,9 @@ impl Unit {
 impl Figure {
     /// A figure that has only parts, or text.
     pub const GROUP: Self = Unit::Count.plain();
+
+    /// A group whose field is `#[serde(flatten)]`.
+    pub const FLAT: Self = Self { is_flat: true, ..Self::GROUP };
 
     /// Sets the name and the help.
     #[must_use]

@@ -58,6 +58,7 @@ pub fn amount(number: f64, unit: Unit, now: u64) -> String {
         Unit::Bytes => bytes(number),
         Unit::BytesPerSecond => format!("{}/s", bytes(number)),
         Unit::Millis => seconds(number * 1e-3),
+        Unit::Micros => seconds(number * 1e-6),
         Unit::Nanos => seconds(number * 1e-9),
         Unit::Seconds => seconds(number),
         Unit::Share => format!("{} %", digits(number * 100.0)),

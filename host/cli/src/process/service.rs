@@ -62,7 +62,8 @@ impl ServiceArgs {
         if let Some(file) = file {
             log::check(file).map_err(|error| {
                 let next = "choose another file, or let this user write there";
-                Failure::new(error.to_string(), format!("--log-file {}", file.display()), next).about_flag("log-file")
+                Failure::new(error.to_string(), format!("--log-file {}", file.display()), next)
+                    .about_flag("log-file")
             })?;
         }
         let level = self.level()?.with_targets(raft.then_some(("nokv_raftstore", LevelFilter::DEBUG)));

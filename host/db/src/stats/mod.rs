@@ -23,7 +23,9 @@ mod hot;
 mod hot_key;
 mod logs;
 mod node;
+mod process;
 mod reads;
+mod redis;
 mod section;
 mod snapshot;
 mod tree;
@@ -31,11 +33,8 @@ mod writes;
 
 pub use crate::hot::{HotReport, HotRingReport};
 #[doc(hidden)]
-pub use declare::Figures;
-pub use front::{
-    CommandTimes, KeyCounters, LatencyHistogram, RedisCommands, RedisKeyspace, RedisReplication,
-    RedisSnapshot, RedisWait, RedisWaits, SlowCommand,
-};
+pub use declare::{Figures, Scalar, Visitor};
+pub use front::{CommandTimes, LatencyHistogram, RedisCommands, RedisSnapshot, SlowCommand};
 pub use health::Health;
 pub use hot::{HotStatsSnapshot, RingSnapshot, ValueLogHotSnapshot};
 pub use hot_key::HotKeyStat;
@@ -44,8 +43,13 @@ pub use logs::{
     WalStatsSnapshot,
 };
 pub use node::{RaftStatsSnapshot, RegionStatsSnapshot, TransportSnapshot};
+pub use process::{BackupFigures, ProcessFigures};
 pub use reads::{
     CacheDetail, CacheStatsSnapshot, LatencySnapshot, MemorySnapshot, MemoryUse, PinSnapshot, PinsSnapshot,
+};
+pub use redis::{
+    KeyCounters, RedisActivity, RedisCounters, RedisFigures, RedisKeyspace, RedisMaster, RedisReplication,
+    RedisWaits,
 };
 pub use snapshot::{EngineSnapshot, StatsSnapshot};
 pub use tree::{
@@ -85,22 +89,10 @@ pub trait RedisMetrics: Send + Sync {
         Vec::new()
     }
 
-    /// The requests that are held up. Empty by default.
+    /// The server's other figures; `None` by default, and until it has published them. A call makes a gateway
+    /// fetch new key counts from its cluster.
     #[doc(hidden)]
-    fn waits(&self) -> RedisWaits {
-        RedisWaits::default()
-    }
-
-    /// The last known key counts and hit statistics; `None` by default. A call makes a gateway fetch new ones
-    /// from its cluster.
-    #[doc(hidden)]
-    fn keyspace(&self) -> Option<RedisKeyspace> {
-        None
-    }
-
-    /// The state of the replication links; `None` by default, and on a gateway.
-    #[doc(hidden)]
-    fn replication(&self) -> Option<RedisReplication> {
+    fn figures(&self) -> Option<RedisFigures> {
         None
     }
 }

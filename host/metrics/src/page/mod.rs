@@ -8,9 +8,16 @@
 //!    `page.js`.
 //! 2. Keys and other user data are inserted as text, never as HTML: `page.js` creates elements and sets their
 //!    text.
+//! 3. The page takes each figure's unit and help from `/figures.json`, which is no API.
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
+use nokv_core::engine::figure::{Figure, Label};
+use nokv_db::stats::{BackupFigures, Figures, ProcessFigures, RedisCommands, RedisFigures, StatsSnapshot};
+use serde_json::{Map, Value as Json, json};
+
+use super::figures::help_line;
+use super::source::{BACKUP_KEY, PROCESS_KEY, REDIS_KEY, STATS_KEY};
 
 /// A file of the page.
 pub(super) struct File {
@@ -33,6 +40,37 @@ pub(super) const PARTS: [File; 3] = [
 /// The Content-Security-Policy of the page.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// The declarations of the figures in `/debug/vars`, as a tree of the same shape.
+pub(super) fn declarations() -> Json {
+    const REDIS: &[Figure] =
+        &[Figure::FLAT.of(RedisCommands::FIGURES), Figure::FLAT.of(RedisFigures::FIGURES)];
+    const VARS: &[Figure] = &[
+        Figure::GROUP.named(PROCESS_KEY, "").of(ProcessFigures::FIGURES),
+        Figure::GROUP.named(REDIS_KEY, "").of(REDIS),
+        Figure::GROUP.named(BACKUP_KEY, "").of(BackupFigures::FIGURES),
+        Figure::GROUP.named(STATS_KEY, "").of(StatsSnapshot::FIGURES),
+    ];
+    json!({"parts": parts(VARS)})
+}
+
+fn parts(figures: &[Figure]) -> Map<String, Json> {
+    let mut by_name = Map::new();
+    for figure in figures {
+        if figure.is_flat {
+            by_name.extend(parts(figure.parts));
+            continue;
+        }
+        let declaration = json!({
+            "unit": format!("{:?}", figure.unit),
+            "help": help_line(figure.help),
+            "is_map": matches!(figure.label, Label::Key(_)),
+            "parts": parts(figure.parts),
+        });
+        by_name.insert(figure.name.to_owned(), declaration);
+    }
+    by_name
+}
 
 /// Returns whether the `Accept` header lists HTML explicitly. `*/*` does not count, so that curl gets plain
 /// text.
@@ -62,6 +100,22 @@ mod tests {
             assert!(!is_wanted(accept), "{accept}");
         }
         assert!(!super::is_wanted(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn the_page_can_format_every_declared_unit() {
+        let root = declarations();
+        let hits = &root["parts"][REDIS_KEY]["parts"]["keyspace"]["parts"]["hits"];
+        assert_eq!(hits["help"], "Reads that found their key.");
+
+        let mut groups = vec![&root];
+        while let Some(group) = groups.pop() {
+            for figure in group["parts"].as_object().expect("parts").values() {
+                let unit = figure["unit"].as_str().expect("a unit");
+                assert!(PARTS[0].text.contains(&format!("\n  {unit}: ")), "{unit}");
+                groups.push(figure);
+            }
+        }
     }
 
     #[test]

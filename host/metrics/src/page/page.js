@@ -2,6 +2,7 @@
 //
 // 1. User data (keys, commands) is inserted as text, never as HTML.
 // 2. `fill` changes only what differs, which preserves focus, selection and the position of a screen reader.
+// 3. A figure's unit and help come from its declaration in `figures.json`, through `show` and `fact`.
 "use strict";
 
 const EVERY_MS = 2000;
@@ -14,6 +15,8 @@ const REGIONS_MAX = 20;
 const SVG = "http://www.w3.org/2000/svg";
 
 const state = {
+  /** The declarations, as a tree in the shape of a sample. */
+  figures: null,
   /** The last sample and its time. */
   vars: null, at: 0,
   /** The error of the last poll, if it failed. */
@@ -59,8 +62,8 @@ function fill(parent, ...wanted) {
 
 const empty = (...text) => h("p", { class: "empty" }, text);
 const key = (tone) => h("span", { class: `key ${tone}` });
-const facts = (pairs) => h("dl", { class: "facts" }, pairs.filter(Boolean).map(([name, value]) =>
-  h("div", null, h("dt", null, name), h("dd", null, value))));
+const facts = (rows) => h("dl", { class: "facts" }, rows.filter(Boolean).map(([name, value, help]) =>
+  h("div", { title: help ?? null }, h("dt", null, name), h("dd", null, value))));
 
 /** A stacked bar with one colour per part. */
 function bar(parts, whole, kind = "bar") {
@@ -105,31 +108,80 @@ function time(seconds) {
   return `${Math.floor(seconds / size)} ${unit}`;
 }
 
-// ---- Curves
+const duration = (ns) => (ns === 0 || ns >= 60e9 ? time(ns / 1e9) : nanos(ns));
 
-const CURVES = {
-  commands: { name: "Redis commands", tone: "c", unit: count },
-  reads: { name: "Storage reads", tone: "a", unit: count },
-  writes: { name: "Storage writes", tone: "b", unit: count },
-  command: { name: "Redis command", tone: "c", unit: nanos },
-  get: { name: "Read", tone: "a", unit: nanos },
-  set: { name: "Write", tone: "b", unit: nanos },
+// ---- Figures
+
+const UNITS = {
+  Count: count,
+  Identifier: String,
+  Bytes: bytes,
+  BytesPerSecond: (n) => `${bytes(n)}/s`,
+  Nanos: duration,
+  Micros: (n) => duration(n * 1e3),
+  Millis: (n) => duration(n * 1e6),
+  Seconds: (n) => duration(n * 1e9),
+  Share: share,
+  Moment: (n) => (n === 0 ? "never" : `${time(Math.max(0, state.at / 1000 - n))} ago`),
 };
 
-/** Extracts the chart inputs: counters, and latency sums with their counts. */
-function counters({ "NoKV.Stats": stats, "NoKV.Redis": redis }) {
-  const latency = (name) => {
-    const { sum_ns, count } = stats.engine?.latency?.[name] ?? {};
-    return [sum_ns, count];
-  };
-  return {
-    commands: [stats.redis?.commands_total],
-    reads: [stats.engine?.counters?.reads],
-    writes: [stats.engine?.counters?.writes],
-    command: [redis?.busy_ns, redis?.calls],
-    get: latency("get"),
-    set: latency("set"),
-  };
+/** The key under which an object of a sample has its declaration. */
+const FIGURE = Symbol("figure");
+
+/** The declaration of a part of a group, or of an element of a map. */
+const partOf = (figure, name) => (figure?.is_map ? { ...figure, is_map: false } : figure?.parts[name]);
+const figureOf = (group, name) => partOf(group[FIGURE], name);
+
+/** Gives each object in `value` its declaration. */
+function declare(value, figure) {
+  if (!figure || value === null || typeof value !== "object") return;
+  const isList = Array.isArray(value);
+  value[FIGURE] = figure;
+  for (const [name, part] of Object.entries(value)) declare(part, isList ? figure : partOf(figure, name));
+}
+
+/** The figure `name` of `group`, or a `value` derived from it, in the figure's unit. */
+function show(group, name, value = group[name]) {
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  return typeof value === "number" ? UNITS[figureOf(group, name).unit](value) : "–";
+}
+
+/** A row for `facts`, with the help of a figure. */
+const fact = (label, group, name, text = show(group, name)) => [label, text, figureOf(group, name).help];
+
+/** The path, value and help of each declared number in `group`, except those in lists. */
+function figuresOf(group, path) {
+  return Object.entries(group).flatMap(([name, value]) => {
+    const figure = figureOf(group, name);
+    if (!figure || value === null || Array.isArray(value) || typeof value === "string") return [];
+    if (typeof value === "object") return figuresOf(value, `${path}${name}.`);
+    return [[path + name, show(group, name), figure.help]];
+  });
+}
+
+// ---- Curves
+
+const COUNTERS = ["NoKV.Stats", "engine", "counters"];
+const LATENCY = ["NoKV.Stats", "engine", "latency"];
+
+/** A curve is the growth of the figure `total` in `group`: per second, or divided by that of the figure `per`. */
+const CURVES = {
+  commands: { name: "Redis commands", tone: "c", group: ["NoKV.Stats", "redis"], total: "commands_total" },
+  reads: { name: "Storage reads", tone: "a", group: COUNTERS, total: "reads" },
+  writes: { name: "Storage writes", tone: "b", group: COUNTERS, total: "writes" },
+  command: { name: "Redis command", tone: "c", group: ["NoKV.Redis"], total: "busy_ns", per: "calls" },
+  get: { name: "Read", tone: "a", group: [...LATENCY, "get"], total: "sum_ns", per: "count" },
+  set: { name: "Write", tone: "b", group: [...LATENCY, "set"], total: "sum_ns", per: "count" },
+};
+
+const unitOf = ({ group, total }) => UNITS[[...group, total].reduce(partOf, state.figures).unit];
+
+/** Extracts the chart inputs: for each curve its total, and its divisor if it has one. */
+function counters(vars) {
+  return Object.fromEntries(Object.entries(CURVES).map(([name, { group, total, per }]) => {
+    const values = group.reduce((parent, part) => parent?.[part], vars) ?? {};
+    return [name, per ? [values[total], values[per]] : [values[total]]];
+  }));
 }
 
 /** Adds a chart point for a sample. A pause or a restart leaves a gap in the curve. */
@@ -158,7 +210,7 @@ function rounded(n) {
 /** Names and values now, or at the moment that the pointer shows; below them the curves. */
 function chart(id, title, curves) {
   const drawn = curves.map(({ name, points, of }) =>
-    ({ ...CURVES[name], name: CURVES[name].name + (of ?? ""), points: points.map((p) => [p.at, p[name]]) }));
+    ({ ...CURVES[name], unit: unitOf(CURVES[name]), name: CURVES[name].name + (of ?? ""), points: points.map((p) => [p.at, p[name]]) }));
   const values = drawn.flatMap(({ points }) => points.map(([, y]) => y)).filter((y) => y !== null);
   const end = state.at;
   const start = Math.min(end - SPAN_MS_MIN, ...drawn.map(({ points }) => points[0]?.[0] ?? end));
@@ -176,8 +228,8 @@ function chart(id, title, curves) {
 
   const box = place(`${id}-chart`);
   const [width, height, left, bottom] = [box.clientWidth, box.clientHeight, 52, 18];
-  const { unit } = drawn[0];
-  const top = rounded(Math.max(...values, unit === nanos ? 1000 : 10));
+  const { unit, per } = drawn[0];
+  const top = rounded(Math.max(...values, per ? 1000 : 10));
   const x = (at) => left + ((at - start) / (end - start)) * (width - left - 4);
   const y = (value) => 8 + (1 - value / top) * (height - bottom - 8);
   const text = (x, y, anchor, ...text) => h("text", { x, y, "text-anchor": anchor }, text);
@@ -254,10 +306,10 @@ function backup(backup, isCluster) {
   }
   const states = { ok: ["good", "working"], starting: ["warn", "starting"], standby: ["good", "left to the master"], err: ["bad", "failing"] };
   const [tone, text] = states[backup.status];
-  const age = backup.age_seconds === null ? "none yet" : `${time(backup.age_seconds)} ago`;
+  const age = backup.age_seconds === null ? "none yet" : `${show(backup, "age_seconds")} ago`;
   return [
     facts([["State", h("span", { class: "badge", "data-state": tone }, text)]]),
-    backup.status !== "standby" && facts([["Last moment that can be restored", age]]),
+    backup.status !== "standby" && facts([fact("Last moment that can be restored", backup, "age_seconds", age)]),
   ];
 }
 
@@ -274,7 +326,7 @@ function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown)
       h("strong", null, `Node ${node.id}`, condition(node)),
       h("span", { class: "quiet" }, node.addr),
       h("span", null, node.is_up ? `Leads ${node.leads.length} of ${node.regions.length} regions` : `Does not answer: ${node.why_down}`),
-      engine && h("span", { class: "quiet" }, `${writes == null ? "–" : count(writes)} writes/s, ${bytes(disk(engine.space))}`));
+      engine && h("span", { class: "quiet" }, `${writes == null ? "–" : count(writes)} writes/s, ${show(engine.space, "table_bytes", disk(engine.space))}`));
   }));
   const border = (text, otherwise) => (text ? h("code", null, text) : otherwise);
   const urgent = (region) => Number(!region.leader) * 2 + Number(region.behind.length > 0);
@@ -303,7 +355,7 @@ function activity({ nodes, busy_keys }) {
     table(null, [[title, "wrap"], ...nodes.map(({ id }) => [`node ${id}`, "wrap"])], Object.entries(names).map(([id, name]) =>
       [name, ...nodes.map(({ recent }) => (recent ? cell(recent, id) : "–"))]));
   return [
-    compare("Latency, p99", timings, ({ latency }, id) => (latency[id] ? nanos(latency[id].p99_ns) : "–")),
+    compare("Latency, p99", timings, ({ latency }, id) => (latency[id] ? show(latency[id], "p99_ns") : "–")),
     compare("Events", events, (recent, id) => count(recent.events[id] ?? 0)),
     !busy_keys ? empty("Keys are shown only with the option ", h("code", null, "hot_ring_enabled"), ", or by ", h("code", null, "nokv top --cluster"), ".") :
     busy_keys.length === 0 ? empty("No key is busy.") :
@@ -317,15 +369,13 @@ const called = (command) => command.toUpperCase().replace("|", " ");
 function commands({ top }) {
   if (!top.length) return empty("No client has sent a command yet.");
   return table(null, [["Redis command"], ["calls"], ["p50"], ["p99"]], top.slice(0, 5).map((times) =>
-    [h("code", null, called(times.command)), count(times.calls), nanos(times.p50_ns), nanos(times.p99_ns)]));
+    [h("code", null, called(times.command)), ...["calls", "p50_ns", "p99_ns"].map((name) => show(times, name))]));
 }
 
 function percentiles(latency) {
   const names = { get: "Read", set: "Write", scan_step: "Scan step", sync: "Sync", flush: "Flush" };
-  const rows = Object.entries(names).filter(([id]) => latency?.[id]?.count > 0).map(([id, name]) => {
-    const { p50_ns, p99_ns, max_ns } = latency[id];
-    return [name, nanos(p50_ns), nanos(p99_ns), nanos(max_ns)];
-  });
+  const rows = Object.entries(names).filter(([id]) => latency?.[id]?.count > 0).map(([id, title]) =>
+    [title, ...["p50_ns", "p99_ns", "max_ns"].map((name) => show(latency[id], name))]);
   if (!rows.length) return empty("Nothing was read or written yet.");
   return table(null, [["Since the start"], ["p50"], ["p99"], ["max"]], rows);
 }
@@ -333,63 +383,69 @@ function percentiles(latency) {
 const disk = (space) => space.table_bytes + space.value_log_bytes + space.wal_bytes;
 const sum = (list, name) => list.reduce((total, item) => total + item[name], 0);
 
-function space({ entries, lsm, engine }, isCluster) {
-  const { space, levels, value_log_segments: segments } = engine;
+function space(stats, isCluster) {
+  const { space, levels, value_log_segments: segments } = stats.engine;
+  const size = (value) => show(space, "table_bytes", value);
   const dead = sum(segments, "dead_bytes") + sum(segments, "expired_bytes");
   // Only large values go to the value log. Without any, "live 0 B" would read as a loss of data.
   const valueLog = [["c", "Value log, live", space.value_log_bytes - dead], ["d", "Value log, dead", dead]];
   const parts = [["a", "Tables", space.table_bytes], ...valueLog.filter(([, , part]) => part > 0), ["b", "Write-ahead log", space.wal_bytes]];
-  const filled = levels.map((level, at) => ({ ...level, ...lsm.levels[at] }))
+  const filled = levels.map((level, at) => ({ ...stats.lsm.levels?.[at], ...level }))
     .map((level) => ({ ...level, tables: (level.tables ?? 0) + (level.ingest_tables ?? 0), size: (level.size_bytes ?? 0) + (level.ingest_size_bytes ?? 0) }))
     .filter((level) => level.tables > 0);
   const largest = Math.max(...filled.map((level) => level.size));
   return [
-    h("p", { class: "legend" }, h("b", null, bytes(disk(space)))),
+    h("p", { class: "legend" }, h("b", null, size(disk(space)))),
     bar(parts.map(([tone, , part]) => [tone, part]), disk(space), "bar total"),
-    h("ul", { class: "legend small" }, parts.map(([tone, name, part]) => h("li", null, key(tone), `${name} `, h("b", null, bytes(part))))),
+    h("ul", { class: "legend small" }, parts.map(([tone, name, part]) => h("li", null, key(tone), `${name} `, h("b", null, size(part))))),
     filled.length === 0 ? empty("No tables yet: all data is in the write-ahead log and in memory.") :
       table(null, [["Level"], ["tables"], ["live"], ["dead"], ["", "bars narrow-off"]], filled.map((level) => {
         const gone = level.dead_bytes + level.expired_bytes;
-        return [level.level, count(level.tables), bytes(level.live_bytes), bytes(gone),
+        return [level.level, count(level.tables), show(level, "live_bytes"), show(level, "dead_bytes", gone),
           bar([["a", level.size - gone], ["d", gone]], largest)];
       })),
     facts([
-      ["Entries, old versions included", count(entries)],
+      fact("Entries, old versions included", stats, "entries"),
       // A node's writes are counted where its cluster evaluates them.
-      !isCluster && ["Write amplification", factor(space.write_amplification)],
-      ["Space amplification", factor(space.space_amplification)],
+      !isCluster && fact("Write amplification", space, "write_amplification", factor(space.write_amplification)),
+      fact("Space amplification", space, "space_amplification", factor(space.space_amplification)),
     ]),
   ];
 }
 
-/** A program that embeds the server reports no role. */
-function replication({ role, master, replicas, replica_lag_bytes: lagBytes, replica_lag_seconds: lagSeconds }) {
+function replication(own) {
+  const { role, master, replicas } = own;
   const links = { up: ["good", "up"], syncing: ["warn", "full sync"], down: ["bad", "down"] };
   const [tone, link] = links[master?.link] ?? [];
   return [
-    role && facts([
+    facts([
       ["Role", role],
       master && ["Master", h("code", null, `${name({ key: master.host })}:${master.port}`)],
       master && ["Link", h("span", { class: "badge", "data-state": tone }, link)],
     ]),
     facts([
-      master && ["Last heard from the master", master.silent_seconds === null ? "never" : `${time(master.silent_seconds)} ago`],
-      master?.link === "up" && ["Received, not yet applied", bytes(master.unapplied_bytes)],
-      (!master || replicas > 0) && ["Replicas", count(replicas)],
-      replicas > 0 && ["Lag of the slowest replica", `${time(lagSeconds)}, ${bytes(lagBytes)}`],
+      master && fact("Last heard from the master", master, "silent_seconds", master.silent_seconds === null ? "never" : `${show(master, "silent_seconds")} ago`),
+      master?.link === "up" && fact("Received, not yet applied", master, "unapplied_bytes"),
+      (!master || replicas > 0) && fact("Replicas", own, "replicas"),
+      replicas > 0 && fact("Lag of the slowest replica", own, "replica_lag_seconds", `${show(own, "replica_lag_seconds")}, ${show(own, "replica_lag_bytes")}`),
     ]),
   ];
 }
 
-function keyspace({ keys, hits, misses, expired, evicted, maxmemory_bytes: limit, maxmemory_used_bytes: used }) {
-  const use = used === null ? `– of ${bytes(limit)}` : `${bytes(used)} of ${bytes(limit)} (${share(used / limit)})`;
+function keyspace(own) {
+  const { hits, misses, maxmemory_bytes: limit, maxmemory_used_bytes: used } = own;
+  const use = `${show(own, "maxmemory_used_bytes")} of ${show(own, "maxmemory_bytes")}${used === null ? "" : ` (${share(used / limit)})`}`;
   return [
     facts([
-      ["Keys", keys === null ? "–" : count(keys)],
-      ["Hits", hits > 0 ? `${count(hits)} (${share(hits / (hits + misses))})` : "0"],
-      ["Misses", count(misses)],
+      fact("Keys", own, "keys"),
+      fact("Hits", own, "hits", show(own, "hits") + (hits > 0 ? ` (${share(hits / (hits + misses))})` : "")),
+      fact("Misses", own, "misses"),
     ]),
-    facts([["Use of maxmemory", limit > 0 ? use : "no limit"], ["Expired", count(expired)], ["Evicted", count(evicted)]]),
+    facts([
+      fact("Use of maxmemory", own, "maxmemory_used_bytes", limit > 0 ? use : "no limit"),
+      fact("Expired", own, "expired"),
+      fact("Evicted", own, "evicted"),
+    ]),
   ];
 }
 
@@ -451,30 +507,40 @@ function slowest(redis) {
   const { slow_from_micros, slow } = redis;
   const setting = h("code", null, "CONFIG SET slowlog-log-slower-than 1000");
   if (slow_from_micros === null) return empty("The slow log is disabled. To log commands of 1 ms or more: ", setting, ".");
-  const limit = slow_from_micros ? nanos(slow_from_micros * 1000) : "0 s";
+  const limit = show(redis, "slow_from_micros");
   if (!slow.length) return empty(`No command took ${limit} or longer. To set the threshold to 1 ms: `, setting, ".");
-  return [table(null, [["Command and keys", "wrap"], ["took"], ["ago"]], slow.slice(0, 8).map((command) => [
+  return [table(null, [["Command and keys", "wrap"], ["took"], ["when"]], slow.slice(0, 8).map((command) => [
     [h("code", null, [called(command.command), ...command.keys.map((key) => name({ key }))].join(" ")),
       command.hidden > 0 && h("span", { class: "quiet" }, ` +${command.hidden}`)],
-    nanos(command.micros * 1000), time(Math.max(0, state.at / 1000 - command.at_unix))])),
+    show(command, "micros"), show(command, "at_unix")])),
   h("p", { class: "quiet" }, `Commands that took ${limit} or longer. Values are left out, and keys unless hot_ring_enabled is set (+1: one argument); `, h("code", null, "SLOWLOG GET"), " shows them.")];
 }
 
-function work({ cache, compaction, engine, flush, redis }, { memory_budget_bytes: budget, heap_bytes: heap }) {
-  const { memory, pins, stall } = engine;
+function work({ cache, compaction, engine, flush, redis }, process) {
+  const { memory, pins: { list: pins }, stall } = engine;
   const writers = { none: "not slowed down", slow: "slowed down", stop: "wait" }[stall.state] ?? "–";
-  return [
-    facts([
-      budget && ["Memory of the process", `${heap ? bytes(heap) : "–"} of ${bytes(budget)}`],
-      ["Engine caches and memtables", `${bytes(memory.used_bytes)} of ${bytes(memory.budget_bytes)}`],
-      ["Block cache hits", share(cache.block_l1_hit_rate)],
-      ["Writers", writers],
-      ["Pending flushes", count(flush.pending)],
-      ["Compactions", `${count(compaction.runs)} done, ${bytes(stall.debt_bytes)} of debt`],
-      ["Open snapshots and iterators", pins.list.length ? `${count(pins.list.length)}, the oldest for ${time(pins.list[0].age_ms / 1000)}` : "none"],
-      redis?.connections_accepted > 0 && ["Redis clients", count(redis.connections_active)],
-    ]),
+  const use = (label, group, used, budget) => fact(label, group, used, `${show(group, used)} of ${show(group, budget)}`);
+  return facts([
+    process.memory_budget_bytes && use("Memory of the process", process, "heap_bytes", "memory_budget_bytes"),
+    use("Engine caches and memtables", memory, "used_bytes", "budget_bytes"),
+    fact("Block cache hits", cache, "block_l1_hit_rate"),
+    fact("Writers", stall, "state", writers),
+    fact("Pending flushes", flush, "pending"),
+    fact("Compactions", compaction, "runs", `${show(compaction, "runs")} done, ${show(stall, "debt_bytes")} of debt`),
+    fact("Open snapshots and iterators", engine.pins, "list", pins.length ? `${count(pins.length)}, the oldest for ${show(pins[0], "age_ms")}` : "none"),
+    redis?.connections_accepted > 0 && fact("Redis clients", redis, "connections_active"),
+  ]);
+}
+
+/** Every declared figure of this process. The statistics are those of the selected node. */
+function all(vars, shown, of) {
+  const groups = [
+    ["Redis server", vars["NoKV.Redis"]], ["Backup", vars["NoKV.Backup"]], ["Process", vars["NoKV.Process"]],
+    [of("Statistics"), shown["NoKV.Stats"]],
   ];
+  return groups.filter(([, group]) => group).map(([title, group]) =>
+    table(null, [[title, "wrap"], ["value"]], figuresOf(group, "").map(([path, value, help]) =>
+      [[h("code", null, path), h("p", { class: "quiet" }, help)], value])));
 }
 
 /** Shows the state. */
@@ -493,7 +559,7 @@ function render() {
   const stats = shown["NoKV.Stats"];
   const of = (title) => (node ? `${title} of node ${node.id}` : title);
   fill(place("name"), vars["NoKV.Stats"].engine ? "NoKV" : "NoKV cluster");
-  fill(place("about"), `${about.work_dir}, version ${about.version}, process ${about.pid}, up ${time(about.served_ms / 1000)}`);
+  fill(place("about"), `${about.work_dir}, version ${about.version}, process ${about.pid}, up ${show(about, "served_ms")}`);
   place("cluster").hidden = place("activity").hidden = !vars["NoKV.Cluster"];
   if (vars["NoKV.Cluster"]) {
     cluster(vars["NoKV.Cluster"], node?.id);
@@ -531,18 +597,36 @@ function render() {
   // A cluster always counts its busiest keys, in a card of their own.
   place("hot").parentElement.hidden = Boolean(vars["NoKV.Cluster"]) && !hotKeys?.read_ring && !hotKeys?.write_ring;
   fill(place("work"), stats.engine ? work(stats, shown["NoKV.Process"] ?? {}) : none);
+  fill(place("figures"), place("all").open && all(vars, shown, of));
 }
 
 // ---- Polling
 
+const get = (path) => fetch(path, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_WITHIN_MS) });
+
+/** Gives a sample and those of its nodes their declarations. */
+function declareSample(vars) {
+  declare(vars, state.figures);
+  for (const node of vars["NoKV.Cluster"]?.nodes ?? []) {
+    declare(node.vars, state.figures);
+    // A node's recent latencies have the parts of the engine's.
+    declare(node.recent?.latency, LATENCY.reduce(partOf, state.figures));
+  }
+}
+
 async function ask() {
   try {
-    const answer = await fetch("debug/vars", { cache: "no-store", signal: AbortSignal.timeout(ANSWER_WITHIN_MS) });
+    const answer = await get("debug/vars");
     if (!answer.ok) {
       state.missed = `The server says: ${(await answer.text()).trim()}.`;
       return;
     }
     const vars = await answer.json();
+    // A server that was restarted may be another version.
+    if (vars["NoKV.Process"].version !== state.vars?.["NoKV.Process"].version) {
+      state.figures = await (await get("figures.json")).json();
+    }
+    declareSample(vars);
     Object.assign(state, { vars, at: Date.now(), missed: null });
     note("own", vars, state.at);
     vars["NoKV.Cluster"]?.nodes.filter((node) => node.vars).forEach((node) => note(node.id, node.vars, state.at));
@@ -583,6 +667,7 @@ for (const box of document.querySelectorAll(".chart")) {
     render();
   });
 }
+place("all").addEventListener("toggle", render);
 addEventListener("resize", render);
 render();
 watch();

@@ -270,7 +270,6 @@ fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
     call.keys.counts().expired_fields = 0;
     call.state.watch.reset_statistics();
     call.state.replication.resync.syncs = Default::default();
-    call.state.diagnostics.prepared_reads = Default::default();
     call.state.scripts.cache.evicted = 0;
     let counters = &mut call.state.diagnostics.counters;
     let commands = counters.by_command.len();

@@ -164,7 +164,7 @@ fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
     let needs_password = call.state.needs_password(&call.client.borrow());
     let found = call.state.access.acl.log_in(user, password);
     let Some(user) = found.filter(|user| !(needs_password && user.takes_any_password)) else {
-        call.state.diagnostics.counters.auth_denied += 1;
+        call.state.diagnostics.counters.totals.auth_denied += 1;
         // A name that no user has may be a password in the wrong place.
         let name = std::str::from_utf8(user).ok().filter(|name| call.state.access.acl.get(name).is_some());
         let actor = audit::actor(&call.client.borrow()).named(name.unwrap_or("(unknown)"));

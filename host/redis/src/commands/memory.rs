@@ -81,35 +81,12 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// The fields of `MEMORY STATS` that `INFO memory` has too, with their names there.
-const BYTES: &[(&str, &str)] = &[
-    ("peak.allocated", "used_memory_peak"),
-    ("total.allocated", "used_memory"),
-    ("startup.allocated", "used_memory_startup"),
-    ("clients.slaves", "mem_clients_slaves"),
-    ("clients.normal", "mem_clients_normal"),
-    ("clients.normal.unshared", "mem_clients_normal"),
-    ("cluster.links", "mem_cluster_links"),
-    ("aof.buffer", "mem_aof_buffer"),
-    ("lua.caches", "used_memory_scripts_eval"),
-    ("functions.caches", "used_memory_functions"),
-    ("script.VMs", "used_memory_vm_total"),
-    ("overhead.total", "used_memory_overhead"),
-    ("allocator.allocated", "used_memory"),
-    ("allocator.active", "used_memory"),
-    ("allocator.resident", "used_memory_rss"),
-    ("allocator-rss.bytes", "mem_fragmentation_bytes"),
-    ("fragmentation.bytes", "mem_fragmentation_bytes"),
-];
-const RATIOS: &[(&str, &str)] = &[
-    ("dataset.percentage", "used_memory_dataset_perc"),
-    ("peak.percentage", "used_memory_peak_perc"),
-    ("allocator-rss.ratio", "mem_fragmentation_ratio"),
-    ("fragmentation", "mem_fragmentation_ratio"),
-];
 /// The fields that are always 0, because they measure structures of Redis and its allocator that NoKV does
 /// not have.
 const ABSENT: &[&str] = &[
+    "clients.slaves",
+    "cluster.links",
+    "aof.buffer",
     "replica.fullsync.buffer",
     "clients.normal.shared",
     "overhead.db.hashtable.lut",
@@ -121,17 +98,38 @@ const ABSENT: &[&str] = &[
 ];
 
 fn stats(call: &mut Call<'_>) -> Answer<Reply> {
-    let mut info = String::new();
-    super::figures::memory(call, &mut info)?;
-    // A figure is missing where the system does not report it.
-    let figure = |name: &str| -> f64 {
-        let text = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        text.and_then(|text| text.trim_end_matches('%').parse().ok()).unwrap_or(0.0)
-    };
+    let (sizes, usage) = super::info::memory::measure(call);
+    let fragmentation = usage.fragmentation.unwrap_or_default();
+    let bytes = [
+        ("peak.allocated", sizes.peak),
+        ("total.allocated", sizes.used),
+        ("startup.allocated", usage.at_start),
+        ("clients.normal", usage.clients),
+        ("clients.normal.unshared", usage.clients),
+        ("lua.caches", usage.scripts_texts as u64),
+        ("functions.caches", usage.functions_texts as u64),
+        ("script.VMs", usage.all_vms as u64),
+        ("overhead.total", usage.overhead),
+        ("allocator.allocated", sizes.used),
+        ("allocator.active", sizes.used),
+        ("allocator.resident", sizes.resident.unwrap_or(0)),
+    ];
+    let ratios = [
+        ("dataset.percentage", usage.dataset_share * 100.0),
+        ("peak.percentage", usage.of_peak * 100.0),
+        ("allocator-rss.ratio", fragmentation.ratio),
+        ("fragmentation", fragmentation.ratio),
+    ];
 
-    let mut pairs: Vec<_> =
-        BYTES.iter().map(|(name, from)| (Reply::Text(name), Reply::Int(figure(from) as i64))).collect();
-    pairs.extend(RATIOS.iter().map(|(name, from)| (Reply::Text(name), Reply::Double(figure(from)))));
+    let mut pairs = Vec::from(bytes.map(|(name, bytes)| (Reply::Text(name), Reply::count(bytes))));
+    pairs.extend(
+        ["allocator-rss.bytes", "fragmentation.bytes"]
+            .map(|name| (Reply::Text(name), Reply::Int(fragmentation.bytes))),
+    );
+    // Two decimals, as in `INFO`.
+    pairs.extend(
+        ratios.map(|(name, ratio)| (Reply::Text(name), Reply::Double((ratio * 100.0).round() / 100.0))),
+    );
     pairs.extend(ABSENT.iter().map(|name| (Reply::Text(name), Reply::Int(0))));
     pairs.extend(
         ["allocator-fragmentation.ratio", "rss-overhead.ratio"]

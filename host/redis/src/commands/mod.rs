@@ -12,7 +12,6 @@ pub mod config;
 pub mod connection;
 pub mod databases;
 pub mod debug;
-pub mod figures;
 pub mod functions;
 pub mod info;
 pub mod introspection;

@@ -139,7 +139,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
             let history = call.state.replication.id.clone();
             return Ok(partial_sync(call, id, offset, &history));
         }
-        call.state.replication.resync.syncs.partial_refused += u64::from(*name != b"?");
+        call.state.diagnostics.counters.totals.partial_syncs_refused += u64::from(*name != b"?");
     }
 
     start_dump(call, id, wants_stream)?;
@@ -178,7 +178,7 @@ pub(super) fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64, history: &
         replica.acked = offset;
     }
     state.replication.resync.retention.note_return(&replica.name());
-    state.replication.resync.syncs.partial += 1;
+    state.diagnostics.counters.totals.partial_syncs += 1;
     if replica.knows_names {
         Reply::Status(format!("CONTINUE {history}").into())
     } else {
@@ -223,7 +223,7 @@ pub(super) fn start_dump(call: &mut Call<'_>, id: u64, wants_stream: bool) -> An
         Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
     replica.attach(&client, Stage::Dumping, state.replication.offset);
     state.replication.resync.retention.note_return(&replica.name());
-    state.replication.resync.syncs.full += 1;
+    state.diagnostics.counters.totals.full_syncs += 1;
     if wants_stream {
         state.replication.resync.syncs.note_full(format!("to {}", replica.name()));
     }

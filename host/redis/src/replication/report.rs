@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use nokv_db::stats::RedisReplication;
+use nokv_db::stats::{RedisMaster, RedisReplication};
 use nokv_net::conditions::{Condition, Severity};
 
 use super::LinkState;
@@ -22,11 +22,6 @@ const RECENT_SYNCS_MAX: usize = 64;
 /// The syncs since the start, or since `CONFIG RESETSTAT`.
 #[derive(Default)]
 pub(crate) struct Syncs {
-    /// The full syncs that replicas have asked for. The next two fields count their partial resyncs, accepted
-    /// and refused.
-    pub full: u64,
-    pub partial: u64,
-    pub partial_refused: u64,
     /// The full syncs that this server has begun to receive, and what has arrived of the last.
     pub received: u64,
     pub received_bytes: u64,
@@ -129,7 +124,7 @@ impl Replication {
 }
 
 impl State {
-    pub(crate) fn replication_metrics(&self) -> RedisReplication {
+    pub(crate) fn replication_figures(&self) -> RedisReplication {
         let lag_bytes = |replica: &Replica| self.replication.offset.saturating_sub(replica.acked);
         RedisReplication {
             is_link_down: self.is_replica() && self.replication.link.state != LinkState::Up,
@@ -141,8 +136,28 @@ impl State {
                 .map(|replica| replica.lag.seconds())
                 .max()
                 .unwrap_or(0),
-            full_syncs: self.replication.resync.syncs.full + self.replication.resync.syncs.received,
+            full_syncs: self.diagnostics.counters.totals.full_syncs + self.replication.resync.syncs.received,
             backlog_disk_bytes: self.replication.resync.retention.disk_bytes(),
+            role: if self.config.replicated.master.is_some() { "replica" } else { "master" },
+            master: self.master_figures(),
         }
+    }
+
+    fn master_figures(&self) -> Option<RedisMaster> {
+        let (host, port) = self.config.replicated.master.clone()?;
+        let link = &self.replication.link;
+        // A link that ends drops its input.
+        let read_offset = if link.state == LinkState::Up { link.read_offset } else { 0 };
+        Some(RedisMaster {
+            host,
+            port,
+            link: match link.state {
+                LinkState::Down | LinkState::Connecting => "down",
+                LinkState::Syncing => "syncing",
+                LinkState::Up => "up",
+            },
+            silent_seconds: link.heard.map(|heard| heard.elapsed().as_secs()),
+            unapplied_bytes: read_offset.saturating_sub(self.replication.offset),
+        })
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use nokv_db::stats::BackupFigures;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
@@ -94,7 +95,7 @@ pub struct Bound {
     /// File descriptors that the rest of the process needs.
     descriptors_kept: usize,
     host: Option<String>,
-    backup: Option<Arc<std::sync::Mutex<String>>>,
+    backup: Option<Arc<std::sync::Mutex<BackupFigures>>>,
     standing: Option<SharedStanding>,
     directory: Directory,
     native: Option<Arc<dyn NativePort>>,
@@ -438,14 +439,10 @@ impl Bound {
         self.host = host;
     }
 
-    /// Declares that the caller runs `nokv-backup`. The caller keeps `lines`, a part of `INFO persistence`,
-    /// current.
-    pub fn report_backup(&mut self, lines: Arc<std::sync::Mutex<String>>) {
-        self.backup = Some(lines);
-    }
-
-    /// Makes the server keep `standing` current.
-    pub fn share_standing(&mut self, standing: SharedStanding) {
+    /// Declares that the caller runs `nokv-backup`. The caller keeps `figures` current, for `INFO persistence`,
+    /// and the server keeps `standing` current.
+    pub fn report_backup(&mut self, figures: Arc<std::sync::Mutex<BackupFigures>>, standing: SharedStanding) {
+        self.backup = Some(figures);
         self.standing = Some(standing);
     }
 
@@ -541,8 +538,7 @@ impl Server {
         self.state.migrations.close_idle(Instant::now());
         self.sample_memory();
         self.state.publish_standing(|_| {});
-        self.publish_keyspace(size);
-        self.state.publish_counters();
+        self.publish_statistics(size);
         self.state.rest_idle_clients();
     }
 

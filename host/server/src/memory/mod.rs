@@ -73,7 +73,8 @@ impl Budget {
         match self {
             Self::Given(bytes) if bytes < min => {
                 let next = format!("use at least {}", show(min));
-                Err(Error::new("the memory budget is too small", format!("--memory {}", show(bytes)), next).about_flag("memory"))
+                Err(Error::new("the memory budget is too small", format!("--memory {}", show(bytes)), next)
+                    .about_flag("memory"))
             }
             Self::Given(bytes) | Self::Cgroup(bytes) => Ok(bytes),
             Self::Machine(bytes) => Ok(bytes.min(default)),

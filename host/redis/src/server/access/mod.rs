@@ -240,11 +240,12 @@ impl State {
         // Only `ACL LOG` names the key or the channel.
         let reason = format!("NOPERM for the {} ({context})", denied.reason());
         audit::actor(&client).denied(&entry.full, &reason);
-        self.diagnostics.counters.acl_denied[match denied {
-            Denied::Command => 0,
-            Denied::Key(_) => 1,
-            Denied::Channel(_) => 2,
-        }] += 1;
+        let totals = &mut self.diagnostics.counters.totals;
+        match denied {
+            Denied::Command => totals.commands_denied += 1,
+            Denied::Key(_) => totals.keys_denied += 1,
+            Denied::Channel(_) => totals.channels_denied += 1,
+        }
 
         let now = now_ms();
         let refusal = Refusal {

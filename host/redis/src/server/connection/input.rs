@@ -72,7 +72,7 @@ impl Connection<'_> {
                 if read.is_ok() { Flow::Continue } else { self.on_socket_error() }
             }
             Ok(bytes) => {
-                self.shared.server.borrow_mut().state.diagnostics.counters.bytes_in += bytes as u64;
+                self.shared.server.borrow_mut().state.diagnostics.counters.totals.bytes_in += bytes as u64;
                 self.client.borrow_mut().request.note_received(bytes);
                 self.enforce_input_limit()
             }

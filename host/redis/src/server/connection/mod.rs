@@ -393,7 +393,7 @@ impl<'s> Connection<'s> {
 
             let state = &mut self.shared.server.borrow_mut().state;
             let mut client = self.client.borrow_mut();
-            state.diagnostics.counters.bytes_out += len as u64;
+            state.diagnostics.counters.totals.bytes_out += len as u64;
             client.output.sending = 0;
             client.request.memory.spent_bytes = 0;
             client.request.transfer = Transfer::Idle;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use nokv_db::stats::KeyCounters;
+use nokv_db::stats::{KeyCounters, RedisCounters, RedisSnapshot};
 use nokv_redis_data::unit::Calls;
 
 use super::latency::Histogram;
@@ -18,24 +18,14 @@ pub struct Counters {
     pub errors: u64,
     /// Connections that were accepted.
     pub connections: u64,
-    /// Connections that were refused.
-    pub refused: u64,
-    /// Clients disconnected by `maxmemory-clients`.
-    pub evicted_clients: u64,
+    /// The counters that all views show as they are.
+    pub totals: RedisCounters,
     /// Hits, misses, expiries and evictions.
     pub keys: KeyCounters,
     /// Commands that ran at the leader of a region.
     pub at_leaders: u64,
     /// Deleted collections whose elements are reclaimed later.
     pub freed_lazily: u64,
-    /// Bytes received.
-    pub bytes_in: u64,
-    /// Bytes sent.
-    pub bytes_out: u64,
-    /// AUTH that failed.
-    pub auth_denied: u64,
-    /// ACL denials of commands, keys and channels, in this order.
-    pub acl_denied: [u64; 3],
     /// Per-command counters, by index in the command table.
     pub by_command: Vec<CommandCounters>,
     /// Error replies by their code.
@@ -106,6 +96,23 @@ pub struct CommandCounters {
 }
 
 impl Counters {
+    /// The counters that the statistics of a database have too.
+    pub(crate) fn snapshot(&self) -> RedisSnapshot {
+        RedisSnapshot {
+            commands_total: self.commands,
+            errors_total: self.errors,
+            connections_accepted: self.connections,
+            ..RedisSnapshot::default()
+        }
+    }
+
+    /// Samples the counters that have a rate. Call it on each tick.
+    pub(super) fn sample_rates(&mut self) {
+        self.rate.look(self.commands);
+        self.rate_in.look(self.totals.bytes_in);
+        self.rate_out.look(self.totals.bytes_out);
+    }
+
     pub(in crate::server) fn count_run(
         &mut self,
         entry: &Entry,

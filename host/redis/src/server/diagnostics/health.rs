@@ -1,5 +1,6 @@
 //! The server's conditions. They come from the same states as its replies to `PING`, `ROLE` and `INFO`.
 
+use nokv_db::stats::BackupFigures;
 use nokv_net::conditions::{Condition, Reporter, Severity};
 
 use crate::commands::Command;
@@ -17,7 +18,7 @@ pub(crate) struct Health {
     /// The master of the last handshake, if it is a node of a Redis Cluster.
     pub shard: Option<(String, u16)>,
     pub(in crate::server) excess: crate::server::memory::over_limit::Excess,
-    pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
+    pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<BackupFigures>>>,
     pub(in crate::server) standing: Option<super::role_status::SharedStanding>,
 }
 
@@ -28,15 +29,15 @@ impl State {
         self.diagnostics.health.backup.is_none() && self.config.backup.address.is_some()
     }
 
-    /// The lines of `INFO persistence` about the continuous backup.
-    pub(crate) fn backup_info(&self) -> String {
-        match self.diagnostics.health.backup.as_ref().and_then(|lines| lines.lock().ok()) {
-            Some(lines) => lines.clone(),
-            None if self.ignores_backup() => {
-                format!("nokv_backup_status:err\r\nnokv_backup_error:{NO_BACKUP}\r\n")
-            }
-            None => String::new(),
+    pub(crate) fn backup_figures(&self) -> Option<BackupFigures> {
+        if self.ignores_backup() {
+            return Some(BackupFigures {
+                status: "err",
+                error: Some(NO_BACKUP.to_owned()),
+                ..Default::default()
+            });
         }
+        Some(self.diagnostics.health.backup.as_ref()?.lock().ok()?.clone())
     }
 
     fn replication_condition(&self) -> Option<Condition> {

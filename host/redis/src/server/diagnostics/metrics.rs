@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use nokv_core::formats::redis::SPACES;
 use nokv_db::stats::{
-    CommandTimes, LatencyHistogram, RedisCommands, RedisKeyspace, RedisMetrics, RedisReplication,
-    RedisSnapshot, RedisWaits,
+    CommandTimes, LatencyHistogram, RedisActivity, RedisCommands, RedisFigures, RedisKeyspace, RedisMetrics,
+    RedisSnapshot,
 };
 use parking_lot::Mutex;
 
@@ -15,23 +15,22 @@ use super::latency::SlowLog;
 use crate::commands::{Entry, Table};
 use crate::config::Config;
 use crate::server::remote::Event;
-use crate::server::state::Server;
+use crate::server::state::{Server, State};
 
-/// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
 const TOP_COMMANDS: usize = 8;
 const SLOW_SHOWN_MAX: usize = 16;
-const COMMANDS_EVERY: Duration = Duration::from_millis(500);
+const REFRESH_EVERY: Duration = Duration::from_millis(500);
 
-/// Paces the copying of command statistics, which costs more than that of the totals.
+/// Paces the copying of all but the totals, which are cheap.
 #[derive(Default)]
-pub(in crate::server) struct CommandsRefresh {
+pub(in crate::server) struct Refresh {
     last: Option<Instant>,
 }
 
-impl CommandsRefresh {
+impl Refresh {
     /// Returns whether a refresh is due, and if so starts the next interval. The first call returns true.
-    pub(in crate::server) fn start_if_due(&mut self) -> bool {
-        let is_due = self.last.is_none_or(|last| last.elapsed() >= COMMANDS_EVERY);
+    fn start_if_due(&mut self) -> bool {
+        let is_due = self.last.is_none_or(|last| last.elapsed() >= REFRESH_EVERY);
         if is_due {
             self.last = Some(Instant::now());
         }
@@ -45,11 +44,9 @@ pub struct Published {
     totals: Mutex<RedisSnapshot>,
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
-    keyspace: Mutex<Option<RedisKeyspace>>,
-    /// `keyspace` was read since the last tick.
+    figures: Mutex<Option<RedisFigures>>,
+    /// `figures` was read since the last tick.
     is_scraped: AtomicBool,
-    pub(in crate::server) waits: Mutex<RedisWaits>,
-    pub(in crate::server) replication: Mutex<Option<RedisReplication>>,
 }
 
 impl RedisMetrics for Published {
@@ -65,29 +62,15 @@ impl RedisMetrics for Published {
         self.histograms.lock().clone()
     }
 
-    fn keyspace(&self) -> Option<RedisKeyspace> {
+    fn figures(&self) -> Option<RedisFigures> {
         self.is_scraped.store(true, Ordering::Relaxed);
-        *self.keyspace.lock()
-    }
-
-    fn replication(&self) -> Option<RedisReplication> {
-        *self.replication.lock()
-    }
-
-    fn waits(&self) -> RedisWaits {
-        self.waits.lock().clone()
+        self.figures.lock().clone()
     }
 }
 
 impl Published {
     /// Publishes command statistics and slow commands to other threads.
-    pub(in crate::server) fn publish_commands(
-        &self,
-        table: &Table,
-        counters: &Counters,
-        slow: &SlowLog,
-        config: &Config,
-    ) {
+    fn publish_commands(&self, table: &Table, counters: &Counters, slow: &SlowLog, config: &Config) {
         let called = table.entries().iter().zip(&counters.by_command);
         let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
         called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
@@ -115,7 +98,7 @@ impl Published {
         };
     }
 
-    pub(in crate::server) fn publish_totals(&self, table: &Table, counters: &Counters, clients: usize) {
+    fn publish_totals(&self, table: &Table, counters: &Counters, clients: usize) {
         let mut shared = self.totals.lock();
         shared.connections_active = i64::try_from(clients).unwrap_or(i64::MAX);
         shared.connections_accepted = counters.connections;
@@ -139,20 +122,55 @@ impl Published {
     }
 }
 
+impl State {
+    /// `expired_fields` is the key space's counter.
+    pub(crate) fn activity(&self, expired_fields: u64) -> RedisActivity {
+        let counters = &self.diagnostics.counters;
+        RedisActivity {
+            commands_per_second: counters.rate.per_second(),
+            bytes_in_per_second: counters.rate_in.mean(),
+            bytes_out_per_second: counters.rate_out.mean(),
+            at_leaders: (!self.is_standalone()).then_some(counters.at_leaders),
+            in_gateway: self.remote_statistics().into_iter().flat_map(|remote| remote.slow_routes).collect(),
+            expired_fields,
+            evicted_scripts: self.scripts.cache.evicted,
+            waited_ms: self.watch.waited_ms(),
+        }
+    }
+}
+
 impl Server {
-    /// Publishes counters that are kept anyway. `size` is the data size that counts against `maxmemory`.
-    pub(in crate::server) fn publish_keyspace(&mut self, size: Option<u64>) {
+    /// Call it on each tick. `size` is the data size that counts against `maxmemory`.
+    pub(in crate::server) fn publish_statistics(&mut self, size: Option<u64>) {
         if self.state.diagnostics.published.is_scraped.swap(false, Ordering::Relaxed) {
             self.state.notify_remote(Event::Scraped);
         }
-        let keys = self.known_key_count();
-        *self.state.diagnostics.published.keyspace.lock() = Some(RedisKeyspace {
-            keys,
+        self.state.diagnostics.counters.sample_rates();
+        let figures = self.state.diagnostics.refresh.start_if_due().then(|| self.figures(size));
+
+        let State { diagnostics, table, config, clients, .. } = &self.state;
+        if figures.is_some() {
+            *diagnostics.published.figures.lock() = figures;
+            diagnostics.published.publish_commands(table, &diagnostics.counters, &diagnostics.slow, config);
+        }
+        diagnostics.published.publish_totals(table, &diagnostics.counters, clients.by_id.len());
+    }
+
+    fn figures(&mut self, size: Option<u64>) -> RedisFigures {
+        let keyspace = RedisKeyspace {
+            keys: self.known_key_count(),
             counters: self.state.diagnostics.counters.keys,
             maxmemory_bytes: self.state.config.eviction.bytes_max,
             maxmemory_used_bytes: size,
             spaces: self.keys.spaces(),
-        });
+        };
+        RedisFigures {
+            keyspace,
+            replication: self.state.is_standalone().then(|| self.state.replication_figures()),
+            counters: self.state.diagnostics.counters.totals,
+            activity: self.state.activity(self.keys.counts().expired_fields),
+            waits: self.state.waits(),
+        }
     }
 
     fn known_key_count(&mut self) -> Option<u64> {
@@ -171,8 +189,45 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
+    use nokv_core::engine::figure::Figure;
+    use nokv_db::stats::{Figures, RedisMaster};
+
     use super::*;
+    use crate::replication::LinkState;
     use crate::testing::Bench;
+
+    #[test]
+    fn info_has_each_published_figure_that_has_a_name_there() {
+        let mut bench = Bench::new();
+        let info = bench.run("INFO everything");
+        let mut names = Vec::new();
+        bench.server.figures(None).visit(&Figure::GROUP, &"", &mut |figure, key, _| {
+            names.extend(figure.info.map(|name| format!("\n{name}{key}:")));
+        });
+        assert!(names.len() > 30, "{names:?}");
+        for name in names {
+            assert_eq!(info.matches(&name).count(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_replica_publishes_its_master_and_what_it_has_yet_to_apply() {
+        let mut state = State::new(Config::default()).expect("a state");
+        let shown = state.replication_figures();
+        assert_eq!((shown.role, shown.master), ("master", None));
+
+        state.config.replicated.master = Some(("db1".to_owned(), 6379));
+        state.replication.offset = 100;
+        state.replication.link.read_offset = 130;
+        let host = "db1".to_owned();
+        let down = RedisMaster { host, port: 6379, link: "down", silent_seconds: None, unapplied_bytes: 0 };
+        let shown = state.replication_figures();
+        assert_eq!((shown.role, shown.master), ("replica", Some(down.clone())));
+
+        state.replication.link.state = LinkState::Up;
+        let up = RedisMaster { link: "up", unapplied_bytes: 30, ..down };
+        assert_eq!(state.replication_figures().master, Some(up));
+    }
 
     #[test]
     fn keyspace_metrics_cover_all_databases() {
@@ -183,8 +238,7 @@ mod tests {
             bench.run(command);
         }
         let size = bench.server.limited_size();
-        bench.server.publish_keyspace(size);
-        let shown = bench.server.state.diagnostics.published.keyspace().expect("figures");
+        let shown = bench.server.figures(size).keyspace;
         assert_eq!(shown.keys, Some(2));
         assert_eq!(shown.counters.hits, 1);
         assert_eq!(shown.counters.misses, 2);

@@ -20,7 +20,8 @@ pub(in crate::server) async fn measure(shared: Rc<Shared>) {
         let due = Instant::now() + period;
         sleep_until(due).await;
         let state = &mut shared.server.borrow_mut().state;
-        state.watch.longest_pause_ms = state.watch.longest_pause_ms.max(due.elapsed().as_millis() as u64);
+        let totals = &mut state.diagnostics.counters.totals;
+        totals.longest_pause_ms = totals.longest_pause_ms.max(due.elapsed().as_millis() as u64);
         period = if state.diagnostics.counters.commands == commands {
             IDLE_PERIOD.min(period * 2)
         } else {

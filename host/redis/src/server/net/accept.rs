@@ -32,7 +32,7 @@ impl State {
         if self.clients.by_id.len() < self.config.clients_max && self.has_memory_for_client() {
             return Ok(());
         }
-        self.diagnostics.counters.refused += 1;
+        self.diagnostics.counters.totals.refused += 1;
         Err(b"-ERR max number of clients reached\r\n")
     }
 }
@@ -63,7 +63,7 @@ pub(in crate::server) async fn accept(shared: Rc<Shared>, listener: Listening, t
             let is_known = tls.is_some() && state.config.tls.clients == TlsClients::Yes;
             state.admit_connection().err().or_else(|| {
                 state.refusal(peer.ip(), is_known).inspect(|_| {
-                    state.diagnostics.counters.refused += 1;
+                    state.diagnostics.counters.totals.refused += 1;
                     audit::connection_denied(&peer.to_string(), "protected mode");
                 })
             })

@@ -103,11 +103,11 @@ impl Server {
         let command = request.entry.command;
         read.is_adopted.set(self.is_valid(&client, read, session));
         if !read.is_adopted.get() {
-            self.state.diagnostics.prepared_reads.dropped += 1;
+            self.state.diagnostics.counters.totals.prepared_reads_dropped += 1;
             return false;
         }
 
-        self.state.diagnostics.prepared_reads.used += 1;
+        self.state.diagnostics.counters.totals.prepared_reads_used += 1;
         self.keys.adopt(&read.footprint, is_use(command, client.profile.no_touch));
         session.hits += read.hits;
         session.misses += read.misses;

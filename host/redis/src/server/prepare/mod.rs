@@ -36,13 +36,6 @@ mod preparer;
 #[cfg(test)]
 mod tests;
 
-/// The outcomes of validation, for `INFO`.
-#[derive(Default)]
-pub(crate) struct ReadCounts {
-    pub(crate) used: u64,
-    pub(crate) dropped: u64,
-}
-
 /// The state of a client and its server that preparation assumes.
 pub(super) struct View {
     caller: Caller,

@@ -189,7 +189,8 @@ fn compare(seed: u64) -> Result<(), String> {
             }
         }
     }
-    let ReadCounts { used, dropped } = worlds[0].server.state.diagnostics.prepared_reads;
+    let totals = worlds[0].server.state.diagnostics.counters.totals;
+    let (used, dropped) = (totals.prepared_reads_used, totals.prepared_reads_dropped);
     if BROKEN.get().is_none() {
         assert!(used > 50 && dropped > 20, "seed {seed}: {used} used, {dropped} dropped");
         assert_sound(&mut worlds[0].server.keys);
@@ -224,11 +225,13 @@ impl Target for World {
     }
 
     fn run(&mut self, command: &str) {
-        let used = self.server.state.diagnostics.prepared_reads.used;
+        let used = self.server.state.diagnostics.counters.totals.prepared_reads_used;
         self.send(0, &[command.to_owned()], usize::MAX, true);
         self.pass(1500);
         let reply = self.answer(0);
-        if self.server.state.diagnostics.prepared_reads.used > used && !command.contains("RAND") {
+        if self.server.state.diagnostics.counters.totals.prepared_reads_used > used
+            && !command.contains("RAND")
+        {
             assert_eq!(reply, self.ask(command), "{command}");
         }
     }
@@ -252,7 +255,7 @@ fn each_prepared_command_replies_as_it_does_later_without_preparation() {
             fixture.run(case.preparation);
             fixture.run(&case.command);
         }
-        used += fixture.target.server.state.diagnostics.prepared_reads.used;
+        used += fixture.target.server.state.diagnostics.counters.totals.prepared_reads_used;
     }
     assert!(used > 150, "{used}");
 }
@@ -267,7 +270,7 @@ fn preparation_stops_at_the_credit_and_returns_all_of_it() {
     (0..CLIENTS).for_each(|n| world.send(n, &vec!["GET k".to_owned(); 15], usize::MAX, true));
     (0..CLIENTS).for_each(|n| assert_eq!(world.answer(n).matches("$100000").count(), 15));
     assert_eq!(
-        (world.server.state.diagnostics.prepared_reads.used as usize, world.credit.room()),
+        (world.server.state.diagnostics.counters.totals.prepared_reads_used as usize, world.credit.room()),
         (room / value.len(), room)
     );
 }
@@ -282,7 +285,7 @@ fn a_request_inside_a_value_is_not_taken_for_the_next_one() {
     world.send(0, &[set], cut, true);
     world.send(0, &["GET b".to_owned()], usize::MAX, true);
     assert_eq!(
-        (&world.answer(0)[..], world.server.state.diagnostics.prepared_reads.used),
+        (&world.answer(0)[..], world.server.state.diagnostics.counters.totals.prepared_reads_used),
         (r"+OK\r\n$1\r\n2\r\n", 1)
     );
 }

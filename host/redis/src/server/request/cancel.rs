@@ -160,7 +160,7 @@ impl State {
     pub fn answer_cancelled(&mut self, client: &mut Client) {
         // After `WAIT`, the error would seem to be about the writes before it.
         if client.close.is_none() && client.stop_waiting().is_none_or(|blocked| !blocked.keys.is_empty()) {
-            self.watch.cancelled += 1;
+            self.diagnostics.counters.totals.cancelled += 1;
             client.answer(&Reply::Error(CANCELLED.into()));
         }
         client.end(Close::AfterReplies);

@@ -155,7 +155,7 @@ impl State {
                 client.try_borrow_mut().into_iter().for_each(|mut client| self.note_bytes(&mut client));
             }
         }
-        self.diagnostics.counters.evicted_clients += self.ledger.evicted.take();
+        self.diagnostics.counters.totals.evicted_clients += self.ledger.evicted.take();
     }
 
     /// Disconnects clients until the total is within `maxmemory-clients`. The largest goes first, as in

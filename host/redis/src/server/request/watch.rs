@@ -1,8 +1,9 @@
 //! The periodic check of all requests: it measures their waits, and cancels those whose clients have left.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use nokv_db::stats::{RedisWait, RedisWaits};
+use nokv_db::stats::RedisWaits;
 
 use super::stall::Stall;
 use super::{Cause, TICK_GAP_MS, Transfer};
@@ -26,8 +27,6 @@ pub(crate) struct Watch {
     pub(in crate::server) stall: Stall,
     /// The total time that requests have waited, by cause.
     waited_ms: [u64; Cause::NAMES.len()],
-    pub(super) cancelled: u64,
-    pub(in crate::server) longest_pause_ms: u64,
 }
 
 impl Watch {
@@ -38,8 +37,10 @@ impl Watch {
     /// `CONFIG RESETSTAT`.
     pub(crate) fn reset_statistics(&mut self) {
         self.waited_ms = Default::default();
-        self.cancelled = 0;
-        self.longest_pause_ms = 0;
+    }
+
+    pub(crate) fn waited_ms(&self) -> BTreeMap<&'static str, u64> {
+        Cause::NAMES.into_iter().zip(self.waited_ms).collect()
     }
 }
 
@@ -118,22 +119,15 @@ impl State {
 
     /// The statistics for `INFO` and the metrics.
     pub(crate) fn waits(&self) -> RedisWaits {
-        let causes = Cause::NAMES.into_iter().zip(self.watch.waited_ms);
-        let mut by_cause =
-            Vec::from_iter(causes.map(|(cause, total_ms)| RedisWait { cause, clients: 0, total_ms }));
-        for cause in self
-            .clients
-            .awake
-            .values()
-            .filter_map(|client| counted_cause(&client.borrow(), self.is_gateway()))
-        {
-            by_cause[cause as usize].clients += 1;
+        let mut clients = [0; Cause::NAMES.len()];
+        for client in self.clients.awake.values() {
+            if let Some(cause) = counted_cause(&client.borrow(), self.is_gateway()) {
+                clients[cause as usize] += 1;
+            }
         }
         RedisWaits {
-            by_cause,
-            cancelled: self.watch.cancelled,
+            clients: Cause::NAMES.into_iter().zip(clients).collect(),
             pool_bytes: self.pool.bytes() as u64,
-            longest_pause_ms: self.watch.longest_pause_ms,
         }
     }
 }

@@ -357,29 +357,6 @@ impl State {
             client.borrow().wake.notify_one();
         }
     }
-
-    /// Publishes the counters to other threads.
-    pub fn publish_counters(&mut self) {
-        self.diagnostics.counters.rate.look(self.diagnostics.counters.commands);
-        self.diagnostics.counters.rate_in.look(self.diagnostics.counters.bytes_in);
-        self.diagnostics.counters.rate_out.look(self.diagnostics.counters.bytes_out);
-        if self.diagnostics.commands_refresh.start_if_due() {
-            *self.diagnostics.published.waits.lock() = self.waits();
-            *self.diagnostics.published.replication.lock() =
-                self.is_standalone().then(|| self.replication_metrics());
-            self.diagnostics.published.publish_commands(
-                self.table,
-                &self.diagnostics.counters,
-                &self.diagnostics.slow,
-                &self.config,
-            );
-        }
-        self.diagnostics.published.publish_totals(
-            self.table,
-            &self.diagnostics.counters,
-            self.clients.by_id.len(),
-        );
-    }
 }
 
 impl Server {
@@ -421,15 +398,15 @@ mod tests {
             state.clients.insert(&Rc::new(RefCell::new(client)));
         }
         state.look_at_clients();
-        assert_eq!((state.clients.bytes, state.diagnostics.counters.evicted_clients), (100, 0));
+        assert_eq!((state.clients.bytes, state.diagnostics.counters.totals.evicted_clients), (100, 0));
         state.clients.by_id[&1].borrow_mut().input.bytes = 41;
         state.look_at_clients();
-        assert_eq!((state.clients.bytes, state.diagnostics.counters.evicted_clients), (41, 1));
+        assert_eq!((state.clients.bytes, state.diagnostics.counters.totals.evicted_clients), (41, 1));
         assert_eq!(state.clients.by_id[&2].borrow().close, Some(Close::Now));
         // The evicted connection reports its size once more; that must not evict another client.
         let gone = state.clients.by_id[&2].clone();
         state.note_bytes(&mut gone.borrow_mut());
         state.shed_clients();
-        assert_eq!((state.clients.bytes, state.diagnostics.counters.evicted_clients), (41, 1));
+        assert_eq!((state.clients.bytes, state.diagnostics.counters.totals.evicted_clients), (41, 1));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use crate::acl::Acl;
 use crate::commands::Table;
-use crate::commands::figures::Memory;
+use crate::commands::info::memory::Samples;
 use crate::config::Config;
 use crate::rdb::save::Saver;
 use crate::rdb::start::Progress;
@@ -20,7 +20,7 @@ use crate::server::clients::tracking::Tracking;
 use crate::server::clients::watching::WatchPins;
 use crate::server::diagnostics::counters::{CommandCounters, Counters};
 use crate::server::diagnostics::latency::{Latency, SlowLog};
-use crate::server::diagnostics::metrics::{CommandsRefresh, Published};
+use crate::server::diagnostics::metrics::{Published, Refresh};
 use crate::server::directory::Directory;
 use crate::server::net::listeners::Listeners;
 
@@ -148,10 +148,9 @@ pub struct Diagnostics {
     pub started: Instant,
     /// Metrics published to other threads.
     pub published: Arc<Published>,
-    pub(super) commands_refresh: CommandsRefresh,
-    pub(crate) prepared_reads: crate::server::prepare::ReadCounts,
+    pub(in crate::server) refresh: Refresh,
     /// Sampled memory usage.
-    pub memory: Memory,
+    pub memory: Samples,
     /// The tick counter that paces memory sampling.
     pub memory_ticks: u8,
     pub(in crate::server) cleanup_log: CleanupLog,
@@ -167,9 +166,8 @@ impl Diagnostics {
             health: Default::default(),
             started: Instant::now(),
             published: Arc::default(),
-            commands_refresh: CommandsRefresh::default(),
-            prepared_reads: Default::default(),
-            memory: Memory::default(),
+            refresh: Refresh::default(),
+            memory: Samples::default(),
             memory_ticks: 0,
             cleanup_log: CleanupLog::default(),
         }

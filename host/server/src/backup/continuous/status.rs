@@ -5,8 +5,9 @@ use std::sync::{Arc, PoisonError};
 use nokv_backup_embedded::{Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
+use nokv_db::stats::{BackupFigures, Figures};
 use nokv_location::Location;
-use nokv_metrics::internal::{BACKUP_KEY, Source, gauge, total};
+use nokv_metrics::internal::{BACKUP_KEY, Source, render_figures};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use nokv_net::internal::units::{exact_bytes, whole_seconds};
@@ -49,8 +50,8 @@ struct Facts {
 
 pub(crate) struct Status {
     facts: Mutex<Facts>,
-    /// The lines for `INFO persistence`.
-    pub(crate) info: Arc<std::sync::Mutex<String>>,
+    /// The figures for `INFO persistence`.
+    pub(crate) published: Arc<std::sync::Mutex<BackupFigures>>,
     /// The replication role and link, which the Redis server keeps current.
     pub(crate) standing: SharedStanding,
 }
@@ -112,7 +113,7 @@ impl Status {
     pub(super) fn new(is_replica: bool) -> Self {
         let status = Self {
             facts: Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }),
-            info: Arc::default(),
+            published: Arc::default(),
             standing: Arc::new(role_status::Standing { is_replica, ..Default::default() }.into()),
         };
         status.report();
@@ -130,14 +131,29 @@ impl Status {
         facts.stands_by && self.standing().is_replica
     }
 
-    /// The value of `nokv_backup_status`.
-    fn name(&self, facts: &Facts) -> &'static str {
-        match facts.error() {
-            Some(_) => "err",
-            None if self.stands_by(facts) => "standby",
-            None if facts.is_continuous => "ok",
-            None => "starting",
+    fn figures(&self, facts: &Facts) -> BackupFigures {
+        let error = facts.error();
+        let lag_ms = facts.age_ms();
+        BackupFigures {
+            status: match error {
+                Some(_) => "err",
+                None if self.stands_by(facts) => "standby",
+                None if facts.is_continuous => "ok",
+                None => "starting",
+            },
+            age_seconds: facts.restorable_ms.map(|_| lag_ms / 1000),
+            lag_ms,
+            lag_seconds: Some(lag_ms / 1000),
+            error,
+            oldest_unix: facts.oldest_ms.map(|ms| ms as f64 / 1000.0),
+            is_base_failing: facts.base_failure.is_some() || facts.loss.is_some(),
+            is_prune_failing: facts.prune_failure.is_some(),
+            uploaded_bytes: facts.earlier_bytes + facts.written_bytes,
         }
+    }
+
+    fn to_json(&self) -> Json {
+        json!(self.figures(&self.facts.lock()))
     }
 
     /// Records that the server does not have the address. `exclusion` is the reason; without one, the server
@@ -171,7 +187,7 @@ impl Status {
         facts.report();
     }
 
-    /// Publishes the conditions and the `INFO` lines. Call it periodically, because a writer that hangs
+    /// Publishes the conditions and the figures. Call it periodically, because a writer that hangs
     /// reports nothing.
     pub(super) fn report(&self) {
         let mut facts = self.facts.lock();
@@ -179,16 +195,8 @@ impl Status {
             facts.started_ms = now_unix_ms();
         }
         facts.report();
-
-        let status = self.name(&facts);
-        let mut info =
-            format!("nokv_backup_status:{status}\r\nnokv_backup_age_seconds:{}\r\n", facts.age_ms() / 1000);
-        info.extend(
-            facts.error().map(|error| format!("nokv_backup_error:{}\r\n", error.replace(['\r', '\n'], " "))),
-        );
-        if let Ok(mut lines) = self.info.lock() {
-            lines.clone_from(&info);
-        }
+        let figures = self.figures(&facts);
+        *self.published.lock().unwrap_or_else(PoisonError::into_inner) = figures;
     }
 
     /// Records that the writer has done all that was due, which clears the last failure.
@@ -251,40 +259,13 @@ impl<S: Source> Source for WithBackup<S> {
 
     fn add_metrics(&self, text: &mut String) {
         self.source.add_metrics(text);
-        let Some(facts) = self.backup.as_ref().map(|status| status.facts.lock()) else { return };
-        let help =
-            "Age of the last moment that the backup can restore. Before the first, the time since the start.";
-        gauge(text, "nokv_backup_age_seconds", help, "", &[(0, facts.age_ms() as f64 / 1000.0)]);
-
-        if let Some(oldest_ms) = facts.oldest_ms {
-            let help = "Unix time of the oldest moment that the backup can restore.";
-            gauge(text, "nokv_backup_oldest_timestamp_seconds", help, "", &[(0, oldest_ms as f64 / 1000.0)]);
+        if let Some(status) = &self.backup {
+            render_figures(text, BackupFigures::FIGURES, &status.to_json());
         }
-        for (name, help, is_failing) in [
-            (
-                "nokv_backup_base_failing",
-                "1 while bases fail, or the latest moment lacks a file.",
-                facts.base_failure.is_some() || facts.loss.is_some(),
-            ),
-            ("nokv_backup_prune_failing", "1 if the last prune has failed.", facts.prune_failure.is_some()),
-        ] {
-            gauge(text, name, help, "", &[(0, f64::from(u8::from(is_failing)))]);
-        }
-
-        total(
-            text,
-            "nokv_backup_uploaded_bytes_total",
-            "Bytes that the backup has stored.",
-            facts.earlier_bytes + facts.written_bytes,
-        );
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let backup = self.backup.as_ref().map(|status| {
-            let facts = status.facts.lock();
-            let age_seconds = facts.restorable_ms.map(|_| facts.age_ms() / 1000);
-            (BACKUP_KEY, json!({"status": status.name(&facts), "age_seconds": age_seconds}))
-        });
+        let backup = self.backup.as_ref().map(|status| (BACKUP_KEY, status.to_json()));
         self.source.more().into_iter().chain(backup).collect()
     }
 }

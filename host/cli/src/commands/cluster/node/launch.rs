@@ -108,7 +108,8 @@ pub(super) fn is_node(dir: &Path) -> bool {
 fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     whole.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or_else(|| {
-        Failure::new("invalid address", format!("--addr {text}"), "use IP:PORT, such as 127.0.0.1:20160").about_flag("addr")
+        Failure::new("invalid address", format!("--addr {text}"), "use IP:PORT, such as 127.0.0.1:20160")
+            .about_flag("addr")
     })
 }
 
@@ -248,7 +249,9 @@ impl Launch {
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {
                 let what = format!("the regions have replicas on node {store}, whose address is unknown");
-                return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")).about_flag("peer"));
+                return Err(
+                    Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")).about_flag("peer")
+                );
             }
             _ => {}
         }

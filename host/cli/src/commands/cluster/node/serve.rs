@@ -62,7 +62,9 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
             );
             Failure::new(error.to_string(), place, next)
         }
-        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr").about_flag("addr"),
+        NodeError::Start(_) => {
+            Failure::new(error.to_string(), place, "choose another port with --addr").about_flag("addr")
+        }
         _ => Failure::new(error.to_string(), place, ""),
     }
 }
@@ -278,7 +280,8 @@ impl<B: Backend> Session<'_, B> {
     fn settings_with_gateway(&mut self, args: &GatewayArgs) -> Result<Settings> {
         if args.redis_addr.is_some() || args.redis_tls || args.redis_password_file.is_some() {
             let next = "build nokv with the feature redis";
-            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next).about_flag("redis-addr"));
+            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next)
+                .about_flag("redis-addr"));
         }
         Ok(resolve(self.sources.get_or_insert_default())?)
     }

@@ -31,7 +31,8 @@ pub(crate) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
             what,
             "--election-tick",
             "the timeout must be longer than the heartbeat interval, and at most one minute",
-        ).about_flag("election-tick"));
+        )
+        .about_flag("election-tick"));
     }
     let ticks = |time: Duration| time.as_nanos().div_ceil(own_tick.as_nanos()) as usize;
     Ok(RaftOptions {

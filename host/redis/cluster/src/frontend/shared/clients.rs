@@ -42,7 +42,7 @@ impl Frontend {
         let is_known = client.link.is_tls && state.config.tls.clients == TlsClients::Yes;
         let peer = client.link.peer.parse::<SocketAddr>().ok();
         if let Some(refusal) = peer.and_then(|peer| state.refusal(peer.ip(), is_known)) {
-            state.diagnostics.counters.refused += 1;
+            state.diagnostics.counters.totals.refused += 1;
             client.output.buffer.extend_from_slice(refusal);
             client.end(Close::AfterReplies);
         }

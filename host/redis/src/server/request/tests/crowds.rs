@@ -48,7 +48,7 @@ fn run(seed: u64) {
         world.tick(tick);
         served.extend(peers.extract_if(.., |peer| peer.received == peer.expected));
         let state = &world.shared.server.borrow().state;
-        assert_eq!(state.diagnostics.counters.evicted_clients, 0, "seed {seed}");
+        assert_eq!(state.diagnostics.counters.totals.evicted_clients, 0, "seed {seed}");
         assert!(state.clients.bytes <= LIMIT, "seed {seed}: clients hold {} bytes", state.clients.bytes);
         if peers.is_empty() {
             return;
