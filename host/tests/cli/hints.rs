@@ -283,6 +283,8 @@ fn an_error_about_a_flag_names_the_line_that_has_set_it() {
         "addr = 'no port'",
         "peer = ['no port']",
         "election_tick = 1",
+        "heartbeat_tick = 100",
+        "raft_tick_interval = '1m'",
         "log_file = '.'",
         "memory = '1MiB'",
         "redis_addr = 'no port'",

@@ -215,6 +215,9 @@ def look_at_figures(browser):
     """The page has each number of the Redis server, with the unit and help of its declaration."""
     with served(browser, "figures") as (page, client, _):
         client.must("SET", "key", "v" * 3000)
+        # An erasure flushes the key to a table.
+        client.must("BGREWRITEAOF")
+        expect(page.locator("#space tbody td").nth(1)).to_contain_text("B")
         page.get_by_text("All figures").click()
         row = page.locator("#figures tr", has=page.get_by_text("counters.bytes_in", exact=True))
         expect(row).to_contain_text("Bytes received from clients.")

@@ -28,7 +28,7 @@ nokv_db::figures! {
         saving_seconds: i64 = Seconds.info("rdb_current_bgsave_time_sec"),
         /// Dumps written.
         saves: u64 = Count.info("rdb_saves"),
-        /// Keys that the last dump has left out.
+        /// Keys that the last dump has left out. Always 0, because every type has an RDB encoding.
         left_out: u64 = Count.info("nokv_rdb_last_save_left_out"),
         /// Whether an erasure is running.
         is_erasing: bool = Count.info("aof_rewrite_in_progress"),

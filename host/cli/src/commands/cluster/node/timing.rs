@@ -27,12 +27,13 @@ pub(crate) fn options(args: &RaftArgs, is_legacy: bool) -> Result<RaftOptions> {
     let heartbeat = tick.saturating_mul(args.heartbeat_tick.unwrap_or(raft.heartbeat_ticks as u32));
     if election <= heartbeat || election > ELECTION_MAX {
         let what = format!("invalid election timeout {election:?} for heartbeat interval {heartbeat:?}");
-        return Err(Failure::new(
-            what,
-            "--election-tick",
-            "the timeout must be longer than the heartbeat interval, and at most one minute",
-        )
-        .about_flag("election-tick"));
+        let next = "the timeout must be longer than the heartbeat interval, and at most one minute";
+        let flag = match (args.election_tick, args.heartbeat_tick) {
+            (Some(_), _) => "election-tick",
+            (None, Some(_)) => "heartbeat-tick",
+            (None, None) => "raft-tick-interval",
+        };
+        return Err(Failure::new(what, format!("--{flag}"), next).about_flag(flag));
     }
     let ticks = |time: Duration| time.as_nanos().div_ceil(own_tick.as_nanos()) as usize;
     Ok(RaftOptions {
