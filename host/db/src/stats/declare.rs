@@ -15,9 +15,9 @@ pub enum Scalar<'a> {
     Text(&'a str),
 }
 
-/// Takes a figure, its key in a map or else the empty text, and its value.
+/// Takes a figure, its key if it is in a map, and its value.
 #[doc(hidden)]
-pub type Visitor<'v> = dyn FnMut(&Figure, &dyn Display, Scalar<'_>) + 'v;
+pub type Visitor<'v> = dyn FnMut(&Figure, Option<&dyn Display>, Scalar<'_>) + 'v;
 
 /// A type that can be a statistic.
 #[doc(hidden)]
@@ -27,13 +27,13 @@ pub trait Figures {
 
     /// Passes each value to `visitor`, in the order of declaration and without allocating. `figure` declares
     /// `self`. Lists and absent values are left out.
-    fn visit(&self, _figure: &Figure, _key: &dyn Display, _visitor: &mut Visitor<'_>) {}
+    fn visit(&self, _figure: &Figure, _key: Option<&dyn Display>, _visitor: &mut Visitor<'_>) {}
 }
 
 macro_rules! scalars {
     ($($ty:ty => |$value:ident| $scalar:expr,)*) => {$(
         impl Figures for $ty {
-            fn visit(&self, figure: &Figure, key: &dyn Display, visitor: &mut Visitor<'_>) {
+            fn visit(&self, figure: &Figure, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
                 let $value = self;
                 visitor(figure, key, $scalar);
             }
@@ -65,7 +65,7 @@ impl<T: Figures> Figures for Vec<T> {
 impl<T: Figures> Figures for Option<T> {
     const FIGURES: &'static [Figure] = T::FIGURES;
 
-    fn visit(&self, figure: &Figure, key: &dyn Display, visitor: &mut Visitor<'_>) {
+    fn visit(&self, figure: &Figure, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
         if let Some(value) = self {
             value.visit(figure, key, visitor);
         }
@@ -75,9 +75,9 @@ impl<T: Figures> Figures for Option<T> {
 impl<K: Display, T: Figures> Figures for BTreeMap<K, T> {
     const FIGURES: &'static [Figure] = T::FIGURES;
 
-    fn visit(&self, figure: &Figure, _: &dyn Display, visitor: &mut Visitor<'_>) {
+    fn visit(&self, figure: &Figure, _: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
         for (key, value) in self {
-            value.visit(figure, key, visitor);
+            value.visit(figure, Some(key), visitor);
         }
     }
 }
@@ -119,7 +119,7 @@ macro_rules! figures {
             }),*];
 
             #[inline]
-            fn visit(&self, _: &Figure, key: &dyn std::fmt::Display, visitor: &mut $crate::stats::Visitor<'_>) {
+            fn visit(&self, _: &Figure, key: Option<&dyn std::fmt::Display>, visitor: &mut $crate::stats::Visitor<'_>) {
                 let mut figures = Self::FIGURES.iter();
                 $(if let Some(figure) = figures.next() {
                     $crate::stats::Figures::visit(&self.$field, figure, key, visitor);

@@ -1,7 +1,5 @@
 //! The section `Memory`. `MEMORY STATS` has the same figures.
 
-use std::collections::BTreeMap;
-
 use nokv_core::engine::figure::Figure;
 use nokv_core::engine::figure::Unit::{Bytes, Count, Millis, Share};
 use nokv_db::internal::PROCESS_MEMORY;
@@ -82,9 +80,16 @@ nokv_db::figures! {
         freed_lazily: u64 = Count.info("lazyfreed_objects"),
     }
 
-    struct Budget {
-        /// The process's `budget` and `heap`, and the use of each part of the budget, with its `_limit`.
-        parts: BTreeMap<String, u64> = Bytes.info("nokv_memory_").by("part"),
+    struct Process {
+        /// The memory budget.
+        budget: Option<u64> = Bytes.info("nokv_memory_budget"),
+        /// Resident memory that no file backs.
+        heap: Option<u64> = Bytes.info("nokv_memory_heap"),
+    }
+
+    struct Part {
+        /// The memory of one part of the budget, or with `_limit` its limit.
+        bytes: u64 = Bytes.info("nokv_memory_"),
     }
 }
 
@@ -130,7 +135,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     out.field("active_defrag_running", 0);
 
     out.figures(&cleanup(call));
-    out.figures(&budget(call));
+    budget(call, out);
     Ok(())
 }
 
@@ -212,22 +217,21 @@ fn cleanup(call: &mut Call<'_>) -> Cleanup {
     }
 }
 
-fn budget(call: &mut Call<'_>) -> Budget {
-    let mut parts = BTreeMap::new();
-    parts.extend(PROCESS_MEMORY.get().map(|process| ("budget".to_owned(), process.budget_bytes)));
-    parts.extend(heap_bytes().map(|heap| ("heap".to_owned(), heap)));
+/// Writes how the memory budget is used.
+fn budget(call: &mut Call<'_>, out: &mut Info) {
+    let budget = PROCESS_MEMORY.get().map(|process| process.budget_bytes);
+    out.figures(&Process { budget, heap: heap_bytes() });
 
-    let mut add = |name: String, used: u64, limit: u64| {
+    let mut part = |name: &str, used: u64, limit: u64| {
+        out.figures_of(name, &Part { bytes: used });
         if limit != 0 {
-            parts.insert(format!("{name}_limit"), limit);
+            out.figures_of(format_args!("{name}_limit"), &Part { bytes: limit });
         }
-        parts.insert(name, used);
     };
-    add("clients".to_owned(), call.state.clients.bytes as u64, call.state.config.clients_limit() as u64);
+    part("clients", call.state.clients.bytes as u64, call.state.config.clients_limit() as u64);
     for (name, memory) in call.keys.txn().backend().memory().unwrap_or_default().consumers {
-        add(name, memory.used_bytes, memory.budget_bytes);
+        part(&name, memory.used_bytes, memory.budget_bytes);
     }
-    Budget { parts }
 }
 
 #[cfg(test)]

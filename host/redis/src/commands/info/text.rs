@@ -11,22 +11,29 @@ pub(super) struct Info(pub String);
 impl Info {
     pub fn line(&mut self, text: Arguments<'_>) {
         // Writing to a `String` cannot fail.
-        let _ = write!(self.0, "{text}\r\n");
+        let _ = self.0.write_fmt(text);
+        self.0.push_str("\r\n");
     }
 
     /// Writes a field that measures nothing: a text, a setting or a constant.
     pub fn field(&mut self, name: &str, value: impl Display) {
-        self.line(format_args!("{name}:{value}"));
+        self.0.push_str(name);
+        self.line(format_args!(":{value}"));
     }
 
     /// Writes each figure that has a value and a name in `INFO`, as Redis formats its unit.
     pub fn figures(&mut self, figures: &impl Figures) {
-        figures.visit(&Figure::GROUP, &"", &mut |figure, key, value| self.figure(figure, key, value));
+        figures.visit(&Figure::GROUP, None, &mut |figure, key, value| self.figure(figure, key, value));
+    }
+
+    /// Writes like [`Self::figures`], with `key` appended to each name.
+    pub fn figures_of(&mut self, key: impl Display, figures: &impl Figures) {
+        figures.visit(&Figure::GROUP, Some(&key), &mut |figure, key, value| self.figure(figure, key, value));
     }
 
     /// Writes sizes like [`Self::figures`], each followed by its field `_human`.
     pub fn sizes(&mut self, figures: &impl Figures) {
-        figures.visit(&Figure::GROUP, &"", &mut |figure, key, value| {
+        figures.visit(&Figure::GROUP, None, &mut |figure, key, value| {
             self.figure(figure, key, value);
             if let (Some(name), Scalar::Unsigned(bytes)) = (figure.info, value) {
                 self.line(format_args!("{name}_human:{}", human(bytes)));
@@ -34,17 +41,21 @@ impl Info {
         });
     }
 
-    fn figure(&mut self, figure: &Figure, key: &dyn Display, value: Scalar<'_>) {
+    fn figure(&mut self, figure: &Figure, key: Option<&dyn Display>, value: Scalar<'_>) {
         let Some(name) = figure.info else { return };
-        let mut write = |value: Arguments<'_>| self.line(format_args!("{name}{key}:{value}"));
+        self.0.push_str(name);
+        if let Some(key) = key {
+            let _ = write!(self.0, "{key}");
+        }
+        self.0.push(':');
         match (value, figure.unit) {
-            (Scalar::Unsigned(number), _) => write(format_args!("{number}")),
-            (Scalar::Signed(number), _) => write(format_args!("{number}")),
-            (Scalar::Decimal(seconds), Unit::Seconds) => write(format_args!("{seconds:.6}")),
-            (Scalar::Decimal(share), Unit::Share) => write(format_args!("{:.2}%", share * 100.0)),
-            (Scalar::Decimal(rate), Unit::BytesPerSecond) => write(format_args!("{:.2}", rate / 1024.0)),
-            (Scalar::Decimal(number), _) => write(format_args!("{number:.2}")),
-            (Scalar::Text(text), _) => write(format_args!("{}", text.replace(['\r', '\n'], " "))),
+            (Scalar::Unsigned(number), _) => self.line(format_args!("{number}")),
+            (Scalar::Signed(number), _) => self.line(format_args!("{number}")),
+            (Scalar::Decimal(seconds), Unit::Seconds) => self.line(format_args!("{seconds:.6}")),
+            (Scalar::Decimal(share), Unit::Share) => self.line(format_args!("{:.2}%", share * 100.0)),
+            (Scalar::Decimal(rate), Unit::BytesPerSecond) => self.line(format_args!("{:.2}", rate / 1024.0)),
+            (Scalar::Decimal(number), _) => self.line(format_args!("{number:.2}")),
+            (Scalar::Text(text), _) => self.line(format_args!("{}", text.replace(['\r', '\n'], " "))),
         }
     }
 }

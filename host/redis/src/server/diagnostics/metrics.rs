@@ -201,7 +201,8 @@ mod tests {
         let mut bench = Bench::new();
         let info = bench.run("INFO everything");
         let mut names = Vec::new();
-        bench.server.figures(None).visit(&Figure::GROUP, &"", &mut |figure, key, _| {
+        bench.server.figures(None).visit(&Figure::GROUP, None, &mut |figure, key, _| {
+            let key = key.unwrap_or(&"");
             names.extend(figure.info.map(|name| format!("\n{name}{key}:")));
         });
         assert!(names.len() > 30, "{names:?}");
