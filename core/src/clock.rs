@@ -1,7 +1,7 @@
 //! The host-provided clock.
 
 /// A source of time. The engine calls it only where an answer depends on time: an entry that may have
-/// expired, the creation of a snapshot, a background step.
+/// expired, the start of a snapshot, a scan or a read of several keys, a background step.
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch; decides expiry. It may jump, also backwards.
     fn unix_ms(&self) -> u64;

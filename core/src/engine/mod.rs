@@ -255,6 +255,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.snapshots.now_ms()
     }
 
+    /// The time by which to judge the expiry of entries that are read after this call. It stays behind
+    /// [`Engine::now_ms`] while a commit that relies on an expiring entry is being published.
+    #[doc(hidden)]
+    #[inline]
+    pub fn read_time_ms(&self) -> u64 {
+        self.snapshots.read_time_ms(&self.publisher)
+    }
+
     /// A copy of the manifest state.
     pub fn manifest_state(&self) -> ManifestState {
         self.install.lock().manifest.state().clone()

@@ -158,9 +158,8 @@ impl Db {
             if db.has_redis_keys(cf) {
                 return if matches!(mode, ReadMode::Latest) { db.get(key) } else { Err(Error::WouldBlock) };
             }
-            let entry = db.get_stored_in(mode, cf, key)?;
-            let is_live = |at: u64| at > db.engine().now_ms();
-            Ok(entry.filter(|entry| entry.expires_at.is_none_or(is_live)).map(|entry| entry.value))
+            let entry = unexpired(db, || db.get_stored_in(mode, cf, key), |entry| entry.expires_at)?;
+            Ok(entry.map(|entry| entry.value))
         })
     }
 
@@ -168,12 +167,27 @@ impl Db {
     fn lifetime_ms(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Option<u64>>> {
         self.read(py, |db, mode| {
             let (cf, key) = db.stored_key(mode, cf, key)?;
-            Ok(db.expiry_of_in(mode, cf, &key)?.and_then(|at| match at {
-                0 => Some(None),
-                _ => at.checked_sub(db.engine().now_ms()).filter(|left| *left > 0).map(Some),
-            }))
+            let read = || Ok(db.expiry_of_in(mode, cf, &key)?.map(|at| (at != 0).then_some(at)));
+            let left_ms = |at: u64| at.saturating_sub(db.engine().now_ms()).max(1);
+            Ok(unexpired(db, read, |at| *at)?.map(|at| at.map(left_ms)))
         })
     }
+}
+
+/// Runs a `read` that also returns an expired entry, and leaves that out.
+fn unexpired<T>(
+    db: &Engine,
+    read: impl Fn() -> nokv_db::Result<Option<T>>,
+    expires_at: impl Fn(&T) -> Option<u64>,
+) -> nokv_db::Result<Option<T>> {
+    let found = read()?;
+    let Some(at) = found.as_ref().and_then(&expires_at) else { return Ok(found) };
+    let time_ms = db.engine().read_time_ms();
+    if at > time_ms {
+        return Ok(found);
+    }
+    // A write may have renewed the entry between the read and that time.
+    Ok(read()?.filter(|entry| expires_at(entry).is_none_or(|at| at > time_ms)))
 }
 
 /// The result of `mapping[key]`.

@@ -151,7 +151,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {
         let (oldest_snapshot, time) = self.snapshots.oldest();
         Pressure {
-            now_ms: self.snapshots.cut_ms(time),
+            now_ms: self.snapshots.cut_ms(time.min(self.read_time_ms())),
             oldest_snapshot,
             writers_wait: view.tables.levels()[0].tables.len() >= self.options.level0_slowdown_tables,
             heat: LevelHeat::of(&view.tables, &self.heat.read_most()),

@@ -1,6 +1,7 @@
 //! The read path: point lookups, range scans and the internal scan over all entries.
 
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
@@ -57,7 +58,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Corruption or an I/O error; [`Error::Closed`].
     #[inline]
     pub fn get(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
-        self.get_sampled(ReadMode::Latest, key, version, &|| self.now_ms())
+        // Most entries never expire, so the clock is read only for one that does.
+        let published = self.publisher.published();
+        let time_ms = Cell::new(None);
+        let hit = self.get_sampled(ReadMode::Latest, key, version, &|| {
+            let ms = self.read_time_ms();
+            time_ms.set(Some(ms));
+            ms
+        });
+
+        // That time is later than the read's seq. A write in between may have renewed the entry in time.
+        match time_ms.get() {
+            Some(ms) if matches!(hit, Ok(None)) && self.publisher.published() != published => {
+                self.get_again(key, version, ms)
+            }
+            _ => hit,
+        }
+    }
+
+    #[cold]
+    fn get_again(&self, key: KeyRef<'_>, version: Version, time_ms: u64) -> Result<Option<Hit>> {
+        let (view, seq) = self.view.pin(&self.publisher);
+        self.get_in(&view, key, Bounds { version, seq }, &|| time_ms, None)
     }
 
     #[inline]
@@ -137,18 +159,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::get`]; the first error ends it.
     pub fn multi_get(&self, keys: &[KeyRef<'_>]) -> Result<Vec<Option<Hit>>> {
         self.health.check_open()?;
+        // ORDER: the time before the seq.
+        let time_ms = self.read_time_ms();
         let (view, seq) = self.view.pin(&self.publisher);
         let bounds = Bounds { version: Version::MAX, seq };
-
-        // Read the clock at most once, so that all keys expire against the same time.
-        let now = core::cell::Cell::new(None);
-        let now_ms = || {
-            now.get().unwrap_or_else(|| {
-                let ms = self.now_ms();
-                now.set(Some(ms));
-                ms
-            })
-        };
 
         keys.iter().for_each(|key| _ = self.counters.read(key.cf));
         let mut hits: Vec<Option<Hit>> = keys.iter().map(|_| None).collect();
@@ -156,7 +170,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if at.is_multiple_of(KEYS_MAX) && at + 1 < keys.len() {
                 ahead::prefetch(&view, &keys[at..]);
             }
-            self.get_in(&view, keys[at], bounds, &now_ms, budget).map(|hit| hits[at] = hit)
+            self.get_in(&view, keys[at], bounds, &|| time_ms, budget).map(|hit| hits[at] = hit)
         };
 
         #[cfg(feature = "std")]
@@ -395,12 +409,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             },
         };
 
-        let (view, seq) = self.pin_for(mode);
+        // ORDER: the time before the seq.
         let (now_ms, budget) = match mode {
-            ReadMode::Latest => (self.now_ms(), None),
-            ReadMode::NonBlocking(budget) => (self.now_ms(), Some(Arc::clone(budget))),
+            ReadMode::Latest => (self.read_time_ms(), None),
+            ReadMode::NonBlocking(budget) => (self.read_time_ms(), Some(Arc::clone(budget))),
             ReadMode::At(snapshot) => (snapshot.time_ms(), None),
         };
+        let (view, seq) = self.pin_for(mode);
         let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
 
         let reused = self.scan_buffers.take();

@@ -2,6 +2,8 @@
 //!
 //! 1. Both register under one lock, so a merge either knows a snapshot or works below its seq.
 //! 2. Read time never falls below the expiry cutoff of a running merge, even if the clock goes back.
+//! 3. Read time stays below the deadline of an accepted commit until that commit is published. A read takes
+//!    its time before its seq, so it sees the commit's writes, or nothing as expired that the commit relies on.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,6 +23,8 @@ pub(crate) struct Snapshots {
     expiry_cut: AtomicU64,
     /// Merges keep entries that expire at or after this time.
     expired_kept_from: AtomicU64,
+    /// At most the earliest deadline of the unpublished commits. Reads before this time need no lock.
+    deadline_min: AtomicU64,
 }
 
 #[derive(Default)]
@@ -29,6 +33,17 @@ struct SnapshotList {
     open: BTreeMap<u64, ReadPoint>,
     /// Expiry cutoffs of running merges.
     cuts: BTreeMap<u64, u64>,
+    /// For each commit with a deadline: one of its seqs, and the time that it must precede.
+    deadlines: BTreeMap<u64, (Seq, u64)>,
+}
+
+impl SnapshotList {
+    /// The earliest deadline of the commits above `published`; `u64::MAX` if there is none.
+    #[inline]
+    fn deadline_above(&self, published: Seq) -> u64 {
+        let unpublished = self.deadlines.values().filter(|(seq, _)| *seq > published);
+        unpublished.map(|(_, before_ms)| *before_ms).min().unwrap_or(u64::MAX)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -44,13 +59,55 @@ impl Snapshots {
             list: Arc::default(),
             expiry_cut: AtomicU64::new(0),
             expired_kept_from: AtomicU64::new(u64::MAX),
+            deadline_min: AtomicU64::new(u64::MAX),
         }
     }
 
-    /// The time at which a new read evaluates expiry, in Unix milliseconds.
+    /// The current time in Unix milliseconds, by invariant 2.
     #[inline]
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
+    }
+
+    /// The time at which a read that takes its seq afterwards evaluates expiry.
+    #[inline]
+    pub(crate) fn read_time_ms(&self, publisher: &Publisher) -> u64 {
+        // ORDER: the clock first. A commit that registers later finds its deadline passed, if this read does.
+        let now_ms = self.now_ms();
+        if now_ms < self.deadline_min.load(Ordering::SeqCst) { now_ms } else { self.held_time_ms(publisher) }
+    }
+
+    #[cold]
+    fn held_time_ms(&self, publisher: &Publisher) -> u64 {
+        let list = self.list.lock();
+        let point = self.read_point(&list, publisher);
+        self.deadline_min.store(list.deadline_above(point.seq), Ordering::SeqCst);
+        point.time_ms
+    }
+
+    /// The published seq, and the time that goes with it.
+    #[inline]
+    fn read_point(&self, list: &SnapshotList, publisher: &Publisher) -> ReadPoint {
+        let now_ms = self.now_ms();
+        let seq = publisher.published();
+        // A registered deadline is above 0, since it was in the future.
+        ReadPoint { seq, time_ms: now_ms.min(list.deadline_above(seq) - 1) }
+    }
+
+    /// Keeps read time below `before_ms`, until `seq` is published or the result is dropped. Returns `None`
+    /// if that time has come.
+    pub(crate) fn hold_time(&self, seq: Seq, before_ms: u64) -> Option<TimeHold> {
+        let mut list = self.list.lock();
+        // ORDER: before the clock is read. A read that misses this store has read the clock earlier.
+        self.deadline_min.fetch_min(before_ms, Ordering::SeqCst);
+        if self.now_ms() >= before_ms {
+            return None;
+        }
+
+        let id = list.next;
+        list.next += 1;
+        list.deadlines.insert(id, (seq, before_ms));
+        Some(TimeHold { list: self.list.clone(), id })
     }
 
     /// Registers a snapshot at the published seq. Returns its id, seq and time.
@@ -58,8 +115,7 @@ impl Snapshots {
     pub(crate) fn acquire(&self, publisher: &Publisher) -> (u64, Seq, u64) {
         let mut list = self.list.lock();
         // Under the lock: a horizon taken later sees this snapshot, one taken earlier is below its seq.
-        let seq = publisher.published();
-        let time_ms = self.now_ms();
+        let ReadPoint { seq, time_ms } = self.read_point(&list, publisher);
         debug_assert!(
             list.cuts.values().all(|cut_ms| *cut_ms <= time_ms),
             "a merge may drop what this snapshot sees"
@@ -110,11 +166,11 @@ impl Snapshots {
         self.expired_kept_from.store(unix_ms, Ordering::Release);
     }
 
-    /// The expiry cutoff for a merge, given the time of the oldest snapshot.
-    pub(crate) fn cut_ms(&self, oldest_ms: u64) -> u64 {
+    /// The expiry cutoff for a merge, given the earliest time of a read.
+    pub(crate) fn cut_ms(&self, earliest_ms: u64) -> u64 {
         let kept_from = self.expired_kept_from.load(Ordering::Acquire);
         // `u64::MAX - 1` is as good as no bound.
-        self.now_ms().min(oldest_ms).min(kept_from.saturating_sub(1))
+        earliest_ms.min(kept_from.saturating_sub(1))
     }
 
     /// Registers a merge, and returns the snapshots and the expiry cutoff that it must respect.
@@ -125,11 +181,12 @@ impl Snapshots {
             seqs.clear();
         }
         debug_assert!(seqs.is_sorted(), "snapshots must register in the order of their seqs");
-        seqs.push(publisher.published());
+        let newest = self.read_point(&list, publisher);
+        seqs.push(newest.seq);
         seqs.sort_unstable();
         seqs.dedup();
         let oldest = list.open.values().map(|h| h.time_ms).min().unwrap_or(u64::MAX);
-        let cut_ms = self.cut_ms(oldest);
+        let cut_ms = self.cut_ms(oldest.min(newest.time_ms));
         // Under the lock: no snapshot that is made from now on has an earlier time.
         self.expiry_cut.fetch_max(cut_ms, Ordering::AcqRel);
         let id = list.next;
@@ -156,6 +213,18 @@ impl core::fmt::Debug for Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         self.list.lock().open.remove(&self.id);
+    }
+}
+
+/// The registration of a commit's deadline: see [`Snapshots::hold_time`].
+pub(crate) struct TimeHold {
+    list: Arc<Mutex<SnapshotList>>,
+    id: u64,
+}
+
+impl Drop for TimeHold {
+    fn drop(&mut self) {
+        self.list.lock().deadlines.remove(&self.id);
     }
 }
 

@@ -19,7 +19,7 @@ use nokv_formats::{CfId, KeyRef, Kind, Seq, Version};
 
 use crate::access::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::engine::space::{FULLER_THAN_IT_SEEMED, frees_space};
-use crate::engine::state::is_transient;
+use crate::engine::state::{TimeHold, is_transient};
 use crate::engine::writes::separate::Separator;
 use crate::engine::{Commit, Engine, ReadMode};
 use crate::error::{Error, Result};
@@ -56,6 +56,7 @@ pub struct Ticket<I> {
     memtable: Arc<Memtable<I>>,
     /// End of its log record; `None` without one.
     end: Option<Position>,
+    _time_hold: Option<TimeHold>,
 }
 
 impl<I> Ticket<I> {
@@ -232,14 +233,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 continue;
             }
 
-            if let Err(error) = self.admit(commit, member.batch, next, number, before) {
-                member.outcome = Some(Err(error));
-                continue;
-            }
+            let _time_hold = match self.admit(commit, member.batch, next, number, before) {
+                Ok(hold) => hold,
+                Err(error) => {
+                    member.outcome = Some(Err(error));
+                    continue;
+                }
+            };
 
             let last = Seq(next.0 + member.batch.len() as u64 - 1);
-            member.outcome =
-                Some(Ok(Ticket { number, first: next, last, memtable: commit.active.clone(), end: None }));
+            let memtable = commit.active.clone();
+            member.outcome = Some(Ok(Ticket { number, first: next, last, memtable, end: None, _time_hold }));
             next = Seq(last.0 + 1);
             number += 1;
             logged |= !member.disable_wal;
@@ -355,7 +359,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         first: Seq,
         number: u64,
         before: &[Member<'_, I>],
-    ) -> Result<()> {
+    ) -> Result<Option<TimeHold>> {
         if batch.is_empty() {
             return Err(Error::InvalidArgument("a batch without operations".to_string()));
         }
@@ -368,7 +372,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if family > CfId::WRITE && !self.catalog.families().was_made(family) {
             return Err(Error::UnknownFamily(format!("number {}", family.0)));
         }
-        self.check_preconditions(commit.next_ticket, batch, first, before)
+        self.check_preconditions(commit.next_ticket, batch, first, before)?;
+        self.check_deadline(batch, first)
+    }
+
+    /// Checks [`WriteBatch::require_before`]. While the result lives, no read reaches that time unless it sees
+    /// the commit, which starts at seq `first`.
+    #[inline]
+    pub(super) fn check_deadline(&self, batch: &WriteBatch, first: Seq) -> Result<Option<TimeHold>> {
+        let Some(before_ms) = batch.scans.as_ref().and_then(|scans| scans.before_ms) else { return Ok(None) };
+        self.snapshots.hold_time(first, before_ms).map(Some).ok_or(Error::Conflict)
     }
 
     /// Checks the preconditions of a batch that would start at seq `first`, after the group members in

@@ -57,9 +57,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         before: &[Member<'_, I>],
     ) -> Result<()> {
         let families = self.catalog.families();
-        if scans.before_ms.is_some_and(|before_ms| self.now_ms() >= before_ms)
-            || scans.ranges.iter().any(|range| range.cf > CfId::WRITE && !families.is_live(range.cf))
-        {
+        if scans.ranges.iter().any(|range| range.cf > CfId::WRITE && !families.is_live(range.cf)) {
             return Err(Error::Conflict);
         }
 

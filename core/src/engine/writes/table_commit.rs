@@ -63,6 +63,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let engine = self.engine;
         let (first, ticket) = self.flush()?;
         engine.check_preconditions(ticket, head, first, &[])?;
+        engine.check_deadline(head, first)?;
         engine.check_free_space(bytes as u64)?;
 
         // GC must not remove the segments of these values before the tables that point to them are installed.
@@ -82,6 +83,9 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
             return if engine.learn_from_no_space(stamp) { Err(FULLER_THAN_IT_SEEMED) } else { written };
         }
         let last = written?;
+
+        // Read time is held only from here, because writing the tables can take seconds.
+        let _time_hold = engine.check_deadline(head, first)?;
 
         // ORDER: values are durable before the edit that adds their pointers.
         let segments = engine.sync_values()?;

@@ -49,8 +49,6 @@ const WRITTEN_BYTES_MAX: u64 = u32::MAX as u64;
 /// SSTables. That is atomic too, and other writers wait for it.
 ///
 /// # Limits
-/// - A transaction's expiry check runs just before its writes become visible. A reader in between can see the
-///   expiry without the writes.
 /// - A transaction remembers up to 1,024 separate ranges. Beyond that, a write between two of them can
 ///   conflict too.
 /// - Other writers wait while its conflict check reads keys from disk, or walks its ranges in the active

@@ -18,6 +18,7 @@ mod damage;
 mod directory;
 mod erasure;
 mod error_kinds;
+mod expiry_order;
 mod family_options;
 mod fault;
 mod fault_regressions;
