@@ -80,8 +80,10 @@ impl Driven {
         self.0.server.borrow_mut().finish();
     }
 
-    /// The counters since the last call.
+    /// The counters since the last call. [`Counters::totals`] keeps counting from the start, for `INFO`.
     pub fn take_counters(&self) -> Counters {
-        std::mem::take(&mut self.0.server.borrow_mut().state.diagnostics.counters)
+        let counters = &mut self.0.server.borrow_mut().state.diagnostics.counters;
+        let totals = counters.totals;
+        std::mem::replace(counters, Counters { totals, ..Counters::default() })
     }
 }

@@ -173,7 +173,8 @@ fn a_client_that_closes_at_once_is_served_after_a_wait_and_one_that_waits_first_
         });
         assert_eq!((&replies[..], lab.number(&redis, "GET a")), (expected, 2));
     }
-    assert!(lab.ask(&redis, "INFO stats").expect("a reply").word().contains("cancelled_requests:1\r"));
+    let stats = lab.ask(&redis, "INFO stats").expect("a reply");
+    assert!(stats.word().contains("cancelled_requests:1\r"), "{}", stats.word());
 }
 
 #[test]
