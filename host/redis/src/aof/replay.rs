@@ -12,7 +12,7 @@ use super::logged::Filter;
 use crate::budget::REQUEST_BYTES;
 use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
-use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Trouble, check_supported, check_with, is_magic};
+use crate::rdb::file::{MAGIC_BYTES_MAX, Outcome, Record, Trouble, check_supported, check_with, is_magic};
 use crate::rdb::load::{Expired, Loaded, load};
 use crate::rdb::start::{Progress, open};
 use crate::replication::apply::Master;
@@ -65,6 +65,11 @@ impl Run {
     fn offset_of(&self, at: u64) -> u64 {
         self.starts.iter().rfind(|(start, _)| *start as u64 <= at).map_or(0, |(_, offset)| *offset)
     }
+}
+
+/// The first number of a version such as `8.2.1`.
+fn major_of(version: &[u8]) -> Option<u32> {
+    str::from_utf8(version).ok()?.split('.').next()?.parse().ok()
 }
 
 /// A load of append-only files.
@@ -165,7 +170,7 @@ impl<'p> Replay<'p> {
     }
 
     /// Reads a file without storing anything. Returns whether it starts with a dump, and its extent.
-    fn check(&self, mut input: Box<dyn BufRead>) -> Outcome<(bool, Extent)> {
+    fn check(&mut self, mut input: Box<dyn BufRead>) -> Outcome<(bool, Extent)> {
         let mut start = Vec::new();
         (&mut input).take(MAGIC_BYTES_MAX).read_to_end(&mut start).map_err(|error| unreadable(0, &error))?;
         let has_dump = is_magic(&start);
@@ -175,7 +180,13 @@ impl<'p> Replay<'p> {
         if has_dump {
             // The loader leaves out the keys of unsupported types, so they are refused or listed first.
             let skips = self.server.state.config.skips_unsupported;
+            let link = &mut self.server.state.replication.link;
             check_with(&mut input, &mut |record| {
+                if let Record::About(name, version) = record
+                    && name == b"redis-ver"
+                {
+                    link.deletes_empty_json = major_of(version).is_some_and(|major| major >= 8);
+                }
                 check_stop(self.progress).and_then(|()| check_supported(record, skips))
             })?;
         }

@@ -53,6 +53,16 @@ fn nothing_expires_before_the_last_command() {
 }
 
 #[test]
+fn an_emptied_json_document_goes_only_in_the_files_of_redis_8() {
+    let tail = encoded(&["JSON.SET j $ [1]", "JSON.DEL j $[0]"]);
+    for (version, found) in [("7.4.0", "[]"), ("8.2.1", "nil")] {
+        let dump = [b"REDIS0004\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff"].concat();
+        let (mut bench, _) = replay(&[&dump, &tail], &Config::default()).expect("a load");
+        assert_eq!(bench.run("JSON.GET j"), found, "{version}");
+    }
+}
+
+#[test]
 fn a_file_that_is_cut_anywhere_gives_its_whole_commands_and_transactions() {
     let first = encoded(&["#TS:1", "SET a 1"]);
     let file = [first.clone(), encoded(&["MULTI", "INCR a", "#TS:2", "SET b 1", "EXEC"])].concat();

@@ -103,6 +103,10 @@ impl State {
             small: self.config.small,
             eviction: self.config.eviction,
             rdb_target: self.config.rdb_target,
+            master: data::MasterRules {
+                skips_keys: self.config.skips_unsupported,
+                deletes_empty_json: self.replication.link.deletes_empty_json,
+            },
         }
     }
 

@@ -1,7 +1,7 @@
 //! A replica's connection to its master.
 //!
 //! ```text
-//! PING, AUTH, REPLCONF, INFO cluster, PSYNC id offset
+//! PING, AUTH, REPLCONF, INFO cluster modules, PSYNC id offset
 //!   +CONTINUE     the stream resumes
 //!   +FULLRESYNC   a dump, then the stream
 //! ```
@@ -224,8 +224,11 @@ pub async fn handshake(
     // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
     wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
 
-    let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
+    let info = wire.describe().await?;
+    let shard = info.contains("cluster_enabled:1").then(|| (host.to_owned(), port));
     shared.server.borrow_mut().state.diagnostics.health.shard = shard;
+    shared.server.borrow_mut().state.replication.link.deletes_empty_json = deletes_empty_json_by(&info);
+
     let has_shrunk = room::has_master_shrunk(shared, &mut wire).await?;
     shared.server.borrow_mut().state.replication.resync.expects_smaller_copy = has_shrunk;
 
@@ -256,6 +259,16 @@ pub async fn handshake(
         _ => return Err(format!("{REFUSED}{}", said.trim_start_matches('-'))),
     }
     Ok((wire, None))
+}
+
+/// The line of `INFO modules` by which a replica of Redis 8 tells its own replicas.
+pub(crate) const DELETES_EMPTY_JSON: &str = "nokv_master_deletes_empty_json:1";
+
+/// Whether a master with this `INFO modules` has RedisJSON 8 or later, or passes on the commands of one.
+fn deletes_empty_json_by(info: &str) -> bool {
+    let version_in =
+        |line: &str| line.strip_prefix("module:name=ReJSON,ver=")?.split(',').next()?.parse().ok();
+    info.lines().any(|line| line == DELETES_EMPTY_JSON || version_in(line) >= Some(80_000u32))
 }
 
 /// An offset awaiting a sync, and the seq that must be durable for it.
@@ -403,5 +416,15 @@ mod tests {
         assert!(is_login_failure(&format!("{AUTH_REFUSED}WRONGPASS invalid password")));
         assert!(is_login_failure(&format!("{REFUSED}NOAUTH Authentication required.")));
         assert!(!is_login_failure(&format!("{REFUSED}LOADING")));
+    }
+
+    #[test]
+    fn only_redis_json_8_deletes_emptied_documents() {
+        let info = |module: &str| format!("# Modules\r\nmodule:name=bf,ver=80200,api=1\r\n{module}\r\n");
+        assert!(deletes_empty_json_by(&info("module:name=ReJSON,ver=80200,api=1,filters=0")));
+        assert!(deletes_empty_json_by(&info(DELETES_EMPTY_JSON)));
+        for other in ["module:name=ReJSON,ver=20808,api=1", "module:name=json,ver=10010,api=1", ""] {
+            assert!(!deletes_empty_json_by(&info(other)), "{other}");
+        }
     }
 }

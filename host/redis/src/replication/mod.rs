@@ -109,6 +109,8 @@ pub struct Link {
     pub read_offset: u64,
     /// When this connection began a full sync.
     pub copied: Option<Instant>,
+    /// Whether the master's `JSON.DEL` deletes a document that it leaves empty.
+    pub(crate) deletes_empty_json: bool,
 }
 
 impl Link {

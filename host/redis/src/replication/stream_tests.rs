@@ -60,6 +60,21 @@ fn expiries_replicate_as_absolute_times() {
     );
 }
 
+/// A replica that runs Redis 8 would delete the key.
+#[test]
+fn a_delete_that_empties_a_json_document_replicates_as_a_clear() {
+    check(
+        &mut master(),
+        &[
+            ("JSON.SET j $ [1,2]", "[SELECT 0] [JSON.SET j $ [1,2]]"),
+            ("JSON.DEL j $[0]", "[JSON.DEL j $[0]]"),
+            ("JSON.FORGET j $[0]", "[JSON.CLEAR j $]"),
+            ("JSON.DEL j $[0]", ""),
+            ("JSON.DEL j", "[JSON.DEL j]"),
+        ],
+    );
+}
+
 #[test]
 fn random_and_blocking_commands_replicate_as_their_effects() {
     check(

@@ -30,14 +30,6 @@ pub fn refusal(args: &[&[u8]]) -> Option<Fail> {
     type_of(args).map(|of| crate::rdb::file::refusal(&format!("the type {of} is not supported")))
 }
 
-/// The command to run when the master has renamed a key that this replica skipped: the destination must not
-/// keep its old value.
-pub fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]> {
-    let [name, _, destination] = args else { return None };
-    let is_skipped = (is(name, "rename") || is(name, "renamenx")) && fail.line() == Fail::NO_SUCH_KEY.line();
-    is_skipped.then_some([&b"DEL"[..], *destination])
-}
-
 /// Skips commands, and logs them.
 #[derive(Default)]
 pub(super) struct Skipper {

@@ -127,20 +127,25 @@ impl Wire {
         self.line().await
     }
 
-    /// Asks whether the master is a node of a Redis Cluster. One that refuses `INFO` counts as a single
-    /// server.
-    pub(super) async fn is_shard(&mut self) -> Followed<bool> {
-        Ok(self.info("cluster").await?.contains("cluster_enabled:1"))
+    /// The sections `cluster` and `modules` of the master's `INFO`, or nothing if it refuses that.
+    pub(super) async fn describe(&mut self) -> Followed<String> {
+        let header = self.call(&[b"INFO", b"cluster", b"modules"]).await?;
+        // Before version 7, Redis takes one section. Its modules do not matter.
+        if header.starts_with("-ERR") { self.info("cluster").await } else { self.info_text(&header).await }
     }
 
     /// A section of the master's `INFO`, or nothing if it refuses that.
     pub(super) async fn info(&mut self, section: &str) -> Followed<String> {
         let header = self.call(&[b"INFO", section.as_bytes()]).await?;
+        self.info_text(&header).await
+    }
+
+    async fn info_text(&mut self, header: &str) -> Followed<String> {
         let Some(Ok(length)) = header.strip_prefix('$').map(str::parse::<usize>) else {
             return Ok(String::new());
         };
         if length > READ_BYTES {
-            return Err(format!("the master's reply to INFO {section} is too long"));
+            return Err("the master's reply to INFO is too long".to_owned());
         }
         while self.input.len() < length {
             self.read().await?;

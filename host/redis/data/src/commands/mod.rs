@@ -46,7 +46,7 @@ pub use catalog::flags::Flags;
 pub use catalog::help::{help_text, no_such_subcommand, unknown_subcommand};
 pub use catalog::key_positions::Keys;
 pub use catalog::table::all;
-pub use session::{Host, Session, Settings, Wait};
+pub use session::{Host, MasterRules, Session, Settings, Wait};
 
 use catalog::help::{HELP, help_of};
 

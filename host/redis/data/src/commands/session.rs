@@ -26,6 +26,17 @@ pub struct Settings {
     pub eviction: Eviction,
     /// `nokv-rdb-target`.
     pub rdb_target: Target,
+    /// How to apply the commands of a master.
+    pub master: MasterRules,
+}
+
+/// What a replica must know to give its master's commands the effect that they had there.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MasterRules {
+    /// `nokv-skip-unsupported`: the master may have keys that are absent here.
+    pub skips_keys: bool,
+    /// The master deletes a document that `JSON.DEL` leaves empty, as Redis 8 does.
+    pub deletes_empty_json: bool,
 }
 
 impl Settings {
@@ -43,6 +54,7 @@ impl Settings {
             small,
             eviction,
             rdb_target,
+            master: MasterRules::default(),
         }
     }
 }

@@ -9,6 +9,7 @@ use nokv_core::formats::redis::SPACES;
 
 use self::text::{Info, or_unknown};
 use super::{Answer, Call, Command, Flags, Reply};
+use crate::replication::follow::DELETES_EMPTY_JSON;
 use crate::server::remote::{KeyCount, Topic};
 
 mod clients;
@@ -42,7 +43,7 @@ const SECTIONS: &[Section] = &[
     ("Stats", true, stats),
     ("Replication", true, replication::section),
     ("CPU", true, process::cpu),
-    ("Modules", true, |_, _| Ok(())),
+    ("Modules", true, modules),
     ("Commandstats", false, command_stats),
     ("Errorstats", true, error_stats),
     ("Latencystats", false, latency_stats),
@@ -100,6 +101,14 @@ nokv_db::figures! {
         /// Age of the counts; -1 before the first.
         age_seconds: i64 = Seconds.info("nokv_keyspace_age_seconds"),
     }
+}
+
+/// A replica passes its master's commands on as they are, so its own replicas must apply them as it does.
+fn modules(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
+    if call.state.replication.link.deletes_empty_json {
+        out.line(format_args!("{DELETES_EMPTY_JSON}"));
+    }
+    Ok(())
 }
 
 fn stats(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {

@@ -250,11 +250,7 @@ impl Master {
         server.state.config.busy_after_ms = busy_after_ms;
         server.keys.follow(None);
 
-        let Err(fail) = answer else { return Ok(()) };
-        match unsupported::after_failure(args, &fail) {
-            Some(instead) if server.state.config.skips_unsupported => self.run(server, &instead, bytes),
-            _ => Err(self.reject(server, &shown(args), &fail)),
-        }
+        answer.map(drop).map_err(|fail| self.reject(server, &shown(args), &fail))
     }
 
     /// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a

@@ -46,7 +46,39 @@ fn commands_on_unsupported_types_stop_the_stream_or_are_skipped() {
     assert!(master.apply(&mut bench.server, &stream(&["NOSUCH c"])).is_err());
 }
 
-/// However the bytes are cut, each command runs once, and the place that is stored is behind the last change.
+#[test]
+fn a_skipped_key_replaces_the_target_of_a_copy_or_rename() {
+    let replacing = ["RENAME skipped old", "RENAMENX skipped old", "COPY skipped old REPLACE"];
+    for command in replacing {
+        for commands in [vec![command], vec!["MULTI", command, "EXEC"]] {
+            let (mut bench, mut master) = replica();
+            assert_eq!(bench.run("CONFIG SET nokv-skip-unsupported yes"), "+OK");
+            master.apply(&mut bench.server, &stream(&["SET old 1", "SET other 1"])).expect("a stream");
+            master.apply(&mut bench.server, &stream(&commands)).expect(command);
+            assert_eq!(bench.run("MGET old other"), "[nil 1]", "{commands:?}");
+        }
+    }
+
+    // A script may have been sent as it is, with a copy that had no effect.
+    let (mut bench, mut master) = replica();
+    assert_eq!(bench.run("CONFIG SET nokv-skip-unsupported yes"), "+OK");
+    let script = "EVAL redis.call(KEYS[1],KEYS[2],KEYS[3],KEYS[4]) 4 COPY absent old REPLACE";
+    master.apply(&mut bench.server, &stream(&["SET old 1", script])).expect("a stream");
+    assert_eq!(bench.run("GET old"), "1");
+}
+
+#[test]
+fn an_emptied_json_document_stays_or_goes_as_on_the_master() {
+    for (deletes_empty_json, keys) in [(false, "2"), (true, "1")] {
+        let (mut bench, mut master) = replica();
+        bench.server.state.replication.link.deletes_empty_json = deletes_empty_json;
+        let commands = ["JSON.SET a $ [1]", "JSON.SET b $ [1,2]", "JSON.DEL a $[0]", "JSON.FORGET b $[0]"];
+        master.apply(&mut bench.server, &stream(&commands)).expect("a stream");
+        assert_eq!(bench.run("EXISTS a b").trim_start_matches(':'), keys);
+        assert_eq!(bench.run("INFO modules").contains("deletes_empty_json"), deletes_empty_json);
+    }
+}
+
 /// A master sends a duplicate with `*`. A replica that has forgotten the original must not add it.
 #[test]
 fn a_duplicate_of_an_idempotent_entry_adds_nothing() {
@@ -56,6 +88,7 @@ fn a_duplicate_of_an_idempotent_entry_adds_nothing() {
     assert_eq!(bench.run("XRANGE s - +"), "[[5-0 [f v]]]");
 }
 
+/// However the bytes are cut, each command runs once, and the place that is stored is behind the last change.
 #[test]
 fn replication_stream_may_be_split_at_any_byte() {
     let parts = [

@@ -351,7 +351,6 @@ impl Follower {
                 history,
                 settings: state.data_settings(),
                 listened: state.listened(),
-                skips: state.config.skips_unsupported,
             }
         };
 

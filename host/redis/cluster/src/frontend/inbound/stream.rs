@@ -102,8 +102,6 @@ pub(super) struct Context {
     pub(super) history: [u8; 40],
     pub(super) settings: Settings,
     pub(super) listened: Class,
-    /// The setting `nokv-skip-unsupported`.
-    pub(super) skips: bool,
 }
 
 /// The result of a commit.
@@ -240,7 +238,6 @@ impl<'c> Runner<'c> {
 
         let mut attempt = Attempt::new(&self.state, &self.client, Pace::Whole);
         attempt.session.settings = self.context.settings;
-        let skips = self.context.skips;
         attempt.run(&mut self.state, keys, &self.client, |executor| {
             let mut missed = None;
             for args in commands.map(borrowed) {
@@ -252,14 +249,7 @@ impl<'c> Runner<'c> {
                     }
                 });
 
-                let result = result.or_else(|fail| match unsupported::after_failure(&args, &fail) {
-                    Some(instead) if skips => {
-                        executor.execute(Request::command(table.resolve(&instead)?, &instead))
-                    }
-                    _ => Err(unsupported::refusal(&args).unwrap_or(fail)),
-                });
-
-                match result {
+                match result.map_err(|fail| unsupported::refusal(&args).unwrap_or(fail)) {
                     Ok(_) => {}
                     Err(fail) if is_trial => missed = Some(fail),
                     Err(fail) if fail.is_of_command() => {

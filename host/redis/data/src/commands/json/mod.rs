@@ -417,10 +417,29 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Int(1));
     }
     let removed = json::remove(&mut root, places);
-    if removed > 0 {
-        save(call, slot, &root, "json.del")?;
+    if removed == 0 {
+        return Ok(Reply::Int(0));
     }
+
+    // Redis 8 deletes an emptied document. Earlier modules, Valkey's and this server keep it.
+    if is_empty_container(&root) {
+        if call.session.is_master && call.session.settings.master.deletes_empty_json {
+            call.keys.remove(&slot)?;
+            call.event(Class::MODULE, "json.del", key);
+            return Ok(Reply::count(removed));
+        }
+        call.replicate_as(|| vec![vec![b"JSON.CLEAR".to_vec(), key.to_vec(), b"$".to_vec()]]);
+    }
+    save(call, slot, &root, "json.del")?;
     Ok(Reply::count(removed))
+}
+
+fn is_empty_container(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.is_empty(),
+        _ => false,
+    }
 }
 
 /// Prints a path's matches as an array, or the first one for a legacy path. False if a legacy path has no

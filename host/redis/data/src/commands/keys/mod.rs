@@ -171,7 +171,7 @@ fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     let to = call.args[2];
     let slot = call.keys.stored_slot(call.db, from)?;
     if slot.found.is_none() {
-        return Err(Fail::NO_SUCH_KEY);
+        return if drop_target_of_skipped(call, call.db, to)? { Ok(true) } else { Err(Fail::NO_SUCH_KEY) };
     }
     if from == to {
         return Ok(replaces);
@@ -184,6 +184,20 @@ fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     call.keys.rename(slot, to)?;
     call.event(Class::GENERIC, "rename_from", from);
     call.event(Class::GENERIC, "rename_to", to);
+    Ok(true)
+}
+
+/// Deletes the key that a master has replaced by one that this replica skipped. Returns false if the source is
+/// missing for another reason. A master sends only commands that had an effect, except inside a script.
+fn drop_target_of_skipped(call: &mut Call<'_>, db: u8, key: &[u8]) -> Answer<bool> {
+    if !call.session.is_master || !call.session.settings.master.skips_keys || call.session.in_script {
+        return Ok(false);
+    }
+    let target = call.keys.metadata_slot(db, key)?;
+    if target.found.is_some() {
+        call.keys.remove(&target)?;
+        call.keys.event(Class::GENERIC, "del", db, key);
+    }
     Ok(true)
 }
 
@@ -225,7 +239,9 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
 
     let slot = call.keys.stored_slot(call.db, from)?;
     call.note_read(from, slot.found.is_some());
-    let Some(found) = slot.found else { return Ok(Reply::Int(0)) };
+    let Some(found) = slot.found else {
+        return Ok(Reply::flag(replaces && drop_target_of_skipped(call, db, to)?));
+    };
     let target = call.keys.metadata_slot(db, to)?;
     if target.found.is_some() {
         if !replaces {

@@ -50,6 +50,7 @@ fn run_on(host: &dyn Host, keys: &mut Keyspace, line: &str, in_exec: bool) -> (S
         small: Encodings::default(),
         eviction: Eviction::default(),
         rdb_target: crate::rdb::Target::default(),
+        master: MasterRules::default(),
     };
     let mut session = Session::new(settings, Protocol::V2);
     keys.starts(command.flags.has(Flags::WRITE));
