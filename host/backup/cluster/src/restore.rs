@@ -349,6 +349,7 @@ impl<V: Vfs> Backups<V> {
         verified: Progress<'_>,
         written: Progress<'_>,
     ) -> Result<(Point, u64)> {
+        let client = &client.unfenced();
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
         let (point, Verified { users, changes, loss }) = self.find_point(wanted, &mark, verified)?;
         if let Some(loss) = loss.filter(|_| !self.accepts_loss) {

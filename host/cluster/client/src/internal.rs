@@ -2,6 +2,7 @@
 
 pub use crate::chunked::Chunks;
 pub use crate::cluster::Decision;
+pub use crate::cluster::fence::Access;
 pub use crate::cluster::gateway::caller::{Presence, RowMeter};
 pub use crate::cluster::gateway::spaces::RegionTotals;
 pub use crate::cluster::routing::reach::Reach;

@@ -38,5 +38,8 @@ pub mod pb {
 /// This key exists while a backup is being restored. Its delete marks the end of the restore.
 pub const RESTORE_MARK: &[u8] = b"\xffrestore";
 
+/// This key exists while the cluster follows a Redis master. Its value starts with 1 during a full sync.
+pub const ROLE_KEY: &[u8] = b"\xcdshared/master";
+
 /// The bytes of `Commit::secondaries` that a store keeps. Each key counts with two more bytes.
 pub const SECONDARIES_BYTES_MAX: usize = 96 << 10;

@@ -7,7 +7,9 @@ pub use crate::memory;
 pub use crate::read::point::try_run;
 pub use crate::read::value_of;
 #[cfg(feature = "server")]
-pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
+pub use crate::server::{
+    bounds::VisibleKeys, diagnostics::Diagnostics, local::LocalCalls, messages::not_unary,
+};
 pub use crate::store::raft_log::log::LogBatch;
 pub use crate::store::reads::read_watch::{ReadWatch, WatchedRead};
 pub use crate::store::replicas::split_policy::AutomaticSplits;

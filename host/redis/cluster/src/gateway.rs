@@ -183,6 +183,8 @@ impl Gateway {
 impl<N: BlockingNet> Gateway<N> {
     /// Creates a gateway to the cluster that `client` is connected to.
     pub fn new(client: Client<N>) -> Self {
+        // A gateway loads a master's data itself, and answers its clients with Redis's errors.
+        let client = client.unfenced();
         let cluster = client.cluster().clone();
         let layout = Arc::<Layout>::default();
         let expiry_index = ExpiryIndex::new(cluster.clone());

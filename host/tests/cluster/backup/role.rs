@@ -14,6 +14,11 @@ fn system(name: &[u8]) -> Bytes {
     SYSTEM.key(name).unwrap()
 }
 
+#[test]
+fn clients_and_gateways_agree_on_the_key_of_the_role() {
+    assert_eq!(system(ROLE_ROW), nokv_proto::ROLE_KEY);
+}
+
 impl World {
     /// Stores the rows of a cluster that follows `h:1`.
     fn follow_master(&self, is_partial: bool) {

@@ -140,6 +140,68 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
 }
 
 #[test]
+fn a_token_sees_no_region_bound_beyond_its_rights() {
+    let certs = CertDir::new();
+    let files = certs.token("shop", &["write:b*", "write:s*"]);
+    let (nodes, root) = certs.cluster(1);
+    let shop = client(&nodes[0], files.clone());
+    set(&shop, &["b1", "b7", "s1"], "1").expect("a write before the splits");
+    for at in ["a-secret", "b5", "d-secret", "e-secret", "x-secret"] {
+        root.wait(root.cluster().split_at(key(at))).expect("a split");
+    }
+
+    set(&shop, &["b1", "b7", "s1"], "2").expect("a write with outdated routes");
+    for reverse in [false, true] {
+        let mut rest = Some(Span { start: key("b"), end: key("c"), reverse, ..Span::default() });
+        let mut pairs = 0;
+        while let Some(span) = rest {
+            let page = shop.wait(shop.cluster().scan(0, &span, 0)).expect("a page");
+            pairs += page.pairs.len();
+            rest = page.rest;
+        }
+        assert_eq!(pairs, 2);
+    }
+    denied(get(&shop, "d-secret"), "\"read\"");
+
+    let address = nodes[0].address().to_string();
+    let listed = |client: &Client| {
+        let status = client.wait(client.cluster().status(&address)).expect("a status");
+        let overview = client.wait(client.cluster().overview()).expect("an overview");
+        format!("{:?} {:?}", status.regions, overview.regions)
+    };
+    assert!(listed(&root).contains("secret"));
+    let shown = listed(&shop);
+    assert!(shown.contains("b5") && !shown.contains("secret"), "{shown}");
+
+    // Hidden keys share one answer, so that no search finds the bounds between them.
+    over(&nodes[0], files, async |connection| {
+        let mut pd = pb::pd_client::PdClient::new(connection);
+        let mut regions = Vec::new();
+        for at in ["d", "d-secret", "f", "s1"] {
+            let found = pd.get_region_by_key(pb::GetRegionByKeyRequest { key: at.into() }).await;
+            regions.push(found.expect("an answer").into_inner().region.expect("a region"));
+        }
+        regions.dedup();
+        let bounds: Vec<_> = regions.into_iter().map(|region| (region.start_key, region.end_key)).collect();
+        assert_eq!(bounds, [("c".into(), "t".into())]);
+    });
+}
+
+#[test]
+fn a_token_for_some_keys_is_refused_while_the_cluster_follows_a_master() {
+    let certs = CertDir::new();
+    let files = certs.token("shop", &["write:b*"]);
+    let (nodes, root) = certs.cluster(1);
+    let role = put(Bytes::from_static(nokv_proto::ROLE_KEY), &b"\0\0\x01h"[..]);
+    let version = root.wait(root.cluster().write(vec![role])).expect("a role");
+    root.wait(root.cluster().announce(version)).expect("an announcement");
+
+    let shop = client(&nodes[0], files);
+    assert_eq!(set(&shop, &["b1"], "1").err(), Some(nokv_client::ClusterError::Following));
+    assert_eq!(shop.wait(shop.cluster().get(key("b1"))), Ok(None));
+}
+
+#[test]
 fn the_node_resolves_locks_whose_first_key_is_beyond_a_token() {
     let certs = CertDir::new();
     let files = [certs.token("reader", &["read:s*"]), certs.token("writer", &["write:s*"])];

@@ -146,7 +146,7 @@ fn an_invented_timestamp_does_not_end_a_lock() {
         let ahead = lab.wait(async move { cluster.timestamps(1).await }).expect("a timestamp") + (400 << 18);
         for command in [
             Command::Rollback(Rollback { start: ahead, primary: key("other"), keys: keys.clone() }),
-            Command::Get(Get { keys, at: ahead, pushed: Vec::new() }),
+            Command::Get(Get { keys, at: ahead, ..Get::default() }),
         ] {
             let request =
                 Request { cluster: lab.cluster.id(), region: 2, region_version: 1, ..Request::default() };

@@ -17,6 +17,10 @@ use nokv_vfs_mem::MemFs;
 mod catch_up;
 #[path = "copies.rs"]
 mod copies;
+#[path = "fence.rs"]
+mod fence;
+#[path = "latest_reads.rs"]
+mod latest_reads;
 #[path = "leaders.rs"]
 mod leaders;
 #[path = "log_writer.rs"]
@@ -48,6 +52,8 @@ mod untimed_reads;
 
 pub use self::catch_up::*;
 pub use self::copies::*;
+pub use self::fence::*;
+pub use self::latest_reads::*;
 pub use self::leaders::*;
 pub use self::log_writer::*;
 pub use self::lookups::*;
@@ -166,7 +172,7 @@ impl Lab {
     }
 
     fn read(&mut self, store: u64, at: u64) -> Option<Answer> {
-        self.ask(store, DATA, Command::Get(Get { keys: vec![KEY], at, pushed: Vec::new() }))
+        self.ask(store, DATA, Command::Get(Get { keys: vec![KEY], at, ..Get::default() }))
     }
 
     /// Nothing gets to this store or from it.
@@ -575,8 +581,9 @@ pub fn a_reader_that_passed_a_lock_keeps_its_snapshot() -> Outcome {
     }
     let check = CheckTxn { primary: KEY, start, now: at, push: at, ttl_ms: 60_000 };
     lab.ask(leader, DATA, Command::CheckTxn(check)).ok_or("nobody knows the transaction")?;
-    let read =
-        |lab: &mut Lab| lab.ask(leader, DATA, Command::Get(Get { keys: vec![KEY], at, pushed: vec![start] }));
+    let read = |lab: &mut Lab| {
+        lab.ask(leader, DATA, Command::Get(Get { keys: vec![KEY], at, pushed: vec![start], ordered: false }))
+    };
     let first = read(&mut lab);
     let keys = vec![KEY];
     lab.ask(leader, DATA, Command::Commit(Commit { start, primary: KEY, keys, commit, ..Commit::default() }));

@@ -127,6 +127,12 @@ scenarios! {
     a_new_leader_learns_the_shared_version_before_it_writes
     a_reading_coprocessor_request_is_refused_by_a_new_leader
     a_retry_under_an_old_version_finds_its_outcome
+    a_snapshot_does_not_see_a_write_that_a_later_get_has_missed
+    gets_request_timestamps_only_while_their_region_is_written
+    a_get_needs_no_timestamp_oracle_once_its_region_is_quiet
+    a_restore_or_a_master_stops_other_clients
+    a_snapshot_is_judged_by_its_own_state
+    an_idle_client_learns_of_a_sync
     untimed_reads_end_with_a_write
     an_untimed_read_obeys_the_shared_version_and_expiry
     a_delayed_write_commits_above_what_preceded_an_untimed_read

@@ -15,7 +15,7 @@ pub(super) fn two_regions() -> WorldOptions {
 }
 
 fn get(at: u64) -> Command {
-    Command::Get(Get { keys: vec![KEY], at, pushed: Vec::new() })
+    Command::Get(Get { keys: vec![KEY], at, ..Get::default() })
 }
 
 pub(super) fn value(answer: Option<Answer>) -> Result<Bytes, String> {

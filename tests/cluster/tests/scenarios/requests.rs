@@ -95,7 +95,8 @@ pub fn a_client_knows_the_status_of_its_own_commits() -> Outcome {
     same(
         "timestamps, checks and commits",
         [is_time, is_check, is_resolution].map(|f| count(&sent, f)),
-        [0, 0, 1],
+        // The timestamp is that of the read.
+        [1, 0, 1],
     )?;
     regions::expect(&value.unwrap_or_default().value, "new")
 }

@@ -137,6 +137,13 @@ impl<N: BlockingNet> Client<N> {
         &self.cluster
     }
 
+    /// Returns a clone on [`Cluster::unfenced`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unfenced(&self) -> Self {
+        Self { cluster: self.cluster.unfenced(), ..self.clone() }
+    }
+
     /// Blocks until an operation of [`Client::cluster`] completes.
     ///
     /// # Errors

@@ -10,6 +10,7 @@
 //! routing/           finds a key's region and leader, sends one attempt and classifies its result
 //! tso                batches timestamp requests
 //! feed/              the change feed
+//! fence              refuses operations during a restore, and while the cluster follows a master
 //! gateway/           for Redis gateways: coprocessor requests, the message bus, flushes and counts
 //! admin, bootstrap   administrative operations; cluster initialisation
 //! ```
@@ -32,6 +33,7 @@ mod admin;
 mod bootstrap;
 mod commit;
 mod feed;
+pub(crate) mod fence;
 pub(crate) mod gateway;
 mod reads;
 pub(crate) mod routing;
@@ -70,6 +72,7 @@ struct Inner<N> {
     written: Mutex<gateway::copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,
+    fence: fence::Fence,
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
@@ -87,6 +90,8 @@ pub struct Cluster<N: Net> {
     under: Option<u64>,
     /// See [`Cluster::on_reserve`].
     uses_reserve: bool,
+    /// See [`Cluster::unfenced`].
+    is_fenced: bool,
     /// See [`Cluster::on_behalf_of`].
     caller: Option<Arc<gateway::caller::Caller>>,
     /// See [`Cluster::metered`].
@@ -120,6 +125,7 @@ impl<N: Net> Cluster<N> {
             counted: Default::default(),
             written: Mutex::default(),
             shared_version: AtomicU64::new(0),
+            fence: fence::Fence::default(),
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),
@@ -129,6 +135,7 @@ impl<N: Net> Cluster<N> {
         };
         Self {
             inner: Arc::new(inner),
+            is_fenced: true,
             until_ms: u64::MAX,
             under: None,
             uses_reserve: false,
@@ -141,6 +148,7 @@ impl<N: Net> Cluster<N> {
     fn detached(&self) -> Self {
         Self {
             inner: self.inner.clone(),
+            is_fenced: self.is_fenced,
             until_ms: u64::MAX,
             under: None,
             uses_reserve: false,

@@ -17,10 +17,13 @@ impl ClusterError {
             | Self::Busy(_)
             | Self::Failed { .. }
             | Self::Locked { .. }
+            | Self::Restoring
+            | Self::Syncing
             | Self::DeadlinePassed => ErrorKind::Unavailable,
             Self::DisksFull(_) => ErrorKind::NoSpace,
             Self::OutcomeUnknown { .. } => ErrorKind::OutcomeUnknown,
             Self::Closed => ErrorKind::Closed,
+            Self::Following => ErrorKind::ReadOnly,
             Self::TooLarge(_) => ErrorKind::TooLarge,
             Self::Invalid(_) | Self::OtherCluster { .. } | Self::NoCluster(_) => ErrorKind::InvalidArgument,
             Self::HistoryGone(_) => ErrorKind::NotFound,
@@ -69,6 +72,9 @@ mod tests {
             (E::DeadlinePassed, K::Unavailable),
             (E::OutcomeUnknown { start: 1, why: Box::new(E::NoLeader(1)) }, K::OutcomeUnknown),
             (E::Closed, K::Closed),
+            (E::Restoring, K::Unavailable),
+            (E::Syncing, K::Unavailable),
+            (E::Following, K::ReadOnly),
             (E::TooLarge(1), K::TooLarge),
             (E::Invalid(text()), K::InvalidArgument),
             (E::OtherCluster { address: text(), expected: 1, found: 2 }, K::InvalidArgument),

@@ -24,8 +24,8 @@ pub enum ClusterError {
     /// A region has no available leader. A majority of its replicas must be up.
     #[error("region {0} has no available leader: a majority of its replicas must be up")]
     NoLeader(u64),
-    /// The timestamp oracle (TSO) did not answer in time, for the reason that this holds. Reads of the latest
-    /// value still work.
+    /// The timestamp oracle (TSO) did not answer in time, for the reason that this holds. A key without an
+    /// expiry can still be read, unless its region is being written.
     #[error("the timestamp oracle is unavailable: {0}")]
     NoTime(Box<ClusterError>),
     /// The stores are running but no cluster has been initialised. Create one with `init`.
@@ -116,6 +116,15 @@ pub enum ClusterError {
     /// Holds the newer version. Reload that state, then restart the transaction.
     #[error("the shared state has changed: version {0} is in use")]
     StaleState(u64),
+    /// A restore has written only a part of its backup. Wait for it, or run it again.
+    #[error("a restore into this cluster is not finished")]
+    Restoring,
+    /// The cluster is loading the data of a Redis master. Wait for that full sync.
+    #[error("the cluster holds only a part of its master's data")]
+    Syncing,
+    /// The cluster is the replica of a Redis master, and takes no other writes. Write to the master.
+    #[error("the cluster follows a master, whose next full sync would undo this write")]
+    Following,
     /// The caller's deadline had passed before the write was sent. Nothing was written.
     #[error("the deadline has passed")]
     DeadlinePassed,
@@ -164,6 +173,8 @@ impl ClusterError {
             | Self::Busy(_)
             | Self::DisksFull(_)
             | Self::Failed { .. }
+            | Self::Restoring
+            | Self::Syncing
             | Self::DeadlinePassed
             | Self::Locked { .. } => NextStep::TryAgain,
             Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) => NextStep::BeginAgain,
@@ -171,6 +182,7 @@ impl ClusterError {
             Self::NoCluster(_)
             | Self::OtherCluster { .. }
             | Self::Denied { .. }
+            | Self::Following
             | Self::HistoryGone(_)
             | Self::TooLarge(_)
             | Self::Invalid(_)

@@ -7,6 +7,7 @@ use std::pin::pin;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nokv_client::{Cluster, ClusterError, Net, Wire};
+use nokv_net::Caller;
 use nokv_proto::Bytes;
 use nokv_proto::pb::RegionMeta;
 use nokv_proto::tonic::Status;
@@ -14,6 +15,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Get, IdRange, Ids, Locate, Location, Refusal, Request};
+use nokv_raftstore::internal::VisibleKeys;
 
 use super::errors::status_of;
 use super::keys;
@@ -86,13 +88,17 @@ impl Control {
 
     /// Looks up the region that contains a client's key. Returns `None` if the cluster is not initialised
     /// yet.
-    pub async fn region(&self, key: &Bytes) -> Result<Option<RegionMeta>, Status> {
+    pub async fn region(&self, caller: &Caller, key: &Bytes) -> Result<Option<RegionMeta>, Status> {
         let cluster = self.id().await?;
         if cluster == 0 {
             return Ok(None);
         }
         let net = self.cluster.net();
-        let key = keys::to_cluster_key(key)?;
+        let mut key = keys::to_cluster_key(key)?;
+        if let Some(visible) = VisibleKeys::of(caller) {
+            key = visible.next(&key);
+        }
+
         let until_ms = net.now_ms() + ELECTION_MS;
         loop {
             let location = self.locate(cluster, &key).await?;
@@ -100,7 +106,7 @@ impl Control {
             if leader.is_some() || net.now_ms() >= until_ms {
                 return Ok(location
                     .region
-                    .and_then(|region| keys::meta(&region, leader.unwrap_or(location.leader))));
+                    .and_then(|region| keys::meta_for(caller, &region, leader.unwrap_or(location.leader))));
             }
             net.sleep(PAUSE_MS).await;
         }

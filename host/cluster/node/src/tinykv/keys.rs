@@ -11,6 +11,7 @@ use nokv_proto::pb::{RegionEpoch, RegionMeta, RegionPeer};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::{Peer, Region};
 use nokv_proto::{Bytes, attached};
+use nokv_raftstore::internal::VisibleKeys;
 
 /// The bounds of the column family `default` in the cluster's key space.
 const FIRST: &[u8] = &[1];
@@ -77,6 +78,13 @@ pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
         epoch_conf_version: region.members_version,
         peers,
     })
+}
+
+/// As [`meta`], without the bounds that `caller` may not see.
+pub fn meta_for(caller: &Caller, region: &Region, leader: u64) -> Option<RegionMeta> {
+    let mut region = region.clone();
+    let is_visible = VisibleKeys::of(caller).is_none_or(|visible| visible.clip(&mut region));
+    if is_visible { meta(&region, leader) } else { None }
 }
 
 #[cfg(test)]

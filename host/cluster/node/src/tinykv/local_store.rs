@@ -135,33 +135,36 @@ impl LocalStore {
 
     /// Looks up a region that is not on this store. In the Go original's client, a write fails unless the
     /// error includes its region's descriptor.
-    async fn elsewhere(&self, map: &Map, id: u64) -> Option<RegionMeta> {
+    async fn elsewhere(&self, caller: &Caller, map: &Map, id: u64) -> Option<RegionMeta> {
         if map.cluster == 0 {
             return None;
         }
         self.cluster.overview().await.ok()?.regions.into_iter().find_map(|found| {
             let mut region = found.region.filter(|region| region.id == id)?;
             region.peers.sort_by_key(|peer| (peer.store == map.store, peer.store != found.leader));
-            keys::meta(&region, 0)
+            keys::meta_for(caller, &region, 0)
         })
     }
 
     /// Builds the `EpochNotMatch` error for a stale client. It holds the current descriptors of the region
     /// and of its right neighbour, which may have been split from it.
-    async fn changed(&self, id: u64) -> RequestError {
+    async fn changed(&self, caller: &Caller, id: u64) -> RequestError {
         let map = match self.map(0).await {
             Ok(map) => map,
             Err(stop) => return stop,
         };
         let Some(region) = map.regions.get(&id).filter(|region| keys::span(region).is_some()) else {
-            return errors::epoch_not_match(None, self.elsewhere(&map, id).await.into_iter().collect())
-                .into();
+            return errors::epoch_not_match(
+                None,
+                self.elsewhere(caller, &map, id).await.into_iter().collect(),
+            )
+            .into();
         };
         let next = map.regions.values().find(|next| !region.end.is_empty() && next.start == region.end);
         let mut regions: Vec<RegionMeta> = Vec::new();
         for shown in std::iter::once(region).chain(next) {
             let leader = self.leader(&map, shown).await.map_or(0, |peer| peer.id);
-            regions.extend(keys::meta(shown, leader));
+            regions.extend(keys::meta_for(caller, shown, leader));
         }
         errors::epoch_not_match(Some(region), regions).into()
     }
@@ -191,7 +194,7 @@ impl LocalStore {
                 (Some(region), Some(Ordering::Equal)) => {
                     for key in keys.iter().filter(|key| !key.is_empty()) {
                         if !keys::covers(region, &keys::to_cluster_key(key)?) {
-                            return Err(self.changed(id).await);
+                            return Err(self.changed(&caller, id).await);
                         }
                     }
                     let until_ms = begun_ms + REQUEST_TIMEOUT_MS;
@@ -214,7 +217,7 @@ impl LocalStore {
                     }
                     net.sleep(PAUSE_MS).await;
                 }
-                _ => return Err(self.changed(id).await),
+                _ => return Err(self.changed(&caller, id).await),
             }
         }
     }
@@ -344,7 +347,7 @@ impl RequestContext<'_> {
                     why_not = "the region has no leader";
                 }
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
-                    return Err(self.store.changed(self.region.id).await);
+                    return Err(self.store.changed(&self.caller, self.region.id).await);
                 }
                 // The client cannot resolve a lock whose primary is in another key space or beyond its
                 // permissions, so wait for that lock here.

@@ -51,7 +51,7 @@ impl nokv_net::Service for Service {
             "StoreHeartbeat" => Box::pin(unary::serve(call, |request| self.store_heartbeat(call, request))),
             "RegionHeartbeat" => Box::pin(unary::serve(call, |request| self.region_heartbeat(call, request))),
             "RemoveRegion" => Box::pin(unary::serve(call, |request| self.remove_region(call, request))),
-            "GetRegionByKey" => Box::pin(unary::serve(call, |request| self.get_region_by_key(request))),
+            "GetRegionByKey" => Box::pin(unary::serve(call, |request| self.get_region_by_key(call, request))),
             "AllocID" => Box::pin(unary::serve(call, |request| self.alloc_id(request))),
             "Tso" => Box::pin(unary::serve(call, |request| self.tso(request))),
             _ => return None,
@@ -78,7 +78,7 @@ impl Service {
         require_admin(call)?;
         let reported = request.region.unwrap_or_default();
         check(reported.id, "region")?;
-        if let Some(known) = self.0.region(&reported.start_key).await? {
+        if let Some(known) = self.0.region(call.caller(), &reported.start_key).await? {
             let is_longer = !known.end_key.is_empty()
                 && (reported.end_key.is_empty() || reported.end_key > known.end_key);
             if known.id != reported.id || is_longer {
@@ -105,9 +105,10 @@ impl Service {
 
     async fn get_region_by_key(
         &self,
+        call: &Call,
         request: GetRegionByKeyRequest,
     ) -> Result<GetRegionByKeyResponse, Status> {
-        let region = self.0.region(&request.key).await?;
+        let region = self.0.region(call.caller(), &request.key).await?;
         let not_found = region.is_none();
         Ok(GetRegionByKeyResponse { region, not_found })
     }

@@ -115,7 +115,7 @@ impl RequestContext<'_> {
         loop {
             let keys: Vec<Bytes> = open.iter().take(KEYS_MAX).cloned().collect();
             let expected = keys.len().min(1)..=keys.len();
-            match self.ask(&Command::Get(Get { keys, at, pushed: Vec::new() })).await? {
+            match self.ask(&Command::Get(Get { keys, at, ..Get::default() })).await? {
                 Ok(Answer::Values(found)) if expected.contains(&found.values.len()) => {
                     for (key, value) in open.drain(..found.values.len()).zip(found.values) {
                         let value = self.joined(&key, value, at).await?;

@@ -1693,12 +1693,16 @@ pub struct Value {
 pub struct Get {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// The read timestamp; 0 reads the latest value.
+    /// The read timestamp; 0 reads the latest value, and needs `ordered` to be ordered against snapshots.
     #[prost(uint64, tag = "2")]
     pub at: u64,
     /// Start timestamps of transactions that can no longer commit at or below `at`. Their locks are ignored.
     #[prost(uint64, repeated, tag = "3")]
     pub pushed: ::prost::alloc::vec::Vec<u64>,
+    /// With `at` 0: later writes commit above all earlier timestamps, as after a read at a new one. A leader that does not
+    /// admit that answers `rolled_back`. With another `at`: asks whether it would.
+    #[prost(bool, tag = "4")]
+    pub ordered: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Values {
@@ -1708,6 +1712,9 @@ pub struct Values {
     /// If non-zero, the client must advance the TSO beyond this timestamp before it exposes the values.
     #[prost(uint64, tag = "2")]
     pub pass: u64,
+    /// In the answer to an `ordered` read: the leader admits one without a timestamp, because the region is read but not written.
+    #[prost(bool, tag = "3")]
+    pub admits_untimed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Scan {

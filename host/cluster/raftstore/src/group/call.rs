@@ -67,10 +67,10 @@ impl Group {
     pub(super) fn dispatch(
         &mut self,
         ticket: Ticket,
-        request: Request,
+        mut request: Request,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
-        if request.command.as_ref().is_some_and(|command| !self.admit_untimed(command, ctx)) {
+        if !self.admit_untimed(&mut request, ctx) {
             self.mailbox.refuse(ticket, Why::RolledBack(true));
             return Ok(());
         }
@@ -163,7 +163,8 @@ impl Group {
         // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already
         // proposed may commit at or below it, so the read waits until they are applied.
         self.timestamps.on_read(at);
-        let need = if at == 0 { 0 } else { self.last_proposed() };
+        let is_ordered = at != 0 || matches!(&read, Read::Get(get) if get.ordered);
+        let need = if is_ordered { self.last_proposed() } else { 0 };
         let version = self.region().version;
         self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }

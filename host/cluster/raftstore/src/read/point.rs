@@ -108,7 +108,9 @@ pub(super) fn get(
     lookup: Lookup<'_>,
 ) -> Result<Answer> {
     let reader = Reader { at: (get.at != 0).then_some(get.at), pushed: &get.pushed };
-    let mut values = Values { values: Vec::with_capacity(get.keys.len().min(QUICK_KEYS_MAX)), pass: 0 };
+    let found = Vec::with_capacity(get.keys.len().min(QUICK_KEYS_MAX));
+    // The leader has cleared `ordered`, unless it admits untimed gets.
+    let mut values = Values { values: found, pass: 0, admits_untimed: get.ordered };
     let mut bytes = 0;
 
     for key in &get.keys {

@@ -10,10 +10,11 @@ use nokv_net::{Caller, Level};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Lock, Refusal};
-use nokv_proto::{Bytes, attached, spaces};
+use nokv_proto::v1::{Lock, Refusal, Region};
+use nokv_proto::{Bytes, attached};
 use tokio::sync::mpsc;
 
+use super::bounds::{OPEN_KEYS, VisibleKeys};
 use crate::refusal::refused;
 
 /// Retry delay in milliseconds for a client while the node resolves a lock on its behalf.
@@ -33,8 +34,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Hold(report) if report.follower != 0 => caller.require_all(Read),
         // Any authenticated client may pin a snapshot.
         Command::Hold(_) => Ok(()),
-        // That row says which Redis database a plain key is in.
-        Command::Get(get) if get.keys == [spaces::NUMBERING_KEY] => Ok(()),
+        Command::Get(get) if get.keys.iter().all(|key| OPEN_KEYS.contains(&&key[..])) => Ok(()),
         Command::Get(get) => require_keys(caller, Read, &get.keys),
         Command::Scan(scan) if scan.with_attached() => caller.require_all(Read),
         Command::Changes(changes) if changes.with_attached() => caller.require_all(Read),
@@ -96,16 +96,25 @@ fn require_keys<'a>(
     })
 }
 
-/// Removes from responses the lock information that a caller is not allowed to act on.
+/// Removes from responses the locks that a caller may not act on, and the keys that it may not read.
 pub(super) struct ResponseFilter {
     pub caller: Caller,
-    pub resolver: Option<mpsc::Sender<Lock>>,
+    visible: Option<VisibleKeys>,
+    resolver: Option<mpsc::Sender<Lock>>,
 }
 
 impl ResponseFilter {
+    pub fn new(caller: &Caller, resolver: Option<mpsc::Sender<Lock>>) -> Self {
+        Self { caller: caller.clone(), visible: VisibleKeys::of(caller), resolver }
+    }
+
     /// Returns the response to send. A lock that the caller may not resolve goes to the node's resolver, and
     /// becomes a `Busy` error.
-    pub fn pass(&self, answer: Answer) -> Answer {
+    pub fn pass(&self, mut answer: Answer) -> Answer {
+        if let Some(visible) = &self.visible {
+            hide_keys(visible, &mut answer);
+        }
+
         match answer {
             Answer::Refusal(Refusal { why: Some(Why::Locked(lock)) })
                 if require_keys(&self.caller, Write, [&lock.key, &lock.primary]).is_err() =>
@@ -119,5 +128,27 @@ impl ResponseFilter {
             }
             answer => answer,
         }
+    }
+}
+
+fn hide_keys(visible: &VisibleKeys, answer: &mut Answer) {
+    // A status or an overview also lists the regions that become empty, for the sake of their health.
+    let clip = |region: &mut Region| _ = visible.clip(region);
+    match answer {
+        Answer::Refusal(Refusal { why: Some(Why::RegionChanged(changed)) }) => {
+            changed.regions.retain_mut(|region| visible.clip(region));
+        }
+        Answer::Location(location) => location.region.iter_mut().for_each(clip),
+        Answer::StatusAnswer(status) => status.regions.iter_mut().for_each(clip),
+        Answer::OverviewAnswer(overview) => {
+            for listed in &mut overview.regions {
+                listed.region.iter_mut().for_each(clip);
+                if let Some(report) = &mut listed.report {
+                    report.cut.clear();
+                    report.locks.clear();
+                }
+            }
+        }
+        _ => {}
     }
 }

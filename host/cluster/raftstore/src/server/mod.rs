@@ -7,6 +7,7 @@
 //! calls          one client stream and its quotas
 //! local          client streams from the store's own process
 //! authorize      the permissions that each command requires
+//! bounds         hides region bounds from tokens
 //! audit          the audit records of commands
 //! messages       memory accounting before decoding
 //! validate       rejects malformed Raft batches
@@ -57,6 +58,7 @@ use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod audit;
 mod authorize;
+pub(crate) mod bounds;
 mod calls;
 pub(crate) mod diagnostics;
 mod event_loop;

@@ -1,13 +1,12 @@
-//! Keeps the commands for records away from a cluster whose data a restore or a master is replacing.
+//! What the commands for records check before they start: whether a restore or a master is replacing the
+//! data, and whether `SWAPDB` has replaced Redis database 0.
 
 use std::pin::pin;
 
 use futures_util::future::{Either, select};
-use nokv_client::space::RESTORE_MARK;
-use nokv_client::space::front::SYSTEM;
-use nokv_client::{Bytes, Client, ClusterError, Net, Value};
-use nokv_redis_cluster::internal::{ROLE_ROW, is_partial_role};
+use nokv_client::{Client, ClusterError, Net, internal};
 
+use super::store::next_step;
 use crate::output::meter::note;
 use crate::store::{Access, Failure, Result, of_cluster};
 
@@ -15,47 +14,43 @@ use crate::store::{Access, Failure, Result, of_cluster};
 const LOOK_MS: u64 = 2000;
 
 /// Fails during a restore or a full sync, and for a write to a cluster that follows a master. Otherwise
-/// returns whether `SWAPDB` has replaced Redis database 0.
-pub(super) fn refuse_partial(client: &Client, addresses: &str, access: Access) -> Result<bool> {
-    let role = SYSTEM.span(ROLE_ROW, &[], None).start;
-    let rows = look(client, &[RESTORE_MARK, role, of_cluster::numbering_key()]);
-    let refuse = |what, next| Err(Failure::new(what, addresses, next));
-
-    match rows.as_ref().map(Option::as_deref) {
-        Ok(Some([Some(_), ..])) => refuse(
-            "a restore into this cluster is not finished",
-            "wait for it, or run nokv cluster restore again",
-        ),
-        Ok(Some([_, Some(role), _])) if is_partial_role(&role.value) => refuse(
-            "the cluster holds only a part of its master's data",
-            "wait for the full sync, or keep that part with REPLICAOF ABORT SYNC",
-        ),
-        Ok(Some([_, Some(_), _])) if !matches!(access, Access::Read | Access::Look) => refuse(
-            "the cluster follows a master, whose next full sync would undo this write",
-            "write to the master, or send REPLICAOF NO ONE to a gateway",
-        ),
+/// returns the client to go on with, and [`is_swapped`].
+pub(super) fn refuse_partial(client: Client, addresses: &str, access: Access) -> Result<(Client, bool)> {
+    let access = match access {
+        Access::Read | Access::Look => internal::Access::Read,
+        _ => internal::Access::Write,
+    };
+    match look(&client, client.cluster().check_access(access)) {
+        Ok(Some(())) => {
+            let is_swapped = is_swapped(&client);
+            Ok((client, is_swapped))
+        }
         Ok(None) => {
             note("the cluster is slow to say whether a restore is under way; going on without that check");
-            Ok(false)
+            Ok((client.unfenced(), false))
         }
-        Ok(Some([.., numbering])) => Ok(of_cluster::is_swapped(numbering.as_ref())),
-        // The command's own request meets the same error, unless a token only lacks the right to these rows.
-        Ok(Some(_)) | Err(_) => Ok(false),
+        Err(error @ (ClusterError::Restoring | ClusterError::Syncing | ClusterError::Following)) => {
+            Err(Failure::new(error.to_string(), addresses, next_step(&error)))
+        }
+        // The command's own request meets the same error.
+        Err(_) => Ok((client, false)),
     }
 }
 
-/// The last check of [`refuse_partial`] alone, which any token may make.
+/// Whether Redis database 0 is known not to be the column family `default`.
 pub(crate) fn is_swapped(client: &Client) -> bool {
-    let rows = look(client, &[of_cluster::numbering_key()]);
-    matches!(rows.as_ref().map(Option::as_deref), Ok(Some([numbering])) if of_cluster::is_swapped(numbering.as_ref()))
+    let row = look(client, client.cluster().get(of_cluster::numbering_key()));
+    matches!(row, Ok(Some(numbering)) if of_cluster::is_swapped(numbering.as_ref()))
 }
 
-/// Reads `keys`; `None` after [`LOOK_MS`].
-fn look(client: &Client, keys: &[Bytes]) -> std::result::Result<Option<Vec<Option<Value>>>, ClusterError> {
-    let cluster = client.cluster();
+/// Waits for `read`; `None` after [`LOOK_MS`].
+fn look<T>(
+    client: &Client,
+    read: impl Future<Output = nokv_client::Result<T>>,
+) -> nokv_client::Result<Option<T>> {
     client.wait(async {
-        match select(pin!(cluster.get_many(keys)), pin!(cluster.net().sleep(LOOK_MS))).await {
-            Either::Left((rows, _)) => rows.map(Some),
+        match select(pin!(read), pin!(client.cluster().net().sleep(LOOK_MS))).await {
+            Either::Left((found, _)) => found.map(Some),
             Either::Right(_) => Ok(None),
         }
     })

@@ -17,7 +17,7 @@ use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
-use super::partial::{is_swapped, refuse_partial};
+use super::partial::refuse_partial;
 use super::past::Past;
 use super::waiting::Waiting;
 use crate::args::moment::Moment;
@@ -126,6 +126,9 @@ pub(crate) fn next_step(error: &ClusterError) -> &'static str {
         }
         ClusterError::OutcomeUnknown { .. } => "read the key to see whether it was written",
         ClusterError::Denied { .. } => crate::commands::cluster::security::CHECK_CREDENTIALS,
+        ClusterError::Restoring => "wait for it, or run nokv cluster restore again",
+        ClusterError::Syncing => "wait for the full sync, or keep that part with REPLICAOF ABORT SYNC",
+        ClusterError::Following => "write to the master, or send REPLICAOF NO ONE to a gateway",
         ClusterError::TooLarge(_) => "shorten the record",
         _ => "run the command again",
     }
@@ -196,14 +199,10 @@ impl Backend for Clusters {
                 .wait(client.cluster().declare(purpose))
                 .map_err(|error| Failure::new(error.to_string(), &addresses, next_step(&error)))?;
         }
-        // A token may be for a part of the keys, and each refusal would go to the audit log. A gateway checks
-        // for itself.
-        let files = nokv_net::Credentials::of_process().files().clone();
-        let has_token = files.token.is_some() && files.ca.is_some();
-        let looks = !self.is_server && (self.purpose.is_some() || !has_token);
-        let is_swapped = match looks {
-            true => refuse_partial(&client, &addresses, access)?,
-            false => !self.is_server && is_swapped(&client),
+        // A gateway checks for itself.
+        let (client, is_swapped) = match self.is_server {
+            true => (client.unfenced(), false),
+            false => refuse_partial(client, &addresses, access)?,
         };
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);

@@ -27,26 +27,28 @@ use crate::net::Net;
 use crate::options::{BYPASSED_TXNS_MAX, DEADLOCK_WAIT_MS, LOCKS_RESOLVED_BY_KEY};
 
 /// A read's timestamp, and the locks that it may ignore.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(in crate::cluster) struct Reader {
-    /// The read timestamp; 0 reads the latest values.
+    /// The read timestamp.
     pub(in crate::cluster) at: u64,
     /// Start timestamps of the transactions whose locks the read ignores, because they can no longer commit
     /// at or below the read timestamp.
     bypassed: Vec<u64>,
     /// The start timestamp of the transaction that this read validates, if any. The read ignores its locks.
     validates: Option<u64>,
+    /// Whether to ask the leaders if later reads may go without a timestamp.
+    pub(in crate::cluster) asks_for_untimed: bool,
 }
 
 impl Reader {
     pub(in crate::cluster) const fn at(at: u64) -> Self {
-        Self { at, bypassed: Vec::new(), validates: None }
+        Self { at, bypassed: Vec::new(), validates: None, asks_for_untimed: false }
     }
 
     /// Creates a reader for the prewritten transaction `start`. It waits for older transactions instead of
     /// pushing them, so that two validating transactions cannot push each other forever.
     pub(super) const fn validating(at: u64, start: u64) -> Self {
-        Self { at, bypassed: Vec::new(), validates: Some(start) }
+        Self { at, bypassed: Vec::new(), validates: Some(start), asks_for_untimed: false }
     }
 
     /// Returns the start timestamps of all transactions whose locks the read ignores, including the one that
@@ -109,30 +111,25 @@ impl<N: Net> Cluster<N> {
         // A snapshot read gets past a live lock by pushing it, so it can judge expiry by an earlier
         // timestamp.
         let mut now = self.last_timestamp();
-        if !(1..=now).contains(&reader.at) && blockers.iter().any(|blocker| blocker.known.is_none()) {
+        if reader.at > now && blockers.iter().any(|blocker| blocker.known.is_none()) {
             now = self.get_timestamps(1, 0, backoff).await?;
         }
 
         let at = reader.at;
-        let push = if reader.at == 0 { now } else { reader.at };
         let steps = blockers.into_iter().map(|blocker| async move {
-            let resolution = self.status_of(&blocker, now, push, backoff).await?;
-            let is_alive = resolution.is_none();
+            let resolution = self.status_of(&blocker, now, at, backoff).await?;
             match resolution {
-                Some(resolution) if resolution.commit.is_some_and(|commit| at == 0 || commit <= at) => {
+                Some(resolution) if resolution.commit.is_some_and(|commit| commit <= at) => {
                     return self.finish_locks(&resolution, blocker.keys, backoff).await.map(|()| None);
                 }
                 Some(resolution) => self.finish_locks_in_background(resolution, blocker.keys),
                 None => {}
             }
-            Ok(Some((blocker.lock.start, is_alive)))
+            Ok(Some(blocker.lock.start))
         });
 
         for step in run_all(steps.collect()).await {
-            if let Some((start, is_alive)) = step? {
-                // A read of the latest values that bypasses a live lock becomes a snapshot read at the pushed
-                // timestamp.
-                reader.at = if is_alive { push } else { reader.at };
+            if let Some(start) = step? {
                 reader.bypass(start);
             }
         }

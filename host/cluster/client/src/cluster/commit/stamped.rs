@@ -6,12 +6,11 @@
 //!    nothing.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Get, Request, Stamped, Value, stamped};
+use nokv_proto::v1::{Get, Request, Stamped, Value, Values, stamped};
 use parking_lot::Mutex;
 
 use crate::backoff::Backoff;
@@ -33,17 +32,11 @@ const KEYS_MAX: usize = 16;
 /// The client's state for requests whose timestamps the leader takes: spare ids.
 #[derive(Default)]
 pub(in crate::cluster) struct Stamps {
-    /// Only gateways use such requests. They are the clients that the message bus has answered.
-    is_enabled: AtomicBool,
     /// Spare timestamps, oldest first, each with the time at which it was requested.
     ids: Mutex<VecDeque<(u64, u64)>>,
 }
 
 impl Stamps {
-    pub(in crate::cluster) fn enable(&self) {
-        self.is_enabled.store(true, Ordering::Relaxed);
-    }
-
     pub(in crate::cluster) fn keep_id(&self, id: u64, requested_ms: u64) {
         let mut ids = self.ids.lock();
         if ids.len() == IDS_MAX {
@@ -70,9 +63,6 @@ pub(in crate::cluster) enum Attempt {
 impl<N: Net> Cluster<N> {
     /// The route of `key`, if its leader is believed to issue the timestamps too.
     pub(in crate::cluster) fn route_with_tso(&self, key: &[u8]) -> Option<Route> {
-        if !self.inner.stamps.is_enabled.load(Ordering::Relaxed) {
-            return None;
-        }
         let cache = self.inner.region_cache.lock();
         let route = cache.find(key)?;
         let control = cache.find(&CONTROL)?;
@@ -107,7 +97,7 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    fn route_of_read(&self, keys: &[Bytes]) -> Option<Route> {
+    pub(in crate::cluster) fn route_of_read(&self, keys: &[Bytes]) -> Option<Route> {
         if keys.len() > KEYS_MAX {
             return None;
         }
@@ -129,18 +119,31 @@ impl<N: Net> Cluster<N> {
         let backoff = self.backoff();
         if let Some(route) = self.route_of_read(keys)
             && count > 0
+            && let Some((first, found)) = self.try_stamped_get(&route, keys, count, false, &backoff).await
         {
-            let get = Command::Get(Get { keys: keys.to_vec(), ..Get::default() });
-            match self.try_stamped(&route, get, count, &backoff).await {
-                Attempt::Stamped(first, Some(stamped::Result::Values(found)))
-                    if found.values.len() == keys.len() =>
-                {
-                    return Ok((first, Some(found.values)));
-                }
-                Attempt::Stamped(first, _) => return Ok((first, None)),
-                Attempt::Failed { .. } => {}
-            }
+            return Ok((first, found.map(|found| found.values)));
         }
         Ok((self.get_timestamps(count, 0, &backoff).await?, None))
+    }
+
+    /// Reads `keys` together with `count` timestamps. Returns the first, and the values if all have come.
+    pub(in crate::cluster) async fn try_stamped_get(
+        &self,
+        route: &Route,
+        keys: &[Bytes],
+        count: u32,
+        ordered: bool,
+        backoff: &Backoff,
+    ) -> Option<(u64, Option<Values>)> {
+        let get = Command::Get(Get { keys: keys.to_vec(), ordered, ..Get::default() });
+        match self.try_stamped(route, get, count, backoff).await {
+            Attempt::Stamped(first, Some(stamped::Result::Values(found)))
+                if found.values.len() == keys.len() =>
+            {
+                Some((first, Some(found)))
+            }
+            Attempt::Stamped(first, _) => Some((first, None)),
+            Attempt::Failed { .. } => None,
+        }
     }
 }

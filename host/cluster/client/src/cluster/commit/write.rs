@@ -211,6 +211,9 @@ impl<N: Net> Cluster<N> {
 
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
+        let keys = pending.mutations.iter().map(Mutation::key);
+        self.check_write_fence(pending.begun_ms, keys, backoff).await?;
+
         match self.retry_write(&mut pending, backoff).await {
             // After a lost response, only a conflict, a rollback or a stale version proves that the write did
             // not commit. Report any other error as an unknown outcome.

@@ -279,10 +279,7 @@ impl<N: Net> Cluster<N> {
 
     async fn call_message_bus(&self, command: Command) -> Result<Heard> {
         match self.send(&CONTROL, &command, &mut self.backoff()).await?.map_err(TxnRefusal::into_error)? {
-            Answer::Heard(heard) => {
-                self.inner.stamps.enable();
-                Ok(heard)
-            }
+            Answer::Heard(heard) => Ok(heard),
             _ => Err(protocol("the control region", "expected a message bus reply")),
         }
     }

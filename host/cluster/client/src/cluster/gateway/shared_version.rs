@@ -45,7 +45,7 @@ impl<N: Net> Cluster<N> {
 
     /// Returns a clone whose reads, coprocessor requests and writes depend on the shared state at `version`.
     /// They fail with [`ClusterError::StaleState`], and have no effect, once this client or a region's leader
-    /// has seen a higher version. Its reads always use a timestamp.
+    /// has seen a higher version.
     ///
     /// Once a read under an [announced](Cluster::announce) version has seen a region, no write under a lower
     /// version commits there. For a version that is not announced, this holds only until the region's leader

@@ -1,5 +1,6 @@
 //! Point reads and scans, of the latest values or of a snapshot.
 
+mod latest;
 pub(super) mod point;
 pub(super) mod poll;
 pub(super) mod replica_read;

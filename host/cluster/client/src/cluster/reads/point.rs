@@ -1,12 +1,9 @@
 //! Point reads of the latest value or of a snapshot.
 //!
-//! 1. Reading the latest value needs no timestamp. If the read takes several requests, or finds the lock of a
-//!    live transaction, it obtains a timestamp and continues as a snapshot read.
+//! 1. A write that a read of the latest values has missed commits above every earlier snapshot: see `latest`.
 //! 2. Snapshot reads are repeatable: a live transaction whose lock is found is pushed to commit above the
 //!    read timestamp.
 //! 3. Expiry is evaluated against the physical part of a timestamp, never against the local clock.
-//! 4. If the latest value has expired, it is read again at that timestamp. This prevents an in-flight TTL
-//!    renewal from committing in the past.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -18,7 +15,8 @@ use crate::backoff::Backoff;
 use crate::chunked::Chunks;
 use crate::cluster::Cluster;
 use crate::cluster::commit::lock_resolver::Reader;
-use crate::cluster::routing::group::{Group, check_key};
+use crate::cluster::fence::Access;
+use crate::cluster::routing::group::Group;
 use crate::cluster::routing::send::{AttemptError, TxnRefusal, protocol, run_all};
 use crate::error::Result;
 use crate::net::Net;
@@ -35,70 +33,12 @@ struct Found {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the latest value of `key`. The read is not ordered against snapshots: an earlier snapshot may
-    /// see a concurrent write that this read misses.
+    /// Returns the latest value of `key`.
     ///
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
     pub async fn get(&self, key: Bytes) -> Result<Option<Value>> {
-        match self.get_latest(key.clone()).await? {
-            Some(head) if Chunks::of(&key, &head).is_some() => {
-                Ok(Box::pin(self.get_many_at(0, &[key])).await?.pop().flatten())
-            }
-            found => Ok(found),
-        }
-    }
-
-    async fn get_latest(&self, key: Bytes) -> Result<Option<Value>> {
-        let mut reader = Reader::default();
-        let mut backoff = self.backoff();
-        if let Some((value, pass)) = self.find_one(&key, &mut reader, &mut backoff).await? {
-            if value.expires_at == 0 {
-                self.advance_tso(pass, &backoff).await?;
-                return Ok(is_visible(&value, 0).then_some(value));
-            }
-            let now = self.get_timestamps(1, pass, &backoff).await?;
-            if !is_expired(&value, now) {
-                return Ok(is_visible(&value, now).then_some(value));
-            }
-            reader.at = now;
-        }
-        Ok(Box::pin(self.read(&[key], &mut reader, &mut backoff)).await?.pop().flatten())
-    }
-
-    /// Makes one attempt to read the latest version of one key, without the bookkeeping of [`Cluster::find`].
-    /// Returns it with the timestamp to wait for, or `None` if the read needs the general path.
-    async fn find_one(
-        &self,
-        key: &Bytes,
-        reader: &mut Reader,
-        backoff: &mut Backoff,
-    ) -> Result<Option<(Value, u64)>> {
-        // A read that depends on a shared-state version needs a timestamp, which the general path obtains.
-        if self.under.is_some() {
-            return Ok(None);
-        }
-
-        check_key(key)?;
-        let route = self.locate(key, backoff).await?;
-        let get = Command::Get(Get { keys: vec![key.clone()], ..Get::default() });
-
-        match self.try_command(&route, get, 0, backoff).await {
-            Ok(Answer::Values(mut found)) if found.values.len() == 1 => {
-                Ok(found.values.pop().map(|value| (value, found.pass)))
-            }
-            Ok(_) => Err(protocol(&route.address, "the values do not match the request")),
-            Err(AttemptError::Retry(retry)) => {
-                Box::pin(self.prepare_retry(retry, backoff)).await?;
-                Ok(None)
-            }
-            Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                Box::pin(self.resolve_for_read(vec![lock], reader, backoff)).await?;
-                Ok(None)
-            }
-            Err(AttemptError::Refused(refused)) => Err(refused.into_error()),
-            Err(AttemptError::Fatal(error)) => Err(error),
-        }
+        Ok(self.get_many(&[key]).await?.pop().flatten())
     }
 
     /// Returns the latest values of `keys`, in the same order, from one snapshot taken after the call began.
@@ -116,18 +56,12 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError::RolledBack`](crate::ClusterError::RolledBack) if `at` is below the GC safe point. See
     /// also [`Cluster::get`].
     pub async fn get_many_at(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        let mut reader = Reader::at(at);
-        let mut values = self.read(keys, &mut reader, &mut self.backoff()).await?;
-        if !Chunks::are_among(keys, &values) {
-            return Ok(values);
+        let (at, stored) = self.stored_at(at, keys).await?;
+        let values = visible(stored, at);
+        if Chunks::are_among(keys, &values) {
+            return Box::pin(self.join_values(at, keys, values)).await;
         }
-
-        // A head and its chunks must come from one snapshot.
-        if reader.at == 0 {
-            reader.at = self.timestamps(1).await?;
-            values = Box::pin(self.read(keys, &mut reader, &mut self.backoff())).await?;
-        }
-        Box::pin(self.join_values(reader.at, keys, values)).await
+        Ok(values)
     }
 
     /// Returns the stored versions of `keys` at timestamp `at` (0: latest), including tombstones and expired
@@ -136,10 +70,25 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// See [`Cluster::get_many_at`].
     pub async fn stored(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Value>> {
+        Ok(self.stored_at(at, keys).await?.1)
+    }
+
+    /// As [`Cluster::stored`], and also returns the timestamp of the read.
+    async fn stored_at(&self, at: u64, keys: &[Bytes]) -> Result<(u64, Vec<Value>)> {
         let mut backoff = self.backoff();
-        let found = self.find(keys, &mut Reader::at(at), &mut backoff).await?;
-        self.advance_tso(found.pass, &backoff).await?;
-        Ok(found.values)
+        let mut reader = Reader::at(at);
+        let mut stored = None;
+        if at == 0 && !keys.is_empty() {
+            (reader.at, stored) = self.start_latest(keys, &backoff).await?;
+            reader.asks_for_untimed = self.reads_at_leader();
+        }
+
+        self.check_fence(Access::Read, reader.at, keys, &backoff).await?;
+        let stored = match stored {
+            Some(stored) => stored,
+            None => Box::pin(self.find(keys, &mut reader, &mut backoff)).await?,
+        };
+        Ok((reader.at, stored))
     }
 
     pub(in crate::cluster) async fn read(
@@ -148,55 +97,28 @@ impl<N: Net> Cluster<N> {
         reader: &mut Reader,
         backoff: &mut Backoff,
     ) -> Result<Vec<Option<Value>>> {
-        let mut found = self.find(keys, reader, backoff).await?;
-        let mut now = reader.at;
-        if now == 0 && found.values.iter().any(|value| value.expires_at != 0) {
-            now = self.get_timestamps(1, found.pass, backoff).await?;
-            if found.values.iter().any(|value| is_expired(value, now)) {
-                reader.at = now;
-                found = self.find(keys, reader, backoff).await?;
-            }
-        }
-        self.advance_tso(found.pass, backoff).await?;
-        Ok(found.values.into_iter().map(|value| is_visible(&value, now).then_some(value)).collect())
+        self.check_fence(Access::Read, reader.at, keys, backoff).await?;
+        Ok(visible(self.find(keys, reader, backoff).await?, reader.at))
     }
 
-    async fn find(&self, keys: &[Bytes], reader: &mut Reader, backoff: &mut Backoff) -> Result<Found> {
+    /// Returns the stored versions of `keys` in the reader's snapshot.
+    pub(in crate::cluster) async fn find(
+        &self,
+        keys: &[Bytes],
+        reader: &mut Reader,
+        backoff: &mut Backoff,
+    ) -> Result<Vec<Value>> {
+        self.check_shared_version()?;
         let mut found = Found { values: vec![Value::default(); keys.len()], pass: 0 };
-        if self.under.is_some() {
-            // The latest values may have been written under a higher shared-state version. Those of a
-            // snapshot cannot.
-            self.ensure_timestamp(reader, backoff).await?;
-            self.check_shared_version()?;
-        }
-
-        let all = || -> Vec<IndexedKey> { keys.iter().cloned().zip(0..).collect() };
-        let mut remaining = all();
+        let mut remaining: Vec<IndexedKey> = keys.iter().cloned().zip(0..).collect();
         while !remaining.is_empty() {
             remaining.sort_unstable();
             let groups = self.group(remaining, 0, backoff).await?;
-            // Several requests see one snapshot only if they share a timestamp.
-            if groups.len() > 1 {
-                self.ensure_timestamp(reader, backoff).await?;
-            }
-
-            let at_before = reader.at;
             remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
-            if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
-                // The read has just obtained a timestamp and become a snapshot read. Values fetched before
-                // that may be from a different snapshot, so read all keys again.
-                remaining = all();
-            }
         }
-        Ok(found)
-    }
 
-    /// Turns a read of the latest values into a snapshot read, by giving it a timestamp.
-    async fn ensure_timestamp(&self, reader: &mut Reader, backoff: &Backoff) -> Result<()> {
-        if reader.at == 0 {
-            reader.at = self.get_timestamps(1, 0, backoff).await?;
-        }
-        Ok(())
+        self.advance_tso(found.pass, backoff).await?;
+        Ok(found.values)
     }
 
     /// Sends one read attempt for each per-region group of keys. Returns the keys that remain to be read.
@@ -214,10 +136,6 @@ impl<N: Net> Cluster<N> {
             match answer {
                 Ok(values) => {
                     let rest = group.split_off(values.values.len());
-                    if !rest.is_empty() {
-                        self.ensure_timestamp(reader, backoff).await?;
-                    }
-
                     found.pass = found.pass.max(values.pass);
                     for ((_, at), value) in group.into_iter().zip(values.values) {
                         found.values[at] = value;
@@ -250,11 +168,21 @@ impl<N: Net> Cluster<N> {
     ) -> Vec<(Vec<IndexedKey>, std::result::Result<Values, AttemptError>)> {
         let tries = groups.into_iter().map(|Group { route, items }| async move {
             let keys = items.iter().map(|(key, _)| key.clone()).collect();
-            let get = Command::Get(Get { keys, at: reader.at, pushed: reader.bypassed() });
+            let get = Command::Get(Get {
+                keys,
+                at: reader.at,
+                pushed: reader.bypassed(),
+                ordered: reader.asks_for_untimed,
+            });
             let answer = match self.try_command(&route, get, 0, backoff).await {
                 // To limit the response size, a store may return values for only the first few requested
                 // keys.
-                Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => Ok(values),
+                Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => {
+                    if reader.asks_for_untimed {
+                        self.note_untimed_gets(&route, values.admits_untimed);
+                    }
+                    Ok(values)
+                }
                 Ok(_) => {
                     Err(AttemptError::Fatal(protocol(&route.address, "the values do not match the request")))
                 }
@@ -266,7 +194,11 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-const fn is_expired(value: &Value, now: u64) -> bool {
+fn visible(stored: Vec<Value>, at: u64) -> Vec<Option<Value>> {
+    stored.into_iter().map(|value| is_visible(&value, at).then_some(value)).collect()
+}
+
+pub(super) const fn is_expired(value: &Value, now: u64) -> bool {
     value.expires_at != 0 && value.expires_at <= unix_ms(now)
 }
 

@@ -1,9 +1,9 @@
 //! Follower reads. After any failure, the read falls back to the leader.
 
-use nokv_proto::v1::Request;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Get, Request};
 
 use crate::backoff::Backoff;
 use crate::cluster::Cluster;
@@ -18,7 +18,7 @@ impl<N: Net> Cluster<N> {
     /// Returns whether `request` is a read that [`ReadFrom`] lets another replica than the leader serve.
     pub(in crate::cluster) fn may_use_replica(&self, request: &Request) -> bool {
         self.inner.options.read_from != ReadFrom::Leader
-            && matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
+            && matches!(request.command, Some(Command::Get(Get { ordered: false, .. }) | Command::Scan(_)))
     }
 
     /// Tries to serve a read from a non-leader replica, as [`ReadFrom`] allows. Returns `None` if the request

@@ -25,6 +25,8 @@ pub(crate) struct Route {
     pub(crate) address: Arc<str>,
     /// Whether the leader admits untimed reads, according to its last reply.
     pub(crate) admits_untimed: bool,
+    /// The same for gets, which it admits sooner.
+    pub(crate) admits_untimed_gets: bool,
     /// Whether the last attempt in this region has failed. If so, a success must be recorded.
     pub(crate) has_failed: bool,
 }
@@ -48,6 +50,7 @@ struct CachedRegion {
     /// Number of consecutive stores that failed to serve the region.
     failures: usize,
     admits_untimed: bool,
+    admits_untimed_gets: bool,
 }
 
 impl CachedRegion {
@@ -83,6 +86,7 @@ impl RegionCache {
             store: cached.store,
             address: address.clone(),
             admits_untimed: cached.admits_untimed,
+            admits_untimed_gets: cached.admits_untimed_gets,
             has_failed: cached.failures > 0,
         })
     }
@@ -169,7 +173,13 @@ impl RegionCache {
         }
         self.regions.insert(
             region.start.clone(),
-            CachedRegion { region: Arc::new(region), store, failures: 0, admits_untimed: false },
+            CachedRegion {
+                region: Arc::new(region),
+                store,
+                failures: 0,
+                admits_untimed: false,
+                admits_untimed_gets: false,
+            },
         );
         true
     }
@@ -199,6 +209,13 @@ impl RegionCache {
     pub(crate) fn record_untimed(&mut self, route: &Route, admits: bool) {
         if let Some(cached) = self.cached(route) {
             cached.admits_untimed = admits;
+        }
+    }
+
+    /// Records whether the region's leader admits untimed gets.
+    pub(crate) fn record_untimed_gets(&mut self, route: &Route, admits: bool) {
+        if let Some(cached) = self.cached(route) {
+            cached.admits_untimed_gets = admits;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Admits *untimed reads*: coprocessor requests that only read and carry no timestamp.
+//! Admits *untimed reads*: coprocessor requests that only read, and ordered gets, without a timestamp.
 //!
 //! A read with a timestamp raises `max_read_ts`, so that later writes of the region commit above everything
 //! that was acknowledged before the read. An untimed read cannot do that. A delayed one-phase write could
@@ -10,15 +10,20 @@
 //!    timestamp after its locks anyway.
 //! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits
 //!    untimed reads. The clock decides nothing else.
+//! 3. A timestamp also brings the shared-state version, so a client that is behind must obtain one.
 
+use nokv_proto::v1::Request;
 use nokv_proto::v1::request::Command;
 
+use crate::group::raft::Role;
 use crate::group::{Group, StoreContext};
 
 /// Untimed reads are admitted after `READS_MIN` reading requests and `QUIET_MS` without a one-phase write.
 /// The time also lets a writer that was asked for a fresh timestamp retry before it can be asked again.
 const READS_MIN: u32 = 64;
 const QUIET_MS: u64 = 500;
+/// The same for ordered gets. Each saves two round trips, so a few outweigh what the next writer pays.
+const GETS_MIN: u32 = 4;
 
 /// What a leader knows about the recent reads and writes of its region.
 #[derive(Debug, Default)]
@@ -26,6 +31,7 @@ pub(in crate::group) struct UntimedReads {
     /// The monotonic time of the last one-phase write, and the reading requests since then.
     written_ms: u64,
     reads: u32,
+    gets: u32,
     /// Whether an untimed read was admitted since the last one-phase write.
     is_used: bool,
     /// How many periods of untimed reads a write has ended.
@@ -35,14 +41,29 @@ pub(in crate::group) struct UntimedReads {
 impl Group {
     /// Whether the region admits untimed reads now.
     pub(in crate::group) const fn admits_untimed_reads(&self, ctx: &StoreContext<'_>) -> bool {
-        self.timestamps.untimed.reads >= READS_MIN
-            && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
+        self.timestamps.untimed.reads >= READS_MIN && self.is_quiet(ctx)
+    }
+
+    const fn is_quiet(&self, ctx: &StoreContext<'_>) -> bool {
+        ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
     }
 
     /// Records a command before it is dispatched. Returns false for an untimed read that must get a
     /// timestamp.
-    pub(in crate::group) fn admit_untimed(&mut self, command: &Command, ctx: &StoreContext<'_>) -> bool {
+    pub(in crate::group) fn admit_untimed(&mut self, request: &mut Request, ctx: &StoreContext<'_>) -> bool {
+        let Some(command) = &mut request.command else { return true };
         match command {
+            Command::Get(get) if get.ordered => {
+                self.timestamps.untimed.gets = self.timestamps.untimed.gets.saturating_add(1);
+                get.ordered = self.timestamps.untimed.gets >= GETS_MIN
+                    && self.is_quiet(ctx)
+                    && self.raft.role() == Role::Leader
+                    && request.shared_version.is_none_or(|known| known >= self.leader.shared.highest);
+                if get.at == 0 {
+                    self.timestamps.untimed.is_used |= get.ordered;
+                    return get.ordered;
+                }
+            }
             Command::Run(run) if !run.writes && run.start == 0 => {
                 let is_admitted = self.admits_untimed_reads(ctx);
                 self.timestamps.untimed.is_used |= is_admitted;
@@ -54,7 +75,7 @@ impl Group {
             Command::Run(_) | Command::Write(_) => {
                 let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
                 self.timestamps.untimed =
-                    UntimedReads { written_ms: ctx.now.mono_ms, reads: 0, is_used: false, periods };
+                    UntimedReads { written_ms: ctx.now.mono_ms, periods, ..UntimedReads::default() };
             }
             _ => {}
         }

@@ -23,6 +23,7 @@ use crate::limits;
 use crate::refusal::refused;
 use crate::server::audit::{self, Audited};
 use crate::server::authorize;
+use crate::server::bounds::VisibleKeys;
 use crate::server::diagnostics::Timed;
 use crate::server::input::{Input, Inputs, Pool};
 
@@ -74,6 +75,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     let backlog = Arc::<Backlog>::default();
     let mut recorded = audit::Recorded::default();
     let compare_only = !authorize::covers_all(caller, Level::Write);
+    let visible = VisibleKeys::of(caller);
     let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, first_arrival: None };
 
     while let Some((encoded, weight)) = batch.flush_if_pending(requests.next()).await?
@@ -92,6 +94,10 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
 
         let (mut request, held) = R::decode(encoded)?;
         request.compare_only |= compare_only;
+        // The region ids of hidden keys would reveal the bounds between them.
+        if let (Some(Command::Locate(locate)), Some(visible)) = (&mut request.command, &visible) {
+            locate.key = visible.next(&locate.key);
+        }
         let command = request.command.as_ref();
 
         let has_large_reply =

@@ -59,7 +59,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     let mut responder = Responder {
         calls,
         account,
-        filter: ResponseFilter { caller: caller.clone(), resolver: calls.resolver.clone() },
+        filter: ResponseFilter::new(caller, calls.resolver.clone()),
         ready: VecDeque::new(),
         points: ReadQueue::default(),
         long: ReadQueue::default(),

@@ -1,0 +1,102 @@
+//! Scenarios for `Cluster::get`: its order against snapshots, its timestamps, and its availability.
+
+use nokv_client::{Cluster, ReadFrom};
+
+use super::regions::RIGHT;
+use super::tap::{Tap, count, has_ended, key, left_and_right, same};
+use super::*;
+
+async fn get(cluster: Cluster<Tap>) -> nokv_client::Result<Bytes> {
+    Ok(cluster.get(KEY).await?.unwrap_or_default().value)
+}
+
+const fn is_time(command: &Command) -> bool {
+    matches!(command, Command::Time(_))
+}
+
+impl Lab {
+    /// Makes the leader of `KEY` the one that issues timestamps, or another store.
+    fn with_leaders(are_together: bool) -> Result<Self, String> {
+        let mut lab = Self::with(left_and_right());
+        let control = lab.leader(CONTROL);
+        let to = if are_together { control } else { control % 3 + 1 };
+        lab.client(async move |c| c.move_leader(RIGHT, to).await)?;
+        lab.until("the leader has moved", |lab| lab.group(to, RIGHT).is_some_and(Group::serves))?;
+        Ok(lab)
+    }
+
+    /// Reads `KEY` several times, and returns how many timestamps that has requested.
+    fn timestamps_of_gets(&mut self, reader: &Cluster<Tap>, gets: usize) -> Result<usize, String> {
+        reader.net().take_sent();
+        for _ in 0..gets {
+            self.must(reader, get)?;
+        }
+        Ok(count(&reader.net().take_sent(), is_time))
+    }
+}
+
+/// The write has its timestamp before the snapshot, and reaches its leader after the get.
+pub fn a_snapshot_does_not_see_a_write_that_a_later_get_has_missed() -> Outcome {
+    let routes = [
+        ("after a timestamp", false, 0, ReadFrom::Leader),
+        ("with the leader's timestamp", true, 1, ReadFrom::Leader),
+        ("without a timestamp", false, 8, ReadFrom::Leader),
+        ("at a follower", false, 8, ReadFrom::Followers),
+    ];
+    for (route, are_together, earlier_gets, read_from) in routes {
+        let mut lab = Lab::with_leaders(are_together)?;
+        let writer = lab.tapped();
+        let reader = lab.tapped_with(ClusterOptions { read_from, ..ClusterOptions::default() });
+        lab.must(&writer, async |c| c.write(vec![put(KEY, "old")]).await)?;
+        lab.0.run(600);
+        lab.timestamps_of_gets(&reader, earlier_gets)?;
+
+        writer.net().hold(|command| matches!(command, Command::Write(_)));
+        let delayed = writer.clone();
+        let write = lab.start(async move { delayed.write(vec![put(KEY, "late")]).await });
+        lab.until_held(&writer)?;
+        let snapshot = lab.times(1);
+        same(route, lab.must(&reader, get)?, "old".into())?;
+
+        writer.net().release();
+        lab.join(&write)?.map_err(|error| error.to_string())?;
+        let seen = lab.must(&reader, async move |c| c.get_many_at(snapshot, &[KEY]).await)?;
+        same(route, seen[0].clone().unwrap_or_default().value, "old".into())?;
+        same(route, lab.must(&reader, get)?, "late".into())?;
+    }
+    Ok(())
+}
+
+pub fn gets_request_timestamps_only_while_their_region_is_written() -> Outcome {
+    let mut lab = Lab::with_leaders(false)?;
+    let client = lab.tapped();
+    lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
+    lab.0.run(600);
+    same("in a quiet region", lab.timestamps_of_gets(&client, 20)?, 4)?;
+
+    // A write to another region changes nothing.
+    lab.must(&client, async |c| c.write(vec![put(key("a"), "")]).await)?;
+    same("beside a written region", lab.timestamps_of_gets(&client, 3)?, 0)?;
+    lab.must(&client, async |c| c.write(vec![put(KEY, "2")]).await)?;
+    same("after a write", lab.timestamps_of_gets(&client, 3)?, 3)?;
+
+    let mut lab = Lab::with_leaders(true)?;
+    let client = lab.tapped();
+    lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
+    same("at the oracle's store", lab.timestamps_of_gets(&client, 3)?, 0)
+}
+
+pub fn a_get_needs_no_timestamp_oracle_once_its_region_is_quiet() -> Outcome {
+    let mut lab = Lab::with_leaders(false)?;
+    let (writer, reader) = (lab.tapped(), lab.tapped());
+    reader.net().hold(is_time);
+    lab.must(&writer, async |c| c.write(vec![put(KEY, "1")]).await)?;
+
+    let read = lab.start(get(reader.clone()));
+    for _ in 0..10 {
+        lab.must(&writer, async |c| c.write(vec![put(KEY, "2")]).await)?;
+        lab.0.run(100);
+    }
+    same("answered in a written region", has_ended(&read), false)?;
+    same("the value", lab.join(&read)?, Ok("2".into()))
+}
