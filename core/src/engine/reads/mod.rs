@@ -8,6 +8,7 @@ use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::access::budget::{ReadBudget, ReadTier, spend_value};
 use crate::cursor::Cursor;
+use crate::engine::state::pin_with_time;
 use crate::engine::{Engine, ReadMode, Snapshot};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -49,6 +50,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         match mode {
             ReadMode::At(snapshot) => (self.view.load(), snapshot.seq()),
             ReadMode::Latest | ReadMode::NonBlocking(_) => self.view.pin(&self.publisher),
+        }
+    }
+
+    /// As [`Engine::pin_for`], with the time at which the read evaluates expiry.
+    #[inline]
+    fn pin_with_time(&self, mode: ReadMode<'_, V, I>) -> (ArcGuard<View<V, I>>, Seq, u64) {
+        match mode {
+            ReadMode::At(snapshot) => (self.view.load(), snapshot.seq(), snapshot.time_ms()),
+            ReadMode::Latest | ReadMode::NonBlocking(_) => {
+                pin_with_time(&self.publisher, || self.view.pin(&self.publisher), || self.read_time_ms())
+            }
         }
     }
 
@@ -159,9 +171,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::get`]; the first error ends it.
     pub fn multi_get(&self, keys: &[KeyRef<'_>]) -> Result<Vec<Option<Hit>>> {
         self.health.check_open()?;
-        // ORDER: the time before the seq.
-        let time_ms = self.read_time_ms();
-        let (view, seq) = self.view.pin(&self.publisher);
+        let (view, seq, time_ms) = self.pin_with_time(ReadMode::Latest);
         let bounds = Bounds { version: Version::MAX, seq };
 
         keys.iter().for_each(|key| _ = self.counters.read(key.cf));
@@ -409,13 +419,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             },
         };
 
-        // ORDER: the time before the seq.
-        let (now_ms, budget) = match mode {
-            ReadMode::Latest => (self.read_time_ms(), None),
-            ReadMode::NonBlocking(budget) => (self.read_time_ms(), Some(Arc::clone(budget))),
-            ReadMode::At(snapshot) => (snapshot.time_ms(), None),
+        let (view, seq, now_ms) = self.pin_with_time(mode);
+        let budget = match mode {
+            ReadMode::NonBlocking(budget) => Some(Arc::clone(budget)),
+            ReadMode::Latest | ReadMode::At(_) => None,
         };
-        let (view, seq) = self.pin_for(mode);
         let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
 
         let reused = self.scan_buffers.take();

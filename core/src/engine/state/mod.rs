@@ -22,7 +22,7 @@ pub(super) use in_flight::InFlight;
 pub(super) use retired::{Retired, TablePin};
 pub(super) use scan_buffers::ScanBuffers;
 pub(super) use schedule::Schedule;
-pub(super) use snapshots::{Hold, Horizon, Snapshots, TimeHold};
+pub(super) use snapshots::{Hold, Horizon, Snapshots, TimeHold, pin_with_time};
 pub(super) use view::CurrentView;
 pub(super) use wal::Wal;
 pub(super) use watermarks::Watermarks;

@@ -2,8 +2,8 @@
 //!
 //! 1. Both register under one lock, so a merge either knows a snapshot or works below its seq.
 //! 2. Read time never falls below the expiry cutoff of a running merge, even if the clock goes back.
-//! 3. Read time stays below the deadline of an accepted commit until that commit is published. A read takes
-//!    its time before its seq, so it sees the commit's writes, or nothing as expired that the commit relies on.
+//! 3. Read time stays below the deadline of an accepted commit until that commit is published. So a read sees
+//!    the commit's writes, or nothing as expired that the commit relies on.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,6 +14,25 @@ use crate::clock::Clock;
 use crate::planted::{self, Bug};
 use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
 use crate::write::publish::Publisher;
+
+/// Pins a state and takes a time at which it was the published one. Otherwise a stall between the two steps
+/// would show an entry as expired although it was renewed, or as live beside its successor.
+#[inline]
+pub(crate) fn pin_with_time<T>(
+    publisher: &Publisher,
+    pin: impl Fn() -> (T, Seq),
+    time_ms: impl Fn() -> u64,
+) -> (T, Seq, u64) {
+    let mut before_ms = None;
+    loop {
+        let (pinned, seq) = pin();
+        let after_ms = time_ms();
+        if publisher.published() == seq || before_ms == Some(after_ms) {
+            return (pinned, seq, after_ms);
+        }
+        before_ms = Some(after_ms);
+    }
+}
 
 /// Open snapshots, and the expiry cutoffs of running merges.
 pub(crate) struct Snapshots {
@@ -69,7 +88,7 @@ impl Snapshots {
         self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
     }
 
-    /// The time at which a read that takes its seq afterwards evaluates expiry.
+    /// The time at which a read of the published state evaluates expiry.
     #[inline]
     pub(crate) fn read_time_ms(&self, publisher: &Publisher) -> u64 {
         // ORDER: the clock first. A commit that registers later finds its deadline passed, if this read does.
@@ -88,8 +107,7 @@ impl Snapshots {
     /// The published seq, and the time that goes with it.
     #[inline]
     fn read_point(&self, list: &SnapshotList, publisher: &Publisher) -> ReadPoint {
-        let now_ms = self.now_ms();
-        let seq = publisher.published();
+        let ((), seq, now_ms) = pin_with_time(publisher, || ((), publisher.published()), || self.now_ms());
         // A registered deadline is above 0, since it was in the future.
         ReadPoint { seq, time_ms: now_ms.min(list.deadline_above(seq) - 1) }
     }

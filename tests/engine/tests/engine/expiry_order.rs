@@ -14,20 +14,24 @@ const EXPIRES_AT: u64 = 1100;
 
 type Step = Box<dyn FnOnce() + Send>;
 
-/// A clock that can run a step before its next reading.
+/// A clock that can run a step before its next reading, or between that and its return.
 #[derive(Default)]
 struct SteppingClock {
     time: ManualClock,
     step: Mutex<Option<Step>>,
+    stall: Mutex<Option<Step>>,
 }
 
 impl Clock for SteppingClock {
     fn unix_ms(&self) -> u64 {
-        let step = self.step.lock().unwrap().take();
-        if let Some(step) = step {
-            step();
-        }
-        self.time.unix_ms()
+        let run = |slot: &Mutex<Option<Step>>| {
+            let step = slot.lock().unwrap().take();
+            step.into_iter().for_each(|step| step());
+        };
+        run(&self.step);
+        let unix_ms = self.time.unix_ms();
+        run(&self.stall);
+        unix_ms
     }
 
     fn monotonic_ns(&self) -> u64 {
@@ -139,5 +143,24 @@ fn a_read_finds_a_key_that_was_renewed_just_before_it_took_the_time() {
         }));
         assert!(read(&db), "read {index}");
         assert!(clock.step.lock().unwrap().is_none());
+    }
+}
+
+#[test]
+fn a_stalled_read_does_not_show_an_expired_key_beside_its_successor() {
+    let reads: [fn(&TestDb) -> usize; 3] = [
+        |db| db.multi_get(CF, &[b"lease", b"lease 2"]).unwrap().iter().flatten().count(),
+        |db| db.prefix("lease").unwrap().count(),
+        |db| db.snapshot().unwrap().prefix(CF, "lease").unwrap().count(),
+    ];
+    for (index, read) in reads.into_iter().enumerate() {
+        let (db, clock) = open(&FaultFs::new(MemFs::new()));
+        let (writer, later) = (db.clone(), clock.clone());
+        *clock.stall.lock().unwrap() = Some(Box::new(move || {
+            later.time.advance_ms(100);
+            writer.set("lease 2", "taken over").unwrap();
+        }));
+        assert_eq!(read(&db), 1, "read {index}");
+        assert!(clock.stall.lock().unwrap().is_none());
     }
 }
