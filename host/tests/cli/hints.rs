@@ -286,6 +286,7 @@ fn an_error_about_a_flag_names_the_line_that_has_set_it() {
         "heartbeat_tick = 100",
         "raft_tick_interval = '1m'",
         "log_file = '.'",
+        "log = 'verbose'",
         "memory = '1MiB'",
         "redis_addr = 'no port'",
     ] {
@@ -294,6 +295,13 @@ fn an_error_about_a_flag_names_the_line_that_has_set_it() {
     }
     let said = errors_with("addr = '127.0.0.1:0'", &["--addr", "no port"]);
     assert!(said.contains(": --addr no port: "), "{said}");
+    let said = errors_with("redis_password_file = 'absent'\nredis_addr = '127.0.0.1:0'", &[]);
+    assert!(said.contains(": n.toml line 2: "), "{said}");
+
+    for users in ["['app', 'on', '>hunter2']", "['>hunter2 on +gett']"] {
+        let said = errors_with(&format!("[redis]\nuser = {users}"), &[]);
+        assert!(said.contains("n.toml line 3") && !said.contains("hunter2"), "{said}");
+    }
 }
 
 #[cfg(feature = "cluster")]

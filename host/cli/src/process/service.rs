@@ -101,7 +101,7 @@ impl ServiceArgs {
         };
         let wrong = || {
             let next = "use off, error, warn, info, debug or trace, or pairs such as --log nokv=debug,warn";
-            Failure::new("this is not a log level", format!("{from} {text}"), next)
+            Failure::new("this is not a log level", format!("{from} {text}"), next).about_flag("log")
         };
         // A bare word must be a level; the parser would accept a misspelt one as a target name.
         let is_level = |part: &str| part.contains('=') || part.parse::<LevelFilter>().is_ok();

@@ -225,6 +225,10 @@ struct Reader<'c> {
     directives: Option<Vec<Directive>>,
 }
 
+fn is_one_word(line: &[u8]) -> bool {
+    matches!(words(line), Ok(Some((name, values))) if values.is_empty() && settings::find(&name).is_none())
+}
+
 impl<'c> Reader<'c> {
     fn new(config: &'c mut Config, source: Source) -> Result<Self, ConfError> {
         let acl = Acl::of_lines(config).map_err(ConfError::whole)?;
@@ -254,13 +258,22 @@ impl<'c> Reader<'c> {
             Ok(text) => text,
             Err(what) => return self.note(0, what.to_string()),
         };
+        let mut follows_error = false;
         for (line, number) in text::lines(&text).zip(1..) {
             if self.wrong.len() >= ERRORS_MAX {
                 return;
             }
-            if let Err(what) = check_line(line).and_then(|()| self.line(line, number)) {
-                self.note(number, what);
+            let result = check_line(line).and_then(|()| self.line(line, number));
+            let has_failed = result.is_err();
+            match result {
+                // It may be a password that has slipped into the next line.
+                Err(_) if follows_error && is_one_word(line) => {
+                    self.note(number, "this is no setting; does it belong to the line before?".to_owned());
+                }
+                Err(what) => self.note(number, what),
+                Ok(()) => {}
             }
+            follows_error = has_failed;
         }
     }
 

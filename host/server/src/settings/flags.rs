@@ -72,7 +72,10 @@ pub fn set_address(config: &mut Config, addr: &str) -> Result<()> {
 
 /// Reads the file of `--redis-password-file`.
 pub fn read_password(path: &Path) -> Result<String> {
-    let wrong = |what: String| Error::new(what, path.display().to_string(), "check --redis-password-file");
+    let wrong = |what: String| {
+        Error::new(what, path.display().to_string(), "check --redis-password-file")
+            .about_flag("redis-password-file")
+    };
     let text = read_text(path).map_err(wrong)?;
     match text.trim_end_matches(['\r', '\n']) {
         line if line.is_empty() || line.contains('\n') => {

@@ -78,10 +78,18 @@ fn words(name: &str, value: &DeValue<'_>) -> Result<Vec<Vec<u8>>, String> {
 }
 
 fn directives(name: &str, value: &DeValue<'_>) -> Result<Vec<Directive>, String> {
-    let elements = match value {
+    let elements: Vec<_> = match value {
         DeValue::Array(values) => values.iter().map(|value| words(name, value.get_ref())).collect(),
         value => words(name, value).map(|words| vec![words]),
     }?;
+
+    // Otherwise the password would become a user's name, which `ACL LIST` and errors show.
+    let starts_with_password =
+        |words: &Vec<Vec<u8>>| words.first().is_some_and(|word| word.starts_with(b">"));
+    if name == "user" && elements.iter().any(starts_with_password) {
+        return Err("takes one string for each user, with the name first: \"app on >PASSWORD\"".to_owned());
+    }
+
     if DIRECTIVES.contains(&name) {
         Ok(elements.into_iter().map(|words| Directive::new(name, words)).collect())
     } else {

@@ -175,6 +175,15 @@ fn an_empty_argument_does_not_remove_the_password_of_a_file() {
     }
 }
 
+#[test]
+fn an_error_does_not_show_a_password_that_has_slipped_into_the_next_line() {
+    let mut start = Start::new();
+    start.config("a.conf", "requirepass\nhunter2\ntimeot 1\n");
+    let error = Sources::of_redis(&[&start.files[0]], &[], &mut NoFlags).expect_err("three errors");
+    let said = format!("{error:?}");
+    assert!(said.contains("line 2") && said.contains("timeot") && !said.contains("hunter2"), "{said}");
+}
+
 /// As in Redis, an argument says where the files of the settings are, whatever stands before it.
 #[test]
 fn relative_names_start_at_the_last_directory() {
