@@ -201,7 +201,8 @@ impl Replication {
     /// Updates the state on promotion to master.
     pub fn promoted(&mut self) {
         self.begin_history();
-        self.link = Link::default();
+        // The backlog still has the former master's commands.
+        self.link = Link { deletes_empty_json: self.link.deletes_empty_json, ..Link::default() };
         self.alone_since = Some(Instant::now());
     }
 
