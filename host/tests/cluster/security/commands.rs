@@ -32,6 +32,25 @@ fn a_token_created_by_the_cli_grants_only_its_prefix() {
 }
 
 #[test]
+fn a_token_for_a_prefix_sees_the_health_of_all_regions_but_not_their_keys() {
+    let certs = CertDir::new();
+    certs.token("shop", &["admin:s*"]);
+    let (nodes, root) = certs.cluster(1);
+    for at in ["d-secret", "e-secret", "f-secret", "x-secret"] {
+        root.wait(root.cluster().split_at(key(at))).expect("a split");
+    }
+    let shop =
+        |line| run(&certs, &format!("{line} --cluster {} --token-file shop.token", nodes[0].address()));
+    assert!(!shop("cluster split s --json").expect("a split").contains("null"));
+    shop("cluster status --wait").expect("a healthy cluster");
+
+    let regions = root.wait(root.cluster().overview()).expect("an overview").regions.len();
+    let listed = shop("cluster regions --json").expect("a list");
+    assert!(!listed.contains("secret"), "{listed}");
+    assert_eq!(listed.matches("\"start\"").count(), regions, "{listed}");
+}
+
+#[test]
 fn a_local_cluster_and_its_redis_server_use_tls() {
     let certs = CertDir::new();
     let flags = [("ca", "ca.pem"), ("cert", "node.pem"), ("key", "node.key")]

@@ -25,12 +25,12 @@ fn start(fs: FaultFs<MemFs>, raft_workers: usize) -> Server {
 }
 
 #[test]
-fn a_read_does_not_wait_for_the_sync_of_a_write() {
+fn a_read_does_not_wait_for_the_sync_of_another_key() {
     let fs = FaultFs::new(MemFs::new());
     let server = start(fs.clone(), 1);
     let client = cluster_of(server.address());
     let cluster = client.cluster();
-    client.wait(cluster.write(vec![put("\x01a", "1")])).expect("a write");
+    client.wait(cluster.write(vec![put("\x01a", "1"), put("\x01b", "1")])).expect("a write");
 
     let (disk, is_syncing) = (Arc::new(RwLock::new(())), Arc::new(AtomicBool::new(false)));
     let (waits, notes) = (disk.clone(), is_syncing.clone());
@@ -44,7 +44,7 @@ fn a_read_does_not_wait_for_the_sync_of_a_write() {
         });
         let write = scope.spawn(|| client.wait(cluster.write(vec![put("\x01a", "2")])));
         wait_until("the log writer reaches the disk", || is_syncing.load(Ordering::Acquire));
-        let found = client.wait(cluster.get("\x01a".into())).expect("a read").expect("a value");
+        let found = client.wait(cluster.get("\x01b".into())).expect("a read").expect("a value");
         assert!(found.value == "1" && !write.is_finished());
         drop(held);
         write.join().expect("no panic").expect("a write");

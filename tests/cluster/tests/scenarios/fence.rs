@@ -96,3 +96,39 @@ pub fn an_idle_client_learns_of_a_sync() -> Outcome {
     same("the commit", lab.done(txn.commit()), Err(ClusterError::Syncing))?;
     same("the get", lab.done(async move { reader.get(KEY).await }), Err(ClusterError::Syncing))
 }
+
+/// Its region admits untimed gets, and hears nothing of the end.
+pub fn a_polling_client_learns_that_a_restore_has_ended() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let client = lab.tapped();
+    let get = |lab: &mut Lab| {
+        let client = client.clone();
+        lab.done(async move { client.get(key("a")).await.err() })
+    };
+    let control = lab.leader(CONTROL);
+    lab.client(async move |c| c.move_leader(DATA, control).await)?;
+
+    lab.announce(put(RESTORE_MARK, "backup 1"))?;
+    for _ in 0..10 {
+        lab.0.run(100);
+        same("during the restore", get(&mut lab), Some(ClusterError::Restoring))?;
+    }
+    lab.announce(delete(RESTORE_MARK))?;
+    same("after it", get(&mut lab), None)
+}
+
+pub fn a_write_that_waits_for_a_lock_does_not_commit_in_a_sync() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let (holder, writer) = (lab.tapped(), lab.tapped());
+    holder.net().hold(|command| matches!(command, Command::Commit(_)));
+    let locking = holder.clone();
+    lab.start(async move { locking.write(vec![put(key("a"), ""), put(KEY, "")]).await });
+    lab.until_held(&holder)?;
+    let write = lab.start(async move { writer.write(vec![put(KEY, "late")]).await });
+    lab.0.run(200);
+
+    lab.announce(put(ROLE, &b"\x01\0\x01h"[..]))?;
+    lab.0.run(1100);
+    holder.net().release();
+    same("the write", lab.join(&write)?, Err(ClusterError::Syncing))
+}

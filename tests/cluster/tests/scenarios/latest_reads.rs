@@ -100,3 +100,35 @@ pub fn a_get_needs_no_timestamp_oracle_once_its_region_is_quiet() -> Outcome {
     same("answered in a written region", has_ended(&read), false)?;
     same("the value", lab.join(&read)?, Ok("2".into()))
 }
+
+/// Each timestamp of the writer takes longer than a region needs to become quiet.
+pub fn untimed_gets_do_not_starve_a_slow_writer() -> Outcome {
+    let mut lab = Lab::with_leaders(false)?;
+    let (writer, reader) = (lab.tapped(), lab.tapped());
+    lab.0.run(600);
+    lab.timestamps_of_gets(&reader, 8)?;
+
+    writer.net().delay(is_time, 800);
+    let write = lab.start(async move { writer.write(vec![put(KEY, "slow")]).await });
+    for _ in 0..60 {
+        lab.0.run(50);
+        lab.must(&reader, get)?;
+    }
+    same("the write has ended", has_ended(&write), true)?;
+    same("the value", lab.must(&reader, get)?, "slow".into())
+}
+
+/// The write has its commit timestamp, so a snapshot from before the get may contain it.
+pub fn a_get_waits_only_for_the_proposed_write_of_its_own_key() -> Outcome {
+    let mut lab = Lab::new();
+    let (leader, start) = (lab.leader(DATA), lab.times(2));
+    (1..=3).for_each(|id| lab.0.world.set_disk(id, Disk::Slow(600)));
+    let write = lab.call(leader, DATA, write_of(start, "1", true));
+    lab.0.run(20);
+
+    let client = lab.tapped();
+    let own = lab.start(get(client.clone()));
+    lab.must(&client, async |c| c.get(key("other")).await)?;
+    same("before the sync", (lab.0.world.answer(write).is_some(), has_ended(&own)), (false, false))?;
+    same("after it", lab.join(&own)?, Ok("1".into()))
+}

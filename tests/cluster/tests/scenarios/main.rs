@@ -133,6 +133,10 @@ scenarios! {
     a_restore_or_a_master_stops_other_clients
     a_snapshot_is_judged_by_its_own_state
     an_idle_client_learns_of_a_sync
+    a_polling_client_learns_that_a_restore_has_ended
+    a_write_that_waits_for_a_lock_does_not_commit_in_a_sync
+    a_get_waits_only_for_the_proposed_write_of_its_own_key
+    untimed_gets_do_not_starve_a_slow_writer
     untimed_reads_end_with_a_write
     an_untimed_read_obeys_the_shared_version_and_expiry
     a_delayed_write_commits_above_what_preceded_an_untimed_read

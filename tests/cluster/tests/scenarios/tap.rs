@@ -17,6 +17,8 @@ struct State {
     /// The commands to hold, and whether they are sent first and then lose their response.
     trap: Option<(Filter, bool)>,
     held: usize,
+    /// The commands that leave late, and by how many milliseconds.
+    delay: Option<(Filter, u64)>,
 }
 
 #[derive(Clone)]
@@ -40,6 +42,10 @@ impl Tap {
         self.state().trap = Some((filter, true));
     }
 
+    pub fn delay(&self, filter: Filter, ms: u64) {
+        self.state().delay = Some((filter, ms));
+    }
+
     pub fn release(&self) {
         let mut state = self.state();
         (state.trap, state.held) = (None, 0);
@@ -57,6 +63,11 @@ impl Tap {
 
 impl Net for Tap {
     async fn call(&self, address: &str, request: Request) -> Result<Response, Unreachable> {
+        let delay = self.state().delay.filter(|(filter, _)| request.command.as_ref().is_some_and(filter));
+        if let Some((_, ms)) = delay {
+            self.net.sleep(ms).await;
+        }
+
         let trap = self.state().trap.filter(|(filter, _)| request.command.as_ref().is_some_and(filter));
         self.state().sent.extend(request.command.clone());
         let Some((_, is_sent_first)) = trap else { return self.net.call(address, request).await };

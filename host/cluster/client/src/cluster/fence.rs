@@ -7,6 +7,8 @@
 //! 2. A state that allowed an operation is cached until the version changes. Version 0 needs no read.
 //! 3. Only the keys of column families are fenced. The Redis server's own tables are not.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, ROLE_KEY};
 use parking_lot::Mutex;
@@ -30,9 +32,13 @@ pub enum Access {
     Write,
 }
 
-/// The last finding that the data is whole.
+/// The last findings that the data is whole.
 #[derive(Default)]
-pub(super) struct Fence(Mutex<Option<Finding>>);
+pub(super) struct Fence {
+    current: Mutex<Option<Finding>>,
+    /// A snapshot that was found whole, for a long reader that is older than the version.
+    whole_at: AtomicU64,
+}
 
 #[derive(Clone, Copy)]
 struct Finding {
@@ -81,17 +87,28 @@ impl<N: Net> Cluster<N> {
         keys: impl IntoIterator<Item = &'k Bytes>,
         backoff: &Backoff,
     ) -> Result<()> {
-        let version = self.shared_version();
-        let is_of_family = |key: &Bytes| key.first().is_none_or(|space| u32::from(*space) <= FAMILIES);
-        if !self.is_fenced || version == 0 || !keys.into_iter().any(is_of_family) {
-            return Ok(());
-        }
-
-        let cached = *self.inner.fence.0.lock();
-        if cached.is_some_and(|found| found.version == version && found.at <= at && access <= found.allows) {
+        if self.is_known_to_allow(access, at, keys) {
             return Ok(());
         }
         Box::pin(self.read_fence(access, at, backoff)).await
+    }
+
+    /// Whether [`Cluster::check_fence`] would succeed without a read.
+    pub(super) fn is_known_to_allow<'k>(
+        &self,
+        access: Access,
+        at: u64,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+    ) -> bool {
+        let version = self.shared_version();
+        let is_of_family = |key: &Bytes| key.first().is_none_or(|space| u32::from(*space) <= FAMILIES);
+        if !self.is_fenced || version == 0 || !keys.into_iter().any(is_of_family) {
+            return true;
+        }
+
+        let current = *self.inner.fence.current.lock();
+        current.is_some_and(|found| found.version == version && found.at <= at && access <= found.allows)
+            || access == Access::Read && at == self.inner.fence.whole_at.load(Ordering::Relaxed)
     }
 
     /// As [`Cluster::check_fence`], for a write that took its start timestamp at `begun_ms`.
@@ -119,8 +136,9 @@ impl<N: Net> Cluster<N> {
 
         // A version is the timestamp of its change or a later one, so an earlier snapshot says nothing about it.
         if at >= version {
-            *self.inner.fence.0.lock() = Some(Finding { version, at, allows });
+            *self.inner.fence.current.lock() = Some(Finding { version, at, allows });
         }
+        self.inner.fence.whole_at.store(at, Ordering::Relaxed);
         if access <= allows { Ok(()) } else { Err(ClusterError::Following) }
     }
 }

@@ -2,7 +2,7 @@
 //! at slightly different times, and a node may have been cut off for long.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::{Bytes, ClusterError, Sickness as DiskHealth, StoreInfo, StoreState};
 use nokv_proto::v1::{Peer, RaftMembers, Region, RegionOverview, ReplicaStatus};
@@ -172,7 +172,23 @@ fn regions(facts: &Facts) -> Vec<RegionView> {
         let claims = claims.get(&region.id).map_or(&[][..], Vec::as_slice);
         region_view(facts, region, claims, reports.get(&region.id).copied())
     };
-    newest(claimed.chain(reported).chain(&facts.located)).into_iter().map(view).collect()
+
+    // A token sees the regions outside its rights with empty ranges, so no overlap shows which are outdated.
+    let all = claimed.chain(reported).chain(&facts.located);
+    let (mut hidden, shown): (Vec<&Region>, Vec<&Region>) = all.partition(|region| is_hidden(region));
+    let mut current = newest(shown.into_iter());
+    hidden.retain(|region| facts.overview.is_none() || reports.contains_key(&region.id));
+    hidden.sort_by_key(|region| (region.id, Reverse(epoch(region))));
+    hidden.dedup_by_key(|region| region.id);
+
+    let shown_ids: BTreeSet<u64> = current.iter().map(|region| region.id).collect();
+    current.extend(hidden.into_iter().filter(|region| !shown_ids.contains(&region.id)));
+    current.sort_by_key(|region| (&region.start, !is_hidden(region)));
+    current.into_iter().map(view).collect()
+}
+
+fn is_hidden(region: &Region) -> bool {
+    !region.end.is_empty() && region.start == region.end
 }
 
 /// Picks the current descriptors, in key order. Of two that overlap, the one with the higher epoch wins: each

@@ -161,10 +161,13 @@ impl Group {
             self.wrong_leader_read(ticket, at, read)
         );
         // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already
-        // proposed may commit at or below it, so the read waits until they are applied.
+        // proposed may commit at or below it, so the read waits until those of its keys are applied.
         self.timestamps.on_read(at);
-        let is_ordered = at != 0 || matches!(&read, Read::Get(get) if get.ordered);
-        let need = if is_ordered { self.last_proposed() } else { 0 };
+        let need = match &read {
+            Read::Get(get) if at != 0 || get.ordered => self.leader.overlay.last_write_of(&get.keys),
+            _ if at != 0 => self.last_proposed(),
+            _ => 0,
+        };
         let version = self.region().version;
         self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }

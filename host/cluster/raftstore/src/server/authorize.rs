@@ -133,12 +133,12 @@ impl ResponseFilter {
 
 fn hide_keys(visible: &VisibleKeys, answer: &mut Answer) {
     // A status or an overview also lists the regions that become empty, for the sake of their health.
-    let clip = |region: &mut Region| _ = visible.clip(region);
+    let clip = |region: &mut Region| visible.clip_for_listing(region);
     match answer {
         Answer::Refusal(Refusal { why: Some(Why::RegionChanged(changed)) }) => {
             changed.regions.retain_mut(|region| visible.clip(region));
         }
-        Answer::Location(location) => location.region.iter_mut().for_each(clip),
+        Answer::Location(location) => location.region.iter_mut().for_each(|region| _ = visible.clip(region)),
         Answer::StatusAnswer(status) => status.regions.iter_mut().for_each(clip),
         Answer::OverviewAnswer(overview) => {
             for listed in &mut overview.regions {

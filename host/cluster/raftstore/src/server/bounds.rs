@@ -51,6 +51,15 @@ impl VisibleKeys {
         region.end.is_empty() || region.start < region.end
     }
 
+    /// As [`VisibleKeys::clip`], for a list that routes no request. A bound at the start of a right stays.
+    pub(super) fn clip_for_listing(&self, region: &mut Region) {
+        for bound in [&mut region.start, &mut region.end] {
+            if self.next(bound) != *bound {
+                *bound = self.end_of_keys_below(bound);
+            }
+        }
+    }
+
     /// The empty bound, which is either end of the key space, stays as it is.
     fn end_of_keys_below(&self, bound: &Bytes) -> Bytes {
         let below = self.ranges.iter().filter(|(start, _)| start < bound);

@@ -211,9 +211,6 @@ impl<N: Net> Cluster<N> {
 
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
-        let keys = pending.mutations.iter().map(Mutation::key);
-        self.check_write_fence(pending.begun_ms, keys, backoff).await?;
-
         match self.retry_write(&mut pending, backoff).await {
             // After a lost response, only a conflict, a rollback or a stale version proves that the write did
             // not commit. Report any other error as an unknown outcome.
@@ -226,6 +223,12 @@ impl<N: Net> Cluster<N> {
 
     async fn retry_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         loop {
+            // A write that may have committed must go on, to learn its outcome.
+            if !pending.lost {
+                let keys = pending.mutations.iter().map(Mutation::key);
+                self.check_write_fence(pending.begun_ms, keys, backoff).await?;
+            }
+
             let route = self.locate(pending.primary(), backoff).await?;
             let step = if pending.fits_one_phase(&route) {
                 self.commit_one_phase(pending, &route, backoff).await?

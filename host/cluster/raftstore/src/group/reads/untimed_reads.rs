@@ -19,17 +19,19 @@ use crate::group::raft::Role;
 use crate::group::{Group, StoreContext};
 
 /// Untimed reads are admitted after `READS_MIN` reading requests and `QUIET_MS` without a one-phase write.
-/// The time also lets a writer that was asked for a fresh timestamp retry before it can be asked again.
 const READS_MIN: u32 = 64;
 const QUIET_MS: u64 = 500;
 /// The same for ordered gets. Each saves two round trips, so a few outweigh what the next writer pays.
 const GETS_MIN: u32 = 4;
+/// The time for a writer that was asked for a fresh timestamp to retry, before it can be asked again.
+const RETRY_MS: u64 = 3000;
 
 /// What a leader knows about the recent reads and writes of its region.
 #[derive(Debug, Default)]
 pub(in crate::group) struct UntimedReads {
-    /// The monotonic time of the last one-phase write, and the reading requests since then.
-    written_ms: u64,
+    /// The monotonic time from which the region counts as quiet.
+    quiet_from_ms: u64,
+    /// The reading requests since the last one-phase write.
     reads: u32,
     gets: u32,
     /// Whether an untimed read was admitted since the last one-phase write.
@@ -45,7 +47,7 @@ impl Group {
     }
 
     const fn is_quiet(&self, ctx: &StoreContext<'_>) -> bool {
-        ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
+        ctx.now.mono_ms >= self.timestamps.untimed.quiet_from_ms
     }
 
     /// Records a command before it is dispatched. Returns false for an untimed read that must get a
@@ -73,9 +75,11 @@ impl Group {
                 self.timestamps.untimed.reads = self.timestamps.untimed.reads.saturating_add(1)
             }
             Command::Run(_) | Command::Write(_) => {
-                let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
-                self.timestamps.untimed =
-                    UntimedReads { written_ms: ctx.now.mono_ms, periods, ..UntimedReads::default() };
+                let before = &self.timestamps.untimed;
+                let periods = before.periods + u64::from(before.is_used);
+                let wait_ms = if before.is_used { RETRY_MS } else { QUIET_MS };
+                let quiet_from_ms = before.quiet_from_ms.max(ctx.now.mono_ms + wait_ms);
+                self.timestamps.untimed = UntimedReads { quiet_from_ms, periods, ..UntimedReads::default() };
             }
             _ => {}
         }

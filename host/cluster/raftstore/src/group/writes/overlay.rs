@@ -102,6 +102,12 @@ impl Overlay {
         }
     }
 
+    /// The log index of the last unapplied write to one of `keys`; 0 if there is none. A flush does not count:
+    /// its lock is applied before it takes its commit timestamp.
+    pub fn last_write_of(&self, keys: &[Bytes]) -> u64 {
+        keys.iter().filter_map(|key| self.keys.get(key)).map(|pending| pending.until).max().unwrap_or(0)
+    }
+
     /// The keys in `start..end` that have unapplied writes.
     pub fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.keys.range::<[u8], _>((Included(start), Excluded(end))).map(|(key, _)| key)
