@@ -99,7 +99,7 @@ fn a_failed_commit_does_not_delay_the_expiry() {
     fs.add_rule(Rule::any(IoErrorKind::Other).path("wal").sticky());
     // This needs a new segment, and so the file system, also if the log is mapped.
     let mut batch = work_before_expiry();
-    (0..900u32).for_each(|at| batch.put(CF, &at.to_be_bytes(), &[0; 900]).unwrap());
+    (0..900u32).for_each(|at| batch.put(CF, at.to_be_bytes(), [0; 900]).unwrap());
     db.write(batch, &WriteOptions::default()).unwrap_err();
 
     clock.time.advance_ms(100);

@@ -37,7 +37,7 @@ type Started = (u64, Option<Vec<Value>>);
 
 impl<N: Net> Cluster<N> {
     pub(super) async fn start_latest(&self, keys: &[Bytes], backoff: &Backoff) -> Result<Started> {
-        keys.iter().try_for_each(|key| check_key(key))?;
+        keys.iter().try_for_each(check_key)?;
         if self.reads_at_leader() {
             let cached = keys.first().and_then(|key| self.inner.region_cache.lock().find(key));
             if let Some(route) = cached.filter(|route| route.admits_untimed_gets)
