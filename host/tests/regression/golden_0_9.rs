@@ -54,6 +54,17 @@ fn a_dump_is_loaded_with_the_idempotence_of_its_stream() {
 }
 
 #[test]
+fn a_checkpoint_from_s3_is_restored_as_a_base() {
+    let dir = unpacked("v0_9/s3-checkpoint");
+    let [objects, workdir] = ["objects", "db"].map(|name| path(&dir, name));
+    ok(&["restore", &objects, "--workdir", &workdir]);
+
+    let server = Server::start("--workdir", &workdir);
+    assert_idempotence_is_set(&server);
+    compare(&server, &dir.path().join("expected.txt"));
+}
+
+#[test]
 #[ignore = "long: .ci/run runs it"]
 fn a_killed_cluster_opens_with_its_chunked_strings_and_compact_sizes() {
     let nodes = open_cluster("127.0.0.238", "v0_9/cluster");
