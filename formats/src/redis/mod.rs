@@ -162,7 +162,7 @@ pub struct Head {
     pub collection: u64,
     /// How many elements it has.
     pub count: u64,
-    /// Bytes of the longest element that it ever had.
+    /// Bytes of the longest element that it ever had. A [chunked] string counts its chunks here.
     pub longest: u32,
     /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`], [`Head::EXPIRING_FIELDS`].
     pub flags: u8,

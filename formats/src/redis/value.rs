@@ -73,6 +73,8 @@ pub enum StoredValue<'v> {
         rows: OwnedRows,
         /// Its length. Only a corrupt head lacks it.
         len: Option<u64>,
+        /// It has at least this many chunks.
+        stored: u32,
     },
     /// A list.
     List {
@@ -196,7 +198,9 @@ impl<'v> StoredValue<'v> {
                 Self::Hash { rows, count, expiries: expiries.map(named) }
             }
             Kind::Stream => Self::Stream { rows, count, state: State::of_value(value).ok(), has_stale_rows },
-            Kind::Bloom if head.has(Head::CHUNKED_STRING) => Self::ChunkedString { rows, len: head.bytes },
+            Kind::Bloom if head.has(Head::CHUNKED_STRING) => {
+                Self::ChunkedString { rows, len: head.bytes, stored: head.longest }
+            }
             Kind::Bloom => Self::Bloom { rows, count },
         })
     }

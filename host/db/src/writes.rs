@@ -368,14 +368,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Deletes all versions of every key in `start..end` of column family `cf`.
-    ///
-    /// # Errors
-    /// As [`Db::set_cf`].
-    pub fn delete_range(&self, cf: CfId, start: &[u8], end: &[u8]) -> Result<()> {
-        self.del_range_cf(cf, start..end)
-    }
-
     /// Like [`Db::write`], but also returns the cleared batch so that its buffer can be reused.
     ///
     /// # Errors

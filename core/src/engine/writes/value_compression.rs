@@ -1,10 +1,10 @@
 //! Decides which values the value log stores compressed.
 //!
-//! A database keeps the format that earlier releases open until it stores its first compressed value:
+//! A database of format 1 is migrated when it stores its first compressed value:
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. `CURRENT` has the new format number, durably | a database that earlier releases refuse |
+//! | a. `CURRENT` has the new format number, durably | a database of format 2 without such a value |
 //! | b. the value is appended | an unreferenced record, as for any value |
 
 use alloc::vec::Vec;
@@ -20,7 +20,6 @@ use crate::vfs::Vfs;
 use crate::vlog;
 
 pub(in crate::engine) struct ValueCompression {
-    is_allowed: AtomicBool,
     /// Whether step a is done.
     has_format: AtomicBool,
     /// The state that skips compression after failed attempts. A leaf lock. Concurrent writers may overwrite
@@ -32,14 +31,13 @@ impl ValueCompression {
     /// `format` is the number in `CURRENT`.
     pub(in crate::engine) fn new(format: u16) -> Self {
         Self {
-            is_allowed: AtomicBool::new(true),
             has_format: AtomicBool::new(format >= CURRENT_COMPRESSED_VALUES),
             backoff: Mutex::new(Backoff::default()),
         }
     }
 
     pub(in crate::engine) fn compress(&self, codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
-        if codec == Compression::None || !self.is_allowed.load(Ordering::Acquire) {
+        if codec == Compression::None {
             return None;
         }
         #[cfg(feature = "std")]
@@ -57,13 +55,7 @@ impl ValueCompression {
     }
 }
 
-#[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Sets whether new values may be compressed. A node forbids that while its cluster can still roll back.
-    pub fn allow_value_compression(&self, is_allowed: bool) {
-        self.value_compression.is_allowed.store(is_allowed, Ordering::Release);
-    }
-
     /// Returns the compressed form of `value`, if that is to be stored.
     pub(in crate::engine) fn compress_value(
         &self,

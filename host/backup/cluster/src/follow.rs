@@ -100,7 +100,8 @@ impl<V: Vfs> Backups<V> {
 
         let open = |number, from: Position| {
             let pin = cluster.pin_snapshot(from.timestamp());
-            let mut feed = client.wait(cluster.changes_since(&Span::default(), from.clone()))?;
+            // The changes of a restore or a full sync are stored too. No restore takes such a moment for whole.
+            let mut feed = client.wait(cluster.unfenced().changes_since(&Span::default(), from.clone()))?;
             // Only a read shows whether the cluster still has the changes.
             let pending = client.wait(feed.next())?.into();
             Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset()), pin))

@@ -4,13 +4,15 @@
 //! | step | state after an interruption following this step |
 //! |---|---|
 //! | a. verify all files of the backup, that its state is whole, and that the cluster version allows its data | the cluster is unchanged |
-//! | b. if the cluster is empty, write a marker that names the backup, and the [users](super::users) | the cluster refuses backups and any other restore, and gateways answer `LOADING` |
-//! | c. announce both to running gateways; write the keys in batches | as after b; the next run writes all keys again |
-//! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
-//! | e. delete the marker, and announce the other shared state | the restore is complete |
+//! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
+//! | c. announce the marker | regions refuse other clients too, and gateways answer `LOADING` |
+//! | d. if the cluster is still empty, write and announce the [users](super::users); otherwise delete the marker | as after c; the next run skips this step |
+//! | e. write the keys in batches | as after d; the next run writes all keys again |
+//! | f. for a point in time, write the stored changes in commit order | as after d; the next run repeats e and f |
+//! | g. delete the marker, and announce that | the restore is complete |
 //!
 //! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of
-//! steps c to e is a transaction that checks this version. A write that arrives after a later run has
+//! steps d to g is a transaction that checks this version. A write that arrives after a later run has
 //! finished conflicts with that run's writes to the same keys.
 
 use std::collections::BTreeMap;
@@ -18,8 +20,8 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use nokv_client::space::{RESTORE_MARK, describe, front::SYSTEM};
 use nokv_client::{
-    BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Value, delete,
-    put,
+    BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Txn, Value,
+    delete, put,
 };
 use nokv_core::vfs::Vfs;
 use nokv_redis_cluster::internal::SharedRow;
@@ -41,6 +43,8 @@ const BATCHES: usize = 4;
 const RETRIES: usize = 16;
 /// In the restore marker, separates the name of the backup from the offset that is applied to its expiries.
 const SHIFT: &str = ", expiry shift in ms ";
+/// The value of the row [`SharedRow::RESTORING`] before step d. Afterwards it is empty.
+const UNCHECKED: &[u8] = b"unchecked";
 
 /// Returns whether the cluster holds an unfinished restore.
 ///
@@ -102,28 +106,72 @@ pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) ->
 /// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts.
 /// Returns the run id and the offset to apply to expiries. The marker stores that offset, because a later run
 /// must write the same keys even if the cluster's clock offset has changed.
-fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> Result<(u64, ClockOffset)> {
+fn claim(client: &Client<impl BlockingNet>, point: &Point, users: &mut Users) -> Result<(u64, ClockOffset)> {
     let name = name_of(&point.backup, point.at);
+    let restoring = SYSTEM.key(SharedRow::RESTORING)?;
     let mut txn = client.wait(client.cluster().begin())?;
     let mut shift_ms = point.offset.0.saturating_sub(client.cluster().clock_offset().0);
-    match client.wait(txn.get(RESTORE_MARK))? {
-        Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
-        None => {
-            scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-                if is_server_metadata(&pair.key) || users.replaces(&pair.key) {
-                    txn.delete(pair.key);
-                } else if !users.keep(&pair.key) {
-                    return Err(BackupError::HasData(describe(&pair.key)));
-                }
-                Ok(())
-            })?;
-            users.write(client, &mut txn)?;
+    let stage = match client.wait(txn.get(RESTORE_MARK))? {
+        Some(mark) => {
+            shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?;
+            client.wait(txn.get(restoring.clone()))?.unwrap_or_default().value
         }
-    }
+        None => {
+            // A cluster with data must not be fenced, not even for a moment.
+            check_empty(client, &txn, users)?;
+            Bytes::from_static(UNCHECKED)
+        }
+    };
+
     let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };
     txn.put(RESTORE_MARK, Bytes::from(mark));
-    txn.put(SYSTEM.key(SharedRow::RESTORING)?, Bytes::new());
+    txn.put(restoring, stage);
     Ok((client.wait(txn.commit())?, ClockOffset(shift_ms)))
+}
+
+/// Fails if the snapshot of `txn` has data. Returns the rows that the restore must delete.
+fn check_empty<N: BlockingNet>(client: &Client<N>, txn: &Txn<N>, users: &mut Users) -> Result<Vec<Bytes>> {
+    let own_rows = [RESTORE_MARK, SYSTEM.key(SharedRow::RESTORING)?];
+    let mut replaced = Vec::new();
+    scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
+        if is_server_metadata(&pair.key) || users.replaces(&pair.key) {
+            replaced.push(pair.key);
+        } else if !own_rows.contains(&pair.key) && !users.keep(&pair.key) {
+            return Err(BackupError::HasData(describe(&pair.key)));
+        }
+        Ok(())
+    })?;
+    Ok(replaced)
+}
+
+/// Runs step d, unless an earlier run has. Other clients could write until the fence closed in step c.
+fn prepare(client: &Client<impl BlockingNet>, run: u64, mut users: Users) -> Result<()> {
+    let restoring = SYSTEM.key(SharedRow::RESTORING)?;
+    let mut txn = client.wait(client.cluster().begin())?;
+    if client.wait(txn.get(RESTORE_MARK))?.is_none_or(|mark| mark.version != run) {
+        return Err(BackupError::TakenOver);
+    }
+    if client.wait(txn.get(restoring.clone()))?.is_none_or(|stage| stage.value != UNCHECKED) {
+        return Ok(());
+    }
+
+    users.forget_target();
+    let outcome = match check_empty(client, &txn, &mut users) {
+        Ok(replaced) => {
+            replaced.into_iter().for_each(|key| txn.delete(key));
+            users.write(client, &mut txn)?;
+            txn.put(restoring, Bytes::new());
+            Ok(())
+        }
+        Err(error @ BackupError::HasData(_)) => {
+            txn.delete(RESTORE_MARK);
+            txn.delete(restoring);
+            Err(error)
+        }
+        Err(error) => return Err(error),
+    };
+    announce(client, client.wait(txn.commit())?)?;
+    outcome
 }
 
 /// The name of a point in the restore marker.
@@ -175,7 +223,8 @@ fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>
     if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
 }
 
-/// Makes running gateways load the shared state as of `version`, before they run another command.
+/// Moves the fence, and makes running gateways load the shared state as of `version` before they run another
+/// command.
 fn announce(client: &Client<impl BlockingNet>, version: u64) -> Result<()> {
     Ok(client.wait(client.cluster().announce(version))?)
 }
@@ -351,7 +400,7 @@ impl<V: Vfs> Backups<V> {
     ) -> Result<(Point, u64)> {
         let client = &client.unfenced();
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
-        let (point, Verified { users, changes, loss }) = self.find_point(wanted, &mark, verified)?;
+        let (point, Verified { mut users, changes, loss }) = self.find_point(wanted, &mark, verified)?;
         if let Some(loss) = loss.filter(|_| !self.accepts_loss) {
             return Err(BackupError::Incomplete(loss));
         }
@@ -361,9 +410,10 @@ impl<V: Vfs> Backups<V> {
         client.wait(client.cluster().allow_attached())?;
 
         let guard = users.is_shared.then(guard).transpose()?;
-        let (run, shift) = claim(client, &point, users)?;
-        // ORDER: no data before the gateways know the users, and refuse clients.
+        let (run, shift) = claim(client, &point, &mut users)?;
+        // ORDER: no data before regions and gateways refuse clients, and the gateways know the users.
         announce(client, run)?;
+        prepare(client, run, users)?;
 
         let mut content = self.content(backup)?;
         let mut rows = 0;
@@ -372,7 +422,7 @@ impl<V: Vfs> Backups<V> {
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
             rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
             for batch in &mut batches {
-                // The users were written together with the marker.
+                // The users were written in step d.
                 batch.retain(|row| !is_restored_first(&row.key) && !is_role(&row.key));
             }
             write(client, run, batches)?;
@@ -410,7 +460,7 @@ impl<V: Vfs> Backups<V> {
         // The restore is complete once the marker is gone, so a failure to announce that is only logged.
         let now = client.wait(client.cluster().timestamps(1)).map_err(BackupError::from);
         if let Err(error) = now.and_then(|now| announce(client, now)) {
-            tracing::warn!(%error, "the restore is complete, but gateways may notice that only in a few seconds");
+            tracing::warn!(%error, "the restore is complete, but the cluster may notice that only in a few seconds");
         }
         Ok((point, changes))
     }

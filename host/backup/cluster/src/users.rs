@@ -72,6 +72,11 @@ impl Users {
         row.is_some() || SYSTEM.strip(key).is_some_and(SharedRow::is_script)
     }
 
+    /// Forgets the rows of the target, before they are noted again.
+    pub(super) fn forget_target(&mut self) {
+        self.kept.clear();
+    }
+
     /// Adds the rows to the transaction that starts the restore.
     pub(super) fn write<N: BlockingNet>(
         mut self,

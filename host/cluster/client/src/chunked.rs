@@ -19,13 +19,18 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 pub struct Chunks {
     /// The length of the whole string, or `None` if the head is corrupt.
     len: Option<u64>,
+    /// The string has at least this many chunks.
+    stored: u32,
     /// The key range of the chunks. Each chunk's key is the start of this range, followed by the chunk's own
     /// suffix.
     pub span: Span,
 }
 
 fn corrupt<E>(_: E) -> ClusterError {
-    ClusterError::Invalid("a chunked string of the Redis server has an invalid length or chunk".to_owned())
+    ClusterError::Invalid(
+        "a chunked string of the Redis server has an invalid length, or a chunk is invalid or missing"
+            .to_owned(),
+    )
 }
 
 impl Chunks {
@@ -36,18 +41,18 @@ impl Chunks {
             return None;
         }
         let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
-        let StoredValue::ChunkedString { rows, len } = StoredValue::collection(kind, head)? else {
+        let StoredValue::ChunkedString { rows, len, stored } = StoredValue::collection(kind, head)? else {
             return None;
         };
         let name = default_key(key)?;
         let prefix = collection_prefix(0, rows.collection);
         let Some((home, _)) = attached::split_home(&value.value) else {
-            return Some(Self { len, span: front::ELEMENTS.span(&prefix, b"", None) });
+            return Some(Self { len, stored, span: front::ELEMENTS.span(&prefix, b"", None) });
         };
         let owner = [&key[..1], home.unwrap_or(name)].concat();
         let start = Bytes::from(attached::key(&owner, attached::ELEMENT, &prefix));
         let end = after_prefix(&start);
-        Some(Self { len, span: Span { start, end, with_attached: true, ..Span::default() } })
+        Some(Self { len, stored, span: Span { start, end, with_attached: true, ..Span::default() } })
     }
 
     /// Returns whether any of the values of `keys` is a head.
@@ -57,21 +62,38 @@ impl Chunks {
             .any(|(key, value)| value.as_ref().is_some_and(|value| Self::of(key, value).is_some()))
     }
 
-    /// Returns a zero-filled buffer of the string's length, for [`Chunks::copy`] to fill.
+    /// Begins to join the string.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the head is corrupt.
-    pub fn zeroed(&self) -> Result<Vec<u8>> {
-        chunked::zeroed(self.len).map_err(corrupt)
+    pub fn joiner(&self) -> Result<Joiner> {
+        let string = chunked::Joiner::new(self.len, self.stored).map_err(corrupt)?;
+        Ok(Joiner { string, prefix_len: self.span.start.len() })
     }
+}
 
-    /// Copies a row of [`Chunks::span`] to its position in `string`.
+/// Joins the rows of [`Chunks::span`].
+#[derive(Debug)]
+pub struct Joiner {
+    string: chunked::Joiner,
+    prefix_len: usize,
+}
+
+impl Joiner {
+    /// Copies a row to its position in the string.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the row is corrupt.
-    pub fn copy(&self, string: &mut [u8], key: &[u8], chunk: &[u8]) -> Result<()> {
-        chunked::copy_chunk(string, key.get(self.span.start.len()..).unwrap_or_default(), chunk)
-            .map_err(corrupt)
+    pub fn add(&mut self, key: &[u8], chunk: &[u8]) -> Result<()> {
+        self.string.add(key.get(self.prefix_len..).unwrap_or_default(), chunk).map_err(corrupt)
+    }
+
+    /// Returns the string.
+    ///
+    /// # Errors
+    /// [`ClusterError::Invalid`] if a chunk is missing.
+    pub fn finish(self) -> Result<Bytes> {
+        self.string.finish().map(Bytes::from).map_err(corrupt)
     }
 }
 
@@ -84,16 +106,16 @@ impl<N: Net> Cluster<N> {
     /// As [`Cluster::scan`]; [`ClusterError::Invalid`] if the string is corrupt.
     pub async fn joined(&self, at: u64, key: &[u8], value: Value) -> Result<Value> {
         let Some(chunks) = Chunks::of(key, &value) else { return Ok(value) };
-        let mut string = chunks.zeroed()?;
+        let mut string = chunks.joiner()?;
         let mut rest = Some(chunks.span.clone());
         while let Some(span) = rest {
             let page = self.scan_stored(at, &span, 0).await?;
             for pair in page.pairs {
-                chunks.copy(&mut string, &pair.key, &pair.value.unwrap_or_default().value)?;
+                string.add(&pair.key, &pair.value.unwrap_or_default().value)?;
             }
             rest = page.rest;
         }
-        Ok(Value { value: string.into(), meta: 0, ..value })
+        Ok(Value { value: string.finish()?, meta: 0, ..value })
     }
 
     /// Joins the strings among the values of `keys`, which were read at `at`.

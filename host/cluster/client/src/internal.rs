@@ -1,8 +1,7 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
-pub use crate::chunked::Chunks;
+pub use crate::chunked::{Chunks, Joiner};
 pub use crate::cluster::Decision;
-pub use crate::cluster::fence::Access;
 pub use crate::cluster::gateway::caller::{Presence, RowMeter};
 pub use crate::cluster::gateway::spaces::RegionTotals;
 pub use crate::cluster::routing::reach::Reach;

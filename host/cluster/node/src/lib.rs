@@ -11,6 +11,7 @@ compile_error!(
 
 #[doc(hidden)]
 pub mod erase;
+mod fence;
 mod join;
 pub mod local;
 mod node;

@@ -294,13 +294,16 @@ impl Node {
             ..server
         };
 
+        let fence_doubts = server.fence_doubts.clone();
         let server = Server::start(db.clone(), server, |runtime, address, calls| {
             let local = OwnStore::shared(calls, address);
             let wire =
                 || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
             let own = self_address(address);
             let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
-            runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
+            let client = Cluster::new(wire(), &all, ClusterOptions::default());
+            runtime.spawn(super::fence::run(client.clone(), fence_doubts));
+            runtime.spawn(resolver::run(client, locks));
             super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
         })?;
 

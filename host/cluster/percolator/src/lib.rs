@@ -26,5 +26,8 @@ mod write;
 pub use check::{Status, check, check_lock};
 pub use read::{Reader, blocks_read};
 pub use two_phase::{commit, commit_primary, commit_primary_before, prewrite, rollback};
-pub use types::{Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, expiry_of_lock, unix_ms};
+pub use types::{
+    Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, expiry_of_lock, first_timestamp_of,
+    unix_ms,
+};
 pub use write::{Written, write, write_before};

@@ -149,6 +149,11 @@ pub const fn unix_ms(timestamp: u64) -> u64 {
     timestamp >> 18
 }
 
+/// The lowest timestamp of a millisecond of cluster time.
+pub const fn first_timestamp_of(unix_ms: u64) -> u64 {
+    unix_ms << 18
+}
+
 /// Returns whether a value with expiry time `expires_at` (0: never) has expired at `timestamp`.
 pub(crate) const fn is_expired(expires_at: u64, timestamp: u64) -> bool {
     expires_at != 0 && expires_at <= unix_ms(timestamp)

@@ -36,12 +36,13 @@
 //! | Finding garbage | Background scans read only the SSTables with recent versions; the span of the expiring keys up to five times per GC lifetime. | `garbage/mod.rs` |
 //! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region or a subrange once much of it is deleted. | `scheduler/gc.rs`, `store/disk/reclaim.rs` |
 //! | Counting Redis keys | The entry that changes a key also stores the region's totals. | `group/redis/counting.rs` |
-//! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/redis/clear.rs`, `group/redis/purge.rs` |
+//! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/redis/flush.rs`, `group/redis/purge.rs` |
 //! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/reads/dead_ranges.rs` |
 //! | Timestamps | No timestamp is issued ahead of cluster time. | `group/control/tso.rs` |
 //! | Timestamps at the leader | A store that leads the control region too takes the timestamps of Redis requests itself. | `store/time/stamps.rs` |
 //! | Untimed reads | A rarely written region serves Redis reads while their timestamp is still being fetched. Its next write needs a fresh one. | `group/reads/untimed_reads.rs` |
 //! | Cluster time | Raft messages carry a clock estimate, from which a new leader continues. | `store/time/clock.rs` |
+//! | Restores and masters | Stores pass on a fence, and regions refuse everybody but the loader. | `fence/mod.rs` |
 //! | Upgrades | A feature activates once every store supports its cluster version. | `store/lifecycle/cluster_version.rs` |
 //! | Leader transfer | The leader holds new requests and redirects them afterwards. A stopping store transfers all its regions. | `group/placement/transfer.rs`, `store/lifecycle/shutdown.rs` |
 //! | Partial transactions | Each part of a two-phase commit records a key of the others, for `nokv cluster recover`. | `links.rs` |
@@ -53,6 +54,7 @@
 mod affinity;
 mod counters;
 pub mod data;
+mod fence;
 mod flush_locks;
 mod garbage;
 pub mod group;

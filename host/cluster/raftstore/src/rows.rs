@@ -142,6 +142,15 @@ pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdenti
         .transpose()
 }
 
+/// Returns the version of the store's fence in an engine snapshot.
+pub(crate) fn fence_version_at<V: Vfs, I: MemIndex>(
+    db: &Db<V, I>,
+    snapshot: &nokv_db::Snapshot<V, I>,
+) -> Result<u64> {
+    let Some(row) = db.get_at(snapshot, FAMILY, IDENTITY, nokv_db::Version::MAX)? else { return Ok(0) };
+    Ok(decode::<StoreIdentity>(&row.value)?.fence.map_or(0, |fence| fence.version))
+}
+
 /// Loads all metadata rows. Creates the column family if the database is new.
 ///
 /// # Errors

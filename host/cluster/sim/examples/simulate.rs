@@ -1,6 +1,7 @@
-//! `simulate [--copies | --lasting] FIRST [LAST]`: one simulation run for each seed in this range, on all
+//! `simulate [--copies | --lasting | --loads] FIRST [LAST]`: one simulation run for each seed in this range, on all
 //! cores. Prints every failure, then the statistics of the runs that passed. `--copies` also starts copies of
-//! the nodes beside the real ones. `--lasting` ends each run with the liveness check.
+//! the nodes beside the real ones. `--lasting` ends each run with the liveness check. `--loads` adds restores and
+//! full syncs, and clients that stall.
 //!
 //! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no
 //! file and builds much faster.
@@ -20,7 +21,7 @@ pub(crate) fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
         eprintln!(
-            "usage: simulate [--copies | --lasting] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
+            "usage: simulate [--copies | --lasting | --loads] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
         );
         return ExitCode::from(2);
     };
@@ -28,6 +29,7 @@ pub(crate) fn main() -> ExitCode {
     let run = match () {
         () if has("--copies") => Plan::run_with_copies,
         () if has("--lasting") => Plan::run_with_lasting_faults,
+        () if has("--loads") => Plan::run_with_loads,
         () => Plan::run,
     };
     let next = AtomicU64::new(first);

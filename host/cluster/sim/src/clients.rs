@@ -7,6 +7,7 @@
 //!    connections.
 //! 2. When the network duplicates a request that commits, the client sees a connection reset. [`Net::call`]
 //!    allows a duplicate only in that case.
+//! 3. A client can stall after it has decided to write, and before its request leaves.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -31,8 +32,13 @@ fn reset() -> Unreachable {
     Unreachable { sent: true, why: "connection reset".to_owned() }
 }
 
+/// The longest stall of a client, in milliseconds. It ends before the request times out.
+const STALL_MS_MAX: u64 = 900;
+
 #[derive(Default)]
 struct Shared {
+    /// The thousandths of all writes, prewrites and commits before which their client stalls.
+    stalls: u64,
     now: u64,
     /// Store addresses, ordered by store id.
     addresses: Vec<String>,
@@ -85,6 +91,13 @@ impl Net for SimNet {
         {
             left.fetch_sub(1, Ordering::Relaxed);
         }
+        let stalls = self.shared().stalls;
+        let writes =
+            matches!(request.command, Some(Command::Write(_) | Command::Prewrite(_) | Command::Commit(_)));
+        if writes && stalls > 0 && self.random() % 1000 < stalls {
+            self.sleep(self.random() % STALL_MS_MAX).await;
+        }
+
         let (sender, receiver) = oneshot::channel();
         self.shared().calls.push(((self.machine, crate::node::store_at(address)), request, sender));
         receiver
@@ -189,6 +202,11 @@ impl Clients {
     /// Like [`Clients::client`], on the machine of a store, whose failed links it shares.
     pub fn client_beside(&self, machine: u64, options: ClusterOptions) -> Cluster<SimNet> {
         SimNet { machine, ..self.net.clone() }.client(options)
+    }
+
+    /// Makes clients stall before so many `thousandths` of their writes, prewrites and commits.
+    pub fn set_stalls(&self, thousandths: u64) {
+        self.net.shared().stalls = thousandths;
     }
 
     /// Spawns `work` as a background task. It makes progress whenever the simulation advances.

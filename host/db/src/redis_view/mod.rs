@@ -61,7 +61,9 @@ impl RedisView {
         // Another program may use the same metadata byte for a value that is no head.
         match StoredValue::collection(meta, &stored) {
             None => Ok((meta, stored)),
-            Some(StoredValue::ChunkedString { rows, len }) => Ok((0, self.join(engine, at, rows, len)?)),
+            Some(StoredValue::ChunkedString { rows, len, stored }) => {
+                Ok((0, self.join(engine, at, rows, len, stored)?))
+            }
             Some(collection) => Err(Error::RedisCollection(collection.description())),
         }
     }
@@ -73,10 +75,11 @@ impl RedisView {
         (view, seq): (&Arc<View<V, I>>, Seq),
         rows: OwnedRows,
         len: Option<u64>,
+        stored: u32,
     ) -> Result<Value> {
         let lost = || Error::corrupt(engine.dir(), 0, "a string of the Redis server has lost chunks");
         let corrupt = |malformed| Error::malformed("a chunked string", 0, malformed);
-        let mut string = chunked::zeroed(len).map_err(corrupt)?;
+        let mut string = chunked::Joiner::new(len, stored).map_err(corrupt)?;
 
         let cf = engine.families().get(FAMILY_ELEMENTS).ok_or_else(lost)?;
         let (prefix, end) = rows.bounds(self.space);
@@ -85,17 +88,19 @@ impl RedisView {
         let mut chunks = Scan::new(view.clone(), range, seq, engine.now_ms(), CursorOptions::default())?;
         chunks.seek_first()?;
 
-        let mut stored = 0;
+        let mut stored_bytes = 0;
         while let (Some(key), Some(chunk)) = (chunks.key(), engine.scan_value(&chunks)?) {
             let part = key.user_key.get(prefix.len()..).unwrap_or_default();
-            chunked::copy_chunk(&mut string, part, &chunk).map_err(corrupt)?;
-            stored += chunk.len();
+            string.add(part, &chunk).map_err(corrupt)?;
+            stored_bytes += chunk.len();
             chunks.next()?;
         }
 
-        // A missing chunk reads as zeros, unless a repair may have lost it and no Redis server has started
+        let string = string.finish().map_err(|_| lost())?;
+
+        // The head need not count all chunks. A repair may have lost another, unless a Redis server has started
         // since.
-        if stored < string.len()
+        if stored_bytes < string.len()
             && let Some(losses) = engine.repair_losses()?
             && losses.iter().any(|lost| lost.first.as_ref() < upper && lower <= lost.last.as_ref())
         {

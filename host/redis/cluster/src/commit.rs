@@ -2,8 +2,8 @@
 //!
 //! 1. Keys that were read are checked for writes since the snapshot, and so are the ranges of keys that were
 //!    scanned.
-//! 2. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is
-//!    retried.
+//! 2. A transaction must commit before the first expiry among the keys that it has seen alive. One that
+//!    [runs ahead](crate::services::Transaction::run_ahead) must not commit before its own time either.
 
 use std::sync::atomic::Ordering;
 
@@ -70,7 +70,8 @@ impl<N: BlockingNet> Gateway<N> {
         let depends_on_scan = changes_keys && !self.reader.scanned().is_empty();
         let cluster = self.reader.cluster.on_reserve(changes.uses_reserve()).metered(None);
         let cluster = self.shared.batcher.watched.guard(cluster, self.clients.lock().clone());
-        let commit = if flushed != 0 || depends_on_scan || unchanged.iter().next().is_some() {
+        let has_conditions = unchanged.iter().next().is_some() || unchanged.deadline.is_some();
+        let commit = if flushed != 0 || depends_on_scan || has_conditions {
             self.commit_after(&cluster, mutations, unchanged, flushed)?
         } else {
             self.reader.wait(cluster.write(mutations)).map_err(failed)?
@@ -164,12 +165,20 @@ impl<N: BlockingNet> Gateway<N> {
             txn.write(mutation);
         }
 
-        let (deadline_ms, lease) = {
+        // A loader replaces keys whether or not they have expired.
+        if let Some(deadline) = unchanged.deadline
+            && !self.is_loader
+            && !planted::is(Bug::CommitsIgnoreExpiries)
+        {
+            txn.commit_before(deadline);
+        }
+        {
             let snapshot = self.snapshot.lock();
-            (snapshot.deadline_ms, snapshot.lease)
-        };
-        txn.commit_before(deadline_ms);
-        txn.use_lease(lease);
+            if snapshot.is_ahead {
+                txn.commit_not_before(snapshot.unix_ms);
+            }
+            txn.use_lease(snapshot.lease);
+        }
         txn.flush_spaces(flushed);
         self.reader.wait_in_background(txn.commit()).map_err(|error| self.refused(error))
     }

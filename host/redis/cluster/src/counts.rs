@@ -10,7 +10,7 @@ use nokv_core::formats::redis::counters::Totals;
 use nokv_db::{Error, Result};
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::Region;
-use nokv_redis::store::backend::Table;
+use nokv_redis::store::backend::{KeyCount, Table};
 
 use crate::gateway::Gateway;
 
@@ -48,7 +48,7 @@ type CountId = (u64, Table, u64);
 /// The counts of one transaction.
 #[derive(Default)]
 pub(crate) struct Counts {
-    known: Vec<(CountId, Result<(u64, u64)>)>,
+    known: Vec<(CountId, Result<KeyCount>)>,
     pub(crate) missing: Vec<CountId>,
     /// The time that counting took. It extends the deadline of the other reads.
     pub(crate) spent_ms: u64,
@@ -56,7 +56,7 @@ pub(crate) struct Counts {
 
 impl<N: BlockingNet> Gateway<N> {
     /// See [`nokv_redis::store::backend::Backend::count_keys`].
-    pub(crate) fn fetched_count(&self, table: Table, now: u64) -> Result<Option<(u64, u64)>> {
+    pub(crate) fn fetched_count(&self, table: Table, now: u64) -> Result<Option<KeyCount>> {
         let id = (self.at()?, table, now);
         let mut counts = self.counts.lock();
         if let Some((_, count)) = counts.known.iter().find(|(known, _)| *known == id) {
@@ -90,36 +90,45 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    async fn count(&self, (at, table, now): CountId) -> Result<(u64, u64)> {
+    async fn count(&self, (at, table, now): CountId) -> Result<KeyCount> {
         let (span, _) = self.layout.span(table, &[], None)?;
         self.reader.note_scanned(at, &span, None);
-        let Table::Keys(space) = table else { return Ok((self.count_pages(at, span, now).await?, now)) };
-        let is_cheap_to_scan = |regions: &[RegionTotals]| {
+        let Table::Keys(space) = table else { return self.count_pages(at, span, now).await };
+
+        // Only a scan finds the first expiry, which a transaction that runs ahead needs for its commit.
+        let is_ahead = self.snapshot.lock().is_ahead;
+        let needs_scan = |regions: &[RegionTotals]| {
             let Totals { keys, expiring, .. } = sum(regions, space);
-            expiring > 0 && keys <= SCANNED_KEYS_MAX && regions.iter().all(|region| region.tombstones == 0)
+            let is_cheap = keys <= SCANNED_KEYS_MAX && regions.iter().all(|region| region.tombstones == 0);
+            expiring > 0 && (is_cheap || is_ahead)
         };
         let regions = self.reader.cluster.count_keys(at, 1 << space).await?;
-        let Some(regions) = regions.filter(|regions| !is_cheap_to_scan(regions)) else {
-            return Ok((self.count_pages(at, span, now).await?, now));
+        let Some(regions) = regions.filter(|regions| !needs_scan(regions)) else {
+            return self.count_pages(at, span, now).await;
         };
-        let mut count = 0;
+
+        let first_expiry = if sum(&regions, space).expiring > 0 { now + 1 } else { 0 };
+        let mut count = KeyCount { keys: 0, as_of: 0, first_expiry };
         for RegionTotals { region, totals, is_snapshot, .. } in regions {
-            count += match u64::try_from(totals[usize::from(space)].keys) {
+            count.keys += match u64::try_from(totals[usize::from(space)].keys) {
                 Ok(keys) if is_snapshot => keys,
-                _ => self.count_pages(at, clip(&span, &region), 0).await?,
+                _ => self.count_pages(at, clip(&span, &region), 0).await?.keys,
             };
         }
-        Ok((count, 0))
+        Ok(count)
     }
 
-    async fn count_pages(&self, at: u64, span: Span, now: u64) -> Result<u64> {
+    async fn count_pages(&self, at: u64, span: Span, now: u64) -> Result<KeyCount> {
         let mut rest = Some(Span { keys_only: true, ..span });
-        let mut count = 0;
+        let mut count = KeyCount { keys: 0, as_of: now, first_expiry: 0 };
         while let Some(span) = rest {
             let page = self.reader.cluster.scan_stored(at, &span, 0).await?;
             for pair in &page.pairs {
                 let expires_at = pair.value.as_ref().map_or(0, |value| value.expires_at);
-                count += u64::from(expires_at == 0 || expires_at > now);
+                count.keys += u64::from(expires_at == 0 || expires_at > now);
+                if expires_at > now && !(1..expires_at).contains(&count.first_expiry) {
+                    count.first_expiry = expires_at;
+                }
             }
             rest = page.rest;
         }

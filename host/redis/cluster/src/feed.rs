@@ -114,10 +114,10 @@ impl<N: Net> RedisFeed<N> {
         let mut unknown = Vec::new();
         for change in last.values().copied().cloned() {
             let Change { key, commit, deleted, value, meta, expires_at, collection } = change;
-            // The feed has no value of a collection, and nodes of 0.8.0 call its write a delete.
-            if deleted || collection {
+            // The feed has no value of a collection.
+            if collection {
                 unknown.push(key);
-            } else {
+            } else if !deleted {
                 after += weight(&key, Value { value, version: commit, meta, expires_at, deleted });
             }
         }

@@ -17,10 +17,9 @@ use nokv_db::{Error, Result};
 use nokv_redis::internal::Cancellation;
 use nokv_redis::store::backend::{Admin, Clock, Placement};
 use nokv_redis::store::backend::{
-    Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
+    Backend, BatchLimit, CommitError, Conditions, Cursor, KeyCount, Stored, Table, Unchanged, View,
 };
 use nokv_redis::store::changes::Changes;
-use nokv_redis::store::field_expiry::time_in;
 use parking_lot::Mutex;
 
 use crate::batcher::Batcher;
@@ -109,12 +108,12 @@ pub(crate) struct Snapshot<N: Net> {
     at: Result<u64>,
     /// The timestamp that commit conditions refer to: the start timestamp, or that of the last commit.
     seq: u64,
-    /// Cluster time when it began.
-    unix_ms: u64,
+    /// The cluster time by which it judges expiry: that of its start, unless it [runs ahead](Self::is_ahead).
+    pub(crate) unix_ms: u64,
+    /// See [`Transaction::run_ahead`](crate::services::Transaction::run_ahead).
+    pub(crate) is_ahead: bool,
     /// The start timestamp, and the monotonic time before it was requested, until a commit has used them.
     pub(crate) unused: Option<(u64, u64)>,
-    /// The earliest expiry among the live values read, or `u64::MAX` if none expires.
-    pub(crate) deadline_ms: u64,
     /// The range lease that it owns, or 0.
     pub(crate) lease: u64,
     pub(crate) skips_late_regions: bool,
@@ -129,8 +128,8 @@ impl<N: BlockingNet> Snapshot<N> {
             at: Err(why),
             seq: 0,
             unix_ms: 0,
+            is_ahead: false,
             unused: None,
-            deadline_ms: u64::MAX,
             lease: 0,
             skips_late_regions: false,
             numbers: 0..0,
@@ -308,17 +307,9 @@ impl<N: BlockingNet> Gateway<N> {
         snapshot.at = snapshot.at.clone().map(|at| at.max(commit));
     }
 
-    /// Reads `keys`, including expired values. The commit must precede the expiry of each live one.
+    /// Reads `keys`, including expired values.
     pub(crate) fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-        let values = self.reader.live(self.at()?, keys)?;
-        if self.is_loader {
-            return Ok(values);
-        }
-        let snapshot = &mut *self.snapshot.lock();
-        for alive in values.iter().flatten().filter(|value| value.expires_at > snapshot.unix_ms) {
-            snapshot.deadline_ms = snapshot.deadline_ms.min(alive.expires_at);
-        }
-        Ok(values)
+        self.reader.live(self.at()?, keys)
     }
 
     /// Returns whether, as of `at`, each key is known not to have been written since the timestamp paired
@@ -441,19 +432,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         if self.is_unwritten(table, key) {
             return Ok(None);
         }
-        let stored = self.layout.get(table, key, |key| Ok(self.read(&[key])?.pop().flatten()))?;
-        // As for a key, the commit must precede the expiry of a live field that was read.
-        if let Some(row) = &stored
-            && table == Table::Scores
-            && !self.is_loader
-            && let Some(time) = time_in(key, &row.value)
-        {
-            let snapshot = &mut *self.snapshot.lock();
-            if time > snapshot.unix_ms {
-                snapshot.deadline_ms = snapshot.deadline_ms.min(time);
-            }
-        }
-        Ok(stored)
+        self.layout.get(table, key, |key| Ok(self.read(&[key])?.pop().flatten()))
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
@@ -512,7 +491,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         self.cursor(table, Span { keys_only: true, reverse: true, ..span }, skip, None)
     }
 
-    fn count_keys(&self, table: Table, now: u64) -> Result<Option<(u64, u64)>> {
+    fn count_keys(&self, table: Table, now: u64) -> Result<Option<KeyCount>> {
         self.fetched_count(table, now)
     }
 

@@ -6,12 +6,8 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::internal::Peer;
 use nokv_redis::store::effects::{Class, Listeners};
 
-/// The protobuf fields 31 and 30 with the value `true`, which decoders skip. They begin a `RedisCard` and a
-/// `RedisProgram`, because release 0.8.0 takes a gateway without them for one that cannot read packed
-/// collections and field expiries.
-pub(crate) const MARKER: &[u8] = &[0xf8, 0x01, 0x01, 0xf0, 0x01, 0x01];
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
-pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
+const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
 /// The tag of field 83 of `RedisCard`, a `fixed64` right before [`KNOWS_ROLE`]: [`Peer::number`], unless that
 /// is 0.
@@ -59,7 +55,7 @@ pub(crate) fn write_member_info(info: &Peer) -> Bytes {
         blocks,
         knows_attached: true,
     };
-    [MARKER, &info.encode_to_vec(), &number, KNOWS_ROLE].concat().into()
+    [&info.encode_to_vec()[..], &number, KNOWS_ROLE].concat().into()
 }
 
 /// Decodes a gateway's member info.

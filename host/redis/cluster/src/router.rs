@@ -291,6 +291,12 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
         self.reader.stop_guessing();
     }
 
+    fn run_ahead(&self, ms: u64) {
+        let mut snapshot = self.snapshot.lock();
+        snapshot.unix_ms += ms;
+        snapshot.is_ahead = true;
+    }
+
     fn scanned(&self) -> Vec<Span> {
         self.reader.scanned().into_iter().map(|(span, _)| span).collect()
     }

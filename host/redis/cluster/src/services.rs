@@ -214,6 +214,10 @@ pub trait Transaction: Backend {
     /// values for entries that are not due.
     fn skip_late_regions(&self);
 
+    /// Makes the transaction judge expiry by the time `ms` after its start, and commit at that time. Call it
+    /// before the first command. A result without writes must be discarded, because no commit confirms it.
+    fn run_ahead(&self, ms: u64);
+
     /// Lets this transaction write into the ranges of a lease.
     fn use_lease(&self, lease: &Lease);
 

@@ -40,6 +40,10 @@ bugs! {
     ReadsAreNotValidated,
     /// A commit does not check the ranges that were scanned.
     ScansAreNotValidated,
+    /// A commit does not have to precede the expiry of the keys that were read, scanned or counted.
+    CommitsIgnoreExpiries,
+    /// A reader is told of an expiry while a unit that has seen the key alive holds the commit lock.
+    ExpiriesOvertakeCommits,
     /// `EXEC` ignores that an earlier unit of its group has written a watched key.
     GroupsIgnoreWatches,
     /// The members of a group get their replies although its commit has met a conflict.

@@ -26,7 +26,8 @@ pub enum Deferral {
     Slow,
     /// Other units own these keys.
     Owners(Vec<SpaceKey>),
-    /// It needs the commit lock: another unit holds it, or writers are parked.
+    /// It needs the commit lock: another unit holds it, or writers are parked. A reader needs it if the holder
+    /// withholds an expiry.
     Turn,
     /// The pool has no room for its reply.
     Memory,

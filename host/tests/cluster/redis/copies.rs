@@ -291,7 +291,7 @@ fn write_plainly(db: &Db, model: &mut Model, rng: &mut Rng) {
         _ => {
             let (lower, upper) = (name.min(other), name.max(other));
             model.retain(|name, _| !(lower..upper).contains(&name.as_str()));
-            db.delete_range(CfId::DEFAULT, lower.as_bytes(), upper.as_bytes()).map(|()| None)
+            db.del_range(lower.as_bytes()..upper.as_bytes()).map(|()| None)
         }
     };
     written.expect("a write");

@@ -29,13 +29,14 @@ pub enum Kind {
     Flushes,
     Caches,
     AnyCommand,
+    Leases,
 }
 
-pub const KINDS: [Kind; 16] = {
+pub const KINDS: [Kind; 17] = {
     use Kind::*;
     [
         Strings, Lists, Increments, Watches, Transfers, Expiries, Msets, Pipelines, ListScans, Counts,
-        Queues, Swaps, Crowds, Flushes, Caches, AnyCommand,
+        Queues, Swaps, Crowds, Flushes, Caches, AnyCommand, Leases,
     ]
 };
 
@@ -65,6 +66,7 @@ impl WorkloadState {
                 Kind::Expiries => self.expire(&mut redis).await,
                 Kind::Flushes => self.use_flushed(&mut redis).await,
                 Kind::Caches => self.increment_cached(&mut redis).await,
+                Kind::Leases => self.testify_beside_expiry(&mut redis).await,
                 Kind::AnyCommand => self.use_any_command(&mut redis).await,
             };
             if let Err(failed) = answer {

@@ -25,6 +25,7 @@ mod hot_keys;
 mod idle;
 mod lab;
 mod latency;
+mod leases;
 mod lifetime;
 mod lists;
 mod mass_expiry;

@@ -29,6 +29,8 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::WatchIsIgnored => Kind::Watches,
         Bug::ReadsAreNotValidated => Kind::Lists,
         Bug::ScansAreNotValidated => Kind::Counts,
+        Bug::CommitsIgnoreExpiries => Kind::Leases,
+        Bug::ExpiriesOvertakeCommits => unreachable!("a gateway has no commit lock"),
     };
     let report = workload::run(&Plan { seed, operations: 100, parts: Vec::new() }, &[kind]);
     report.map(drop).map_err(|failure| (failure.symptom, failure.details))
@@ -50,6 +52,8 @@ fn every_planted_bug_is_found() {
         assert_eq!(test(**bug, seed), Ok(()), "without {bug:?}");
         false
     };
-    let escaped: Vec<_> = ALL.iter().filter(escapes).collect();
+    // `tests/redis/tests/server/workers/leases.rs` finds the bug of the standalone server.
+    let of_gateways = ALL.iter().filter(|bug| **bug != Bug::ExpiriesOvertakeCommits);
+    let escaped: Vec<_> = of_gateways.filter(escapes).collect();
     assert!(escaped.is_empty(), "not found: {escaped:?}");
 }

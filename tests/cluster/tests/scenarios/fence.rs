@@ -1,8 +1,9 @@
 //! Scenarios for clients of a cluster that is being restored, or follows a Redis master.
 
 use nokv_client::space::RESTORE_MARK;
-use nokv_client::{Cluster, ClusterError, Span, delete};
+use nokv_client::{Cluster, ClusterError, Position, Span, delete};
 use nokv_proto::ROLE_KEY;
+use nokv_proto::v1::{Announce, FenceMode};
 
 use super::tap::{Tap, count, key, left_and_right, same};
 use super::*;
@@ -68,10 +69,12 @@ pub fn a_snapshot_is_judged_by_its_own_state() -> Outcome {
     lab.announce(put(ROLE, &b"\x01\0\x01h"[..]))?;
     let during = lab.must(&client, async |c| c.timestamps(1).await)?;
     same("before the sync", read_at(&mut lab, before), None)?;
+    same("during the sync", read_at(&mut lab, during), Some(ClusterError::Syncing))?;
 
     lab.announce(delete(ROLE))?;
     same("after the sync", read_at(&mut lab, 0), None)?;
-    same("during the sync", read_at(&mut lab, during), Some(ClusterError::Syncing))
+    same("before the finished sync", read_at(&mut lab, before), None)?;
+    same("during the finished sync", read_at(&mut lab, during), Some(ClusterError::RolledBack))
 }
 
 /// Neither client would take a timestamp by itself.
@@ -131,4 +134,152 @@ pub fn a_write_that_waits_for_a_lock_does_not_commit_in_a_sync() -> Outcome {
     lab.0.run(1100);
     holder.net().release();
     same("the write", lab.join(&write)?, Err(ClusterError::Syncing))
+}
+
+/// The requests were made while the cluster was open, and arrive during a sync or after it.
+pub fn a_delayed_write_or_commit_is_refused_for_good() -> Outcome {
+    let is_last_step = |command: &Command| match command {
+        Command::Write(write) => write.mutations.iter().any(|mutation| mutation.value == "late"),
+        command => matches!(command, Command::Commit(_)),
+    };
+    for (keys, ends_first) in [(1, false), (2, false), (1, true), (2, true)] {
+        let mut lab = Lab::with(left_and_right());
+        let writer = lab.tapped();
+        let mut txn = lab.must(&writer, async |c| c.begin().await)?;
+        [key("a"), key("z")].into_iter().take(keys).for_each(|key| txn.put(key, "late".into()));
+        writer.net().hold(is_last_step);
+        let commit = lab.start(txn.commit());
+        lab.until_held(&writer)?;
+
+        lab.announce(put(ROLE, &b"\x01\0\x01h"[..]))?;
+        if ends_first {
+            lab.announce(delete(ROLE))?;
+        }
+        writer.net().release();
+        let wanted = if ends_first { ClusterError::RolledBack } else { ClusterError::Syncing };
+        same("the commit", lab.join(&commit)?, Err(wanted))?;
+
+        let found = lab.must(&writer.unfenced(), async |c| c.get_many(&[key("a"), key("z")]).await)?;
+        same("its keys", found, vec![None, None])?;
+    }
+    Ok(())
+}
+
+pub fn a_write_whose_response_was_lost_keeps_its_outcome_behind_the_fence() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let writer = lab.tapped();
+    writer.net().lose_responses(|command| matches!(command, Command::Write(_)));
+    let client = writer.clone();
+    let write = lab.start(async move { client.write(vec![put(KEY, "early")]).await });
+    lab.until_held(&writer)?;
+
+    lab.announce(put(RESTORE_MARK, "backup 1"))?;
+    writer.net().release();
+    let stored = lab.must(&writer.unfenced(), async |c| c.get(KEY).await)?;
+    same("the write", lab.join(&write)?.ok(), stored.map(|value| value.version))
+}
+
+fn refusal(answer: Option<Answer>) -> Option<Why> {
+    if let Some(Answer::Refusal(refusal)) = answer { refusal.why } else { None }
+}
+
+impl Lab {
+    /// Sends `command` to the leader of `DATA`, with the other fields of `fields`.
+    fn refusal_of(&mut self, command: Command, fields: Request) -> Option<Why> {
+        let leader = self.leader(DATA);
+        let Request { cluster, region, region_version, command, .. } = self.request(leader, DATA, command);
+        let call = self.0.world.call(leader, Request { cluster, region, region_version, command, ..fields });
+        refusal(self.0.world.wait(call, 300))
+    }
+}
+
+fn get_latest() -> Command {
+    Command::Get(Get { keys: vec![KEY], ..Get::default() })
+}
+
+pub fn a_region_refuses_clients_that_know_nothing_of_the_fence() -> Outcome {
+    let mut lab = Lab::new();
+    lab.announce(put(RESTORE_MARK, "backup 1"))?;
+    let fenced = Some(Why::Fenced(FenceMode::Restoring.into()));
+    let unfenced = Request { unfenced: true, ..Request::default() };
+    let without_rights = Request { compare_only: true, ..unfenced.clone() };
+    let of_previous_release = Request { shared_version: Some(0), ..Request::default() };
+
+    for (who, fields, read, write) in [
+        ("a generated client", Request::default(), &fenced, &fenced),
+        ("a token that may not write all keys", without_rights, &None, &fenced),
+        ("a loader", unfenced, &None, &None),
+        ("a program of the previous release", of_previous_release, &None, &None),
+    ] {
+        same(who, &lab.refusal_of(get_latest(), fields.clone()), read)?;
+        let put = Write { start: lab.times(2), mutations: vec![put(KEY, "")], blind: true };
+        same(who, &lab.refusal_of(Command::Write(put), fields), write)?;
+    }
+    Ok(())
+}
+
+pub fn a_store_serves_nobody_who_knows_a_newer_fence() -> Outcome {
+    let mut lab = Lab::new();
+    let loader = Request { unfenced: true, fence_version: Some(lab.times(1)), ..Request::default() };
+    let why = lab.refusal_of(get_latest(), loader);
+    same(&format!("a retry after {why:?}"), matches!(why, Some(Why::Busy(_))), true)
+}
+
+/// The data region has one replica, on a store without one of the control region.
+pub fn a_store_remembers_the_fence_without_the_control_region() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { replicas: 1, ..WorldOptions::default() });
+    let control = lab.leader(CONTROL);
+    let data = control % 3 + 1;
+    let from = lab.leader(DATA);
+    if from != data {
+        lab.client(async move |c| c.move_replica(DATA, from, data).await)?;
+    }
+    lab.announce(put(RESTORE_MARK, "backup 1"))?;
+    lab.0.run(1_000);
+    same("the leader", lab.leader(DATA), data)?;
+
+    (1..=3).for_each(|store| lab.0.world.power_cut(store));
+    lab.0.world.start(data);
+    let why = lab.refusal_of(get_latest(), Request::default());
+    same("the get", why, Some(Why::Fenced(FenceMode::Restoring.into())))
+}
+
+/// The loader has not touched the feed's region when it is polled.
+pub fn a_feed_waits_for_the_end_of_a_restore() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let client = lab.tapped();
+    let loader = client.unfenced();
+    let span = Span { start: key("a"), end: key("b"), ..Span::default() };
+    let (errors, keys) = lab.must(&client, async move |c| {
+        let mut feed =
+            c.changes_since(&span, Position::after(c.timestamps(1).await?).in_cluster(c.id())).await?;
+        feed.next().await?;
+
+        loader.announce(loader.write(vec![put(RESTORE_MARK, "backup 1")]).await?).await?;
+        let mut errors = vec![feed.next().await.err()];
+        loader.write(vec![put(key("a"), "")]).await?;
+        errors.push(feed.next().await.err());
+
+        loader.announce(loader.write(vec![delete(RESTORE_MARK)]).await?).await?;
+        Ok((errors, Vec::from_iter(feed.next().await?.into_iter().map(|change| change.key))))
+    })?;
+    same("during the restore", errors, vec![Some(ClusterError::Restoring); 2])?;
+    same("after it", keys, vec![key("a")])
+}
+
+/// The previous release announces so. A node then does what the last step here does.
+pub fn an_announcement_without_a_reading_is_doubted() -> Outcome {
+    let mut lab = Lab::new();
+    let doubts = |lab: &Lab| lab.0.world.running().any(Store::doubts_fence);
+    let client = lab.tapped();
+    let version = lab.must(&client, async |c| c.write(vec![put(RESTORE_MARK, "backup 1")]).await)?;
+    same("doubts at first", doubts(&lab), false)?;
+
+    let control = lab.leader(CONTROL);
+    lab.ask(control, CONTROL, Command::Announce(Announce { version, fence: None }));
+    same("doubts after the announcement", doubts(&lab), true)?;
+
+    lab.must(&client, async |c| c.announce(0).await)?;
+    same("doubts after a reading", doubts(&lab), false)?;
+    same("the get", lab.done(async move { client.get(KEY).await }), Err(ClusterError::Restoring))
 }

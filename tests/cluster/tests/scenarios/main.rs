@@ -135,6 +135,13 @@ scenarios! {
     an_idle_client_learns_of_a_sync
     a_polling_client_learns_that_a_restore_has_ended
     a_write_that_waits_for_a_lock_does_not_commit_in_a_sync
+    a_delayed_write_or_commit_is_refused_for_good
+    a_write_whose_response_was_lost_keeps_its_outcome_behind_the_fence
+    a_region_refuses_clients_that_know_nothing_of_the_fence
+    a_store_serves_nobody_who_knows_a_newer_fence
+    a_store_remembers_the_fence_without_the_control_region
+    a_feed_waits_for_the_end_of_a_restore
+    an_announcement_without_a_reading_is_doubted
     a_get_waits_only_for_the_proposed_write_of_its_own_key
     untimed_gets_do_not_starve_a_slow_writer
     untimed_reads_end_with_a_write
@@ -173,6 +180,20 @@ fn simulations_pass_while_cloned_nodes_run() {
     let seeds = sampled(1, 4);
     let copies: u64 = (1..=seeds).map(|seed| run(seed).tally.get("fault: Copy")).sum();
     assert!(seeds == 1 || copies > 0);
+}
+
+/// `NOKV_LOADS` sets the number of seeds.
+#[test]
+fn simulations_keep_other_clients_out_of_restores_and_syncs() {
+    let seeds = std::env::var("NOKV_LOADS").map_or(sampled(1, 4), |seeds| seeds.parse().expect("a number"));
+    let run = |seed| {
+        Plan::from_seed(seed, sampled(200, 600)).run_with_loads().unwrap_or_else(|what| panic!("{what}"))
+    };
+    let reports = Vec::from_iter((1..=seeds).map(run));
+    for counter in ["restores", "full syncs", "reads refused", "writes refused", "feeds refused"] {
+        let counter = format!("loads: {counter}");
+        assert!(seeds == 1 || reports.iter().any(|report| report.tally.get(&counter) > 0), "{counter}");
+    }
 }
 
 /// `NOKV_WRITE_LIMITS` sets the number of seeds.

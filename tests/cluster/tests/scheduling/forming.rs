@@ -127,7 +127,7 @@ fn init_counts_stores_that_only_its_peers_name() {
 }
 
 #[test]
-fn a_client_of_an_earlier_release_cannot_form_a_cluster_from_a_minority() {
+fn a_store_that_was_not_elected_cannot_form_a_cluster_without_its_peers() {
     let mut clients = empty(1, 3);
     for store in 1..=3 {
         let stores = vec![info(&clients.world, store)];

@@ -44,7 +44,7 @@ fn write_and_delete_secrets(db: &TestDb) {
     db.set(b"range", SECRET).unwrap();
     db.flush().unwrap();
     db.del([b"\xff", SECRET].concat()).unwrap();
-    db.delete_range(CfId::DEFAULT, b"r", b"s").unwrap();
+    db.del_range(b"r"..b"s").unwrap();
     write_all(db, b"kept");
     db.set(b"recent", SECRET).unwrap();
     db.del(b"recent").unwrap();

@@ -58,7 +58,7 @@ fn range_delete_makes_room_after_another_file_took_the_reserve() {
     db.engine().close().unwrap();
     fs.set_capacity(fs.used() + (3 << 20));
     let db = open(&fs);
-    db.delete_range(Default::default(), &[0], &[0xff; 9]).unwrap();
+    db.del_range(&[0][..]..&[0xff; 9][..]).unwrap();
     db.flush().unwrap();
     pause(&db);
     assert!(fill(&db, scattered, 0, 1000) > 18_000);

@@ -64,7 +64,7 @@ fn a_read_of_damaged_data_reports_corruption_until_the_file_is_gone() -> Result<
 
             // The compaction reads the file.
             flip(&disk, suffix);
-            db.delete_range(CfId::DEFAULT, &[0], &[1])?;
+            db.del_range([0]..[1])?;
             db.compact()?;
             db.run_background_work()?;
             assert!(!files(&disk, "db").contains(&path), "{path}");

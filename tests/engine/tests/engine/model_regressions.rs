@@ -64,7 +64,7 @@ fn compaction_terminates_and_drops_a_tombstone_at_the_end_key_of_a_range_delete(
     db.set(b"c", b"old").unwrap();
     db.flush().unwrap();
     let snapshot = db.snapshot().unwrap();
-    db.delete_range(CF, b"a3", b"b").unwrap();
+    db.del_range(&b"a3"[..]..&b"b"[..]).unwrap();
     for key in ["a1", "a2", "a3", "a4", "a5"] {
         // Two fill a table, and stay out of the value log.
         db.set(key.as_bytes(), [key.as_bytes()[1]; 1_000]).unwrap();

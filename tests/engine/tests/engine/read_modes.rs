@@ -80,7 +80,7 @@ fn a_miss_never_reaches_the_file_system_and_a_blocking_read_cures_it() {
             db.compact_range(CF, None, None).unwrap();
         }
         if range_deleted {
-            db.delete_range(CF, b"a", b"b").unwrap();
+            db.del_range(b"a"..b"b").unwrap();
         }
         db.close().unwrap();
         let db = open_db(fs.clone(), options()).unwrap();
@@ -304,11 +304,11 @@ fn reads_do_not_wait_while_a_value_log_segment_is_created_or_settled() {
 fn changes_since_an_open_snapshot_are_known_exactly() {
     let db = flushed(MemFs::new(), options());
     db.del(key(0)).unwrap();
-    db.delete_range(CF, &key(20), &key(30)).unwrap();
+    db.del_range(key(20)..key(30)).unwrap();
     let snapshot = db.snapshot().unwrap();
     db.set(key(1), b"new").unwrap();
     db.del(key(2)).unwrap();
-    db.delete_range(CF, &key(10), &key(12)).unwrap();
+    db.del_range(key(10)..key(12)).unwrap();
     db.set(b"brief", b"").unwrap();
     db.del(b"brief").unwrap();
     db.set_with_ttl(b"expired", b"", nokv_db::Expiry::At(1)).unwrap();

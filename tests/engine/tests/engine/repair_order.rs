@@ -92,7 +92,7 @@ fn check_finds_a_newer_table_below_an_older_one_and_repair_cures_it() {
         for value in steps {
             match value {
                 Some(value) => write(&db, value),
-                None => db.delete_range(CfId::DEFAULT, &[0], &[100]).and_then(|()| db.flush()).unwrap(),
+                None => db.del_range([0]..[100]).and_then(|()| db.flush()).unwrap(),
             }
         }
         let fs = fs.kill_clone();

@@ -37,7 +37,7 @@ fn scans_apply_range_deletes_expiry_and_snapshots_inside_a_run() {
     for step in 0..24 {
         let at = step * 137 % KEYS;
         let deleted = key(at)..key(at + 1 + step % 9);
-        db.delete_range(CfId::DEFAULT, &deleted.start, &deleted.end).unwrap();
+        db.del_range(&deleted.start..&deleted.end).unwrap();
         model.retain(|key, _| !deleted.contains(key));
         db.set(key(at + 3), key(step)).unwrap();
         model.insert(key(at + 3), key(step));

@@ -65,7 +65,7 @@ impl World {
     }
 
     fn delete_range(&mut self, db: &TestDb, start: u64, end: u64) {
-        db.delete_range(CfId::DEFAULT, &start.to_be_bytes(), &end.to_be_bytes()).unwrap();
+        db.del_range(start.to_be_bytes()..end.to_be_bytes()).unwrap();
         self.model.retain(|key, _| !(start..end).contains(key));
     }
 

@@ -42,8 +42,8 @@ fn first_within(db: &TestDb, rows: u64, options: IterOptions) -> Result<Option<V
 fn a_scan_pays_only_for_the_range_deletes_that_it_crosses() {
     let db = open(None);
     for n in 0..1000 {
-        db.delete_range(CF, &key(2 * n), &key(2 * n + 1)).unwrap();
-        db.delete_range(CF, b"x", b"z").unwrap();
+        db.del_range(key(2 * n)..key(2 * n + 1)).unwrap();
+        db.del_range(b"x"..b"z").unwrap();
     }
     db.set(b"y", b"").unwrap();
     for _ in 0..2 {
@@ -56,7 +56,7 @@ fn a_scan_pays_only_for_the_range_deletes_that_it_crosses() {
 #[test]
 fn range_deletes_do_not_pile_up_in_a_memtable() {
     let db = open(None);
-    (0..200).for_each(|n| db.delete_range(CF, &key(n), b"z").unwrap());
+    (0..200).for_each(|n| db.del_range(&key(n)[..]..&b"z"[..]).unwrap());
     let kept = db.engine().view().active.ranges().unwrap().to_deletes().count();
     assert!(kept < 9000, "{kept} of 20,100 pieces");
 }
@@ -120,7 +120,7 @@ fn scans_agree_with_a_model_at_every_snapshot() {
                     model.remove(&key(n));
                 }),
                 8..10 => {
-                    db.delete_range(CF, &key(start), &key(end)).unwrap();
+                    db.del_range(key(start)..key(end)).unwrap();
                     model.retain(|name, _| !(key(start)..key(end)).contains(name));
                 }
                 10..16 => {

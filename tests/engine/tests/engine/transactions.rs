@@ -110,7 +110,7 @@ fn every_kind_of_write_conflicts_inside_the_range_and_not_outside() {
         |db, key| db.set_with_ttl(key, b"expired", Expiry::At(1)),
         |db, key| db.set_versioned_entry(CF, key, Version(3), b"below the plain value", 0),
         |db, key| db.purge(CF, key, Version::MAX),
-        |db, key| db.delete_range(CF, key, &[key, b"x"].concat()),
+        |db, key| db.del_range(key..&[key, b"x"].concat()[..]),
         |db, key| db.transaction(|tx| tx.set(CF, key, b"new")),
     ];
     for (number, write) in writes.into_iter().enumerate() {
@@ -120,7 +120,7 @@ fn every_kind_of_write_conflicts_inside_the_range_and_not_outside() {
         }
     }
     for (start, end, expected) in [(b"a", b"c", false), (b"a", b"z", true), (b"g", b"z", false)] {
-        assert_eq!(is_conflict(&range("c", "g"), usize::MAX, |db| db.delete_range(CF, start, end)), expected);
+        assert_eq!(is_conflict(&range("c", "g"), usize::MAX, |db| db.del_range(start..end)), expected);
     }
 }
 

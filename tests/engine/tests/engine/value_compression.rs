@@ -61,8 +61,6 @@ fn the_format_number_rises_just_before_the_first_compressed_value_is_written() {
     let fs = FaultFs::new(mem.clone());
     let db = open_db(fs.clone(), options("db")).unwrap();
     db.set([1], Rng::new(1).bytes(9000)).unwrap();
-    db.engine().allow_value_compression(false);
-    fill(&db, 1..2);
     assert_eq!(format_of(&mem, "db"), 1);
     let seen = formats.clone();
     fs.observe(move |op, path| {
@@ -70,7 +68,6 @@ fn the_format_number_rises_just_before_the_first_compressed_value_is_written() {
             seen.lock().unwrap().push(format_of(&mem, "db"));
         }
     });
-    db.engine().allow_value_compression(true);
     fill(&db, 1..2);
     assert_eq!(*formats.lock().unwrap(), [2]);
 }

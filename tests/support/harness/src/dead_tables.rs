@@ -16,7 +16,7 @@ pub fn run() -> u64 {
     (0..KEYS).for_each(|key| db.set([key], b"value").expect("set"));
     db.flush().expect("flush");
     let snapshot = db.snapshot().expect("snapshot");
-    db.delete_range(CfId::DEFAULT, &[0], &[KEYS]).expect("delete_range");
+    db.del_range([0]..[KEYS]).expect("delete_range");
     db.flush().expect("flush");
     db.run_background_work().expect("background work");
     for key in 0..KEYS {

@@ -140,7 +140,7 @@ pub fn fill_sized(db: &TestDb, log_too: bool, size: Size) -> Result<Content> {
     db.del(key(deleted))?;
     content.plain.remove(&(cf.0, key(deleted)));
     let (start, end) = (size.plain / 12 * 5, size.plain / 2);
-    db.delete_range(cf, &key(start), &key(end))?;
+    db.del_range(key(start)..key(end))?;
     for i in start..end {
         content.plain.remove(&(cf.0, key(i)));
     }

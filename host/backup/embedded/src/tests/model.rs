@@ -92,7 +92,11 @@ impl Model {
             }
             2..6 if db.cf(&name).is_some() => db.drop_cf(&name),
             2..6 => db.create_cf(&name).map(drop),
-            6..9 => db.delete_range(cf, &[], &[rng.below(99) as u8]),
+            6..9 => {
+                let mut batch = WriteBatch::new();
+                batch.del_range(cf, ..[rng.below(99) as u8])?;
+                db.write(batch, &WriteOptions::default()).map(drop)
+            }
             9..12 => db.compact().and_then(|()| db.run_background_work()),
             12..14 => match db.run_value_log_gc(0.1) {
                 Err(nokv_db::Error::NothingToCollect) => Ok(()),

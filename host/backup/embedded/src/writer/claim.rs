@@ -541,7 +541,6 @@ impl<V: Vfs> Claim<V> {
         Holder {
             awaits_lock: false,
             has_successor_lock: false,
-            marks_handover: true,
             unix_ms: self.db.engine().wall_ms(),
             host: host_of(&self.db),
             tenure: self.membership.tenure,

@@ -27,9 +27,6 @@ pub(super) struct Holder {
     /// It has the [successor's lock](super::handover) while it waits.
     #[serde(default)]
     pub has_successor_lock: bool,
-    /// Only written. Without it, a successor of release 0.8.0 deletes the file of the predecessor's lock.
-    #[serde(default)]
-    pub marks_handover: bool,
     /// It changes with each write, so a writer that stores no changes can show that it lives.
     pub unix_ms: u64,
     /// Drawn at a clean stop, and cleared at the next start.

@@ -133,18 +133,19 @@ impl StoppedNode<'_> {
     fn joined(&self, key: &[u8], value: Value) -> Result<Value> {
         let Some(chunks) = Chunks::of(key, &value) else { return Ok(value) };
         let rows = KeyRange { start: chunks.span.start.clone(), end: chunks.span.end.clone() };
-        // A missing chunk would read as zeros.
+        // The head need not count all chunks, so a missing one could read as zeros.
         if self.survivors.missing().iter().any(|gap| gap.contains(&rows.start) || rows.contains(&gap.start)) {
             let what = "this node has no copy of a part of the value";
             let place = format!("key {} in {}", key_text(key), self.dir.display());
             return Err(Failure::new(what, place, "read the directory of another node"));
         }
-        let mut string = chunks.zeroed().map_err(|error| self.fail(&error.into()))?;
+        let mut string = chunks.joiner().map_err(|error| self.fail(&error.into()))?;
         let mut pairs = self.survivors.pairs(&rows, false);
         while let Some((row, chunk)) = pairs.next().map_err(|error| self.fail(&error))? {
-            chunks.copy(&mut string, &row, &chunk.value).map_err(|error| self.fail(&error.into()))?;
+            string.add(&row, &chunk.value).map_err(|error| self.fail(&error.into()))?;
         }
-        Ok(Value { value: string.into(), meta: 0, ..value })
+        let string = string.finish().map_err(|error| self.fail(&error.into()))?;
+        Ok(Value { value: string, meta: 0, ..value })
     }
 
     /// Returns the cluster keys of a range in the default column family.

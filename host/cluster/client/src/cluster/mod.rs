@@ -10,7 +10,7 @@
 //! routing/           finds a key's region and leader, sends one attempt and classifies its result
 //! tso                batches timestamp requests
 //! feed/              the change feed
-//! fence              refuses operations during a restore, and while the cluster follows a master
+//! fence              what requests say about restores and masters; reads the rows that record those
 //! gateway/           for Redis gateways: coprocessor requests, the message bus, flushes and counts
 //! admin, bootstrap   administrative operations; cluster initialisation
 //! ```
@@ -33,7 +33,7 @@ mod admin;
 mod bootstrap;
 mod commit;
 mod feed;
-pub(crate) mod fence;
+mod fence;
 pub(crate) mod gateway;
 mod reads;
 pub(crate) mod routing;
@@ -72,7 +72,8 @@ struct Inner<N> {
     written: Mutex<gateway::copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,
-    fence: fence::Fence,
+    /// The same for the version of the fence.
+    fence_version: AtomicU64,
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
@@ -125,7 +126,7 @@ impl<N: Net> Cluster<N> {
             counted: Default::default(),
             written: Mutex::default(),
             shared_version: AtomicU64::new(0),
-            fence: fence::Fence::default(),
+            fence_version: AtomicU64::new(0),
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),

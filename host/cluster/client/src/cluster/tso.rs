@@ -160,7 +160,7 @@ impl<N: Net> Cluster<N> {
     pub(super) fn accept_timestamps(&self, range: &TimeRange, last: u64) -> bool {
         let is_valid = is_above(range, last);
         if is_valid {
-            self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
+            self.note_versions(range);
             let mut state = self.inner.tso.0.lock();
             if range.first > state.last {
                 state.arrival_ms = self.inner.net.now_ms();
@@ -169,6 +169,11 @@ impl<N: Net> Cluster<N> {
             }
         }
         is_valid
+    }
+
+    fn note_versions(&self, range: &TimeRange) {
+        self.inner.fence_version.fetch_max(range.fence_version, Ordering::AcqRel);
+        self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
     }
 
     /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that
@@ -194,7 +199,7 @@ impl<N: Net> Cluster<N> {
             match self.request_batch(&batch).await {
                 Ok(TsoReply::Range(range)) => {
                     // ORDER: a caller that has its timestamp must find the version that came with it.
-                    self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
+                    self.note_versions(&range);
                     tso.distribute(batch, range, self.inner.net.now_ms());
                     backoff = Backoff::new(&self.inner.net, u64::MAX);
                 }

@@ -53,6 +53,8 @@ pub struct Txn<N: Net> {
     expiring: BTreeMap<Bytes, u64>,
     /// The commit deadline in milliseconds of cluster time, if any. See [`Txn::commit_before`].
     deadline_ms: Option<u64>,
+    /// See [`Txn::commit_not_before`].
+    earliest_ms: u64,
 }
 
 impl<N: Net> Cluster<N> {
@@ -96,6 +98,7 @@ impl<N: Net> Cluster<N> {
             flushed: 0,
             expiring: BTreeMap::new(),
             deadline_ms: None,
+            earliest_ms: 0,
         }
     }
 }
@@ -295,6 +298,7 @@ impl<N: Net> Txn<N> {
             flushed,
             expiring,
             deadline_ms,
+            earliest_ms,
             ..
         } = self;
 
@@ -318,7 +322,7 @@ impl<N: Net> Txn<N> {
         let mutations = writes.into_values().chain(checks).collect();
 
         let start = reader.at;
-        let conditions = Conditions { deadline_ms, ranges, reads_checks, lease };
+        let conditions = Conditions { deadline_ms, earliest_ms, ranges, reads_checks, lease };
         if flushed == 0 {
             cluster.commit_txn(start, begun_ms, mutations, conditions).await
         } else {
@@ -336,6 +340,13 @@ impl<N: Net> Txn<N> {
         if !check.span.is_empty() && !self.ranges.contains(&check) {
             self.ranges.push(check);
         }
+    }
+
+    /// Makes the commit wait with its keys locked, and take effect at the cluster time `time_ms`. If that has
+    /// passed by the time the keys are locked, it commits as usual. With this, a caller can judge expiry by the
+    /// time of its commit.
+    pub const fn commit_not_before(&mut self, time_ms: u64) {
+        self.earliest_ms = time_ms;
     }
 
     /// Makes this transaction the owner of the lease `id`, which then does not delay its writes. See

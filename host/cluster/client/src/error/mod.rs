@@ -1,6 +1,7 @@
 //! Client errors, and how a caller should react to each.
 
 use nokv_proto::Bytes;
+use nokv_proto::v1::FenceMode;
 
 #[cfg(feature = "wire")]
 mod kind;
@@ -162,6 +163,21 @@ impl ClusterError {
     #[doc(hidden)]
     pub const fn is_stale_state(&self) -> bool {
         matches!(self, Self::StaleState(_))
+    }
+
+    /// The error for a refusal by the fence, which names a [`FenceMode`].
+    #[doc(hidden)]
+    pub fn of_fence(mode: i32) -> Self {
+        match FenceMode::try_from(mode) {
+            Ok(FenceMode::Following) => Self::Following,
+            Ok(FenceMode::Syncing) => Self::Syncing,
+            _ => Self::Restoring,
+        }
+    }
+
+    /// Returns whether the fence has refused the operation, which then has no effect.
+    pub(crate) const fn is_of_fence(&self) -> bool {
+        matches!(self, Self::Following | Self::Syncing | Self::Restoring)
     }
 
     /// Returns how the caller should react to this error.

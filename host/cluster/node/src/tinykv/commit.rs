@@ -86,7 +86,7 @@ impl RequestContext<'_> {
             let keys = vec![key.clone()];
             Command::Commit(Commit { start, primary, keys, commit, ..Commit::default() })
         };
-        let mut answer = self.ask(&command(key)).await?;
+        let mut answer = self.ask_decided(&command(key)).await?;
         if matches!(answer, Err(Refused::CommitTooLow(_))) {
             // Only the primary's minimum commit timestamp is binding, so commit this key as an ordinary
             // secondary.

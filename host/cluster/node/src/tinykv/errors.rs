@@ -55,6 +55,9 @@ impl From<RegionError> for RequestError {
 pub fn status_of(error: &ClusterError) -> Status {
     match error {
         ClusterError::Invalid(_) | ClusterError::TooLarge(_) => Status::invalid_argument(error.to_string()),
+        ClusterError::Restoring | ClusterError::Syncing | ClusterError::Following => {
+            Status::failed_precondition(error.to_string())
+        }
         _ => Status::internal(error.to_string()),
     }
 }

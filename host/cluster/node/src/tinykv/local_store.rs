@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nokv_client::space::default_key;
-use nokv_client::{Cluster, Net, Wire};
+use nokv_client::{Cluster, ClusterError, Net, Wire};
 use nokv_net::{Caller, Level};
 use nokv_proto::pb::{Context, RegionEpoch, RegionMeta};
 use nokv_proto::tonic::Status;
@@ -309,6 +309,16 @@ impl RequestContext<'_> {
     /// Sends a command to the local store, and retries after transient errors until the deadline. The command
     /// must be idempotent. The inner error is a rejection by the transaction protocol.
     pub async fn ask(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
+        self.send(command, false).await
+    }
+
+    /// Like [`RequestContext::ask`], for a key of a transaction that has committed. It passes the fence, which
+    /// would take a key that is committed as its own primary for a new commit.
+    pub async fn ask_decided(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
+        self.send(command, true).await
+    }
+
+    async fn send(&self, command: &Command, unfenced: bool) -> RequestResult<Result<Answer, Refused>> {
         let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
         let mut why_not = "the node is busy";
@@ -326,6 +336,7 @@ impl RequestContext<'_> {
                 region_version: self.region.version,
                 timeout_ms: u32::try_from(left_ms).unwrap_or(u32::MAX),
                 command: Some(command.clone()),
+                unfenced,
                 ..Request::default()
             };
 
@@ -376,6 +387,7 @@ impl RequestContext<'_> {
                 Some(Why::DisksFull(_)) => {
                     return Err(Status::resource_exhausted("the disks of the region are full").into());
                 }
+                Some(Why::Fenced(mode)) => return Err(ClusterError::of_fence(mode).into()),
                 Some(Why::Failed(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
                 // The store may not know the latest issued timestamp yet, so this error is final only after a

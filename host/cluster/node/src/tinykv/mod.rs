@@ -69,7 +69,7 @@ pub(super) fn serve(
         try_ms: REQUEST_TIMEOUT_MS / 3,
         ..Default::default()
     };
-    let cluster = Cluster::new(wire, &addresses, options).unfenced();
+    let cluster = Cluster::new(wire, &addresses, options);
     let control = Control::new(cluster.clone(), addresses, first_id);
     let store = LocalStore::new(cluster, own, rows::Rows(db));
     vec![Box::new(service::Service(store)), Box::new(pd::Service(control))]

@@ -100,6 +100,79 @@ pub struct Settings {
     #[prost(uint64, optional, tag = "200")]
     pub replace_after_ms: ::core::option::Option<u64>,
 }
+/// The fence, as the control region decides it and as stores pass it on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fence {
+    /// Rises with each change of the mode; 0 if the fence was never closed.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(enumeration = "FenceMode", tag = "2")]
+    pub mode: i32,
+    /// The timestamp from which the data has been open to writes, whole under a master, or partial.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+    /// The last finished period with partial data.
+    #[prost(message, optional, tag = "4")]
+    pub last_partial: ::core::option::Option<Period>,
+    /// Covers all earlier such periods, and the time between them.
+    #[prost(message, optional, tag = "5")]
+    pub earlier_partial: ::core::option::Option<Period>,
+}
+/// The timestamps from `from` up to, but not including, `until`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Period {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub until: u64,
+}
+/// What the rows of a restore and of a replica's role say in one snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceReading {
+    #[prost(enumeration = "FenceMode", tag = "1")]
+    pub mode: i32,
+    /// The commit timestamp of the newest change of those rows; 0 if none is stored.
+    #[prost(uint64, tag = "2")]
+    pub changed_at: u64,
+    /// The timestamp of the snapshot.
+    #[prost(uint64, tag = "3")]
+    pub read_at: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FenceMode {
+    Open = 0,
+    /// The cluster follows a Redis master, so writes are refused.
+    Following = 1,
+    /// The cluster has only a part of its master's data, so reads are refused too.
+    Syncing = 2,
+    /// A restore is unfinished, so reads are refused too.
+    Restoring = 3,
+}
+impl FenceMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Open => "FENCE_MODE_OPEN",
+            Self::Following => "FENCE_MODE_FOLLOWING",
+            Self::Syncing => "FENCE_MODE_SYNCING",
+            Self::Restoring => "FENCE_MODE_RESTORING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FENCE_MODE_OPEN" => Some(Self::Open),
+            "FENCE_MODE_FOLLOWING" => Some(Self::Following),
+            "FENCE_MODE_SYNCING" => Some(Self::Syncing),
+            "FENCE_MODE_RESTORING" => Some(Self::Restoring),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
     #[prost(enumeration = "RaftEntryKind", tag = "1")]
@@ -300,6 +373,9 @@ pub struct RaftBatch {
     /// The last `log_offset` that the sender has received from the receiver.
     #[prost(uint64, tag = "24")]
     pub echoed_log_offset: u64,
+    /// The newest fence that the sender knows; unset if it was never closed.
+    #[prost(message, optional, tag = "25")]
+    pub fence: ::core::option::Option<Fence>,
 }
 /// One ReadIndex round trip for many regions. The lists are columns of equal length, with one row for each region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -657,6 +733,21 @@ pub struct StoreIdentity {
     /// A random disk id, chosen when the store is created. It exposes a wiped store that rejoins with its old store id.
     #[prost(uint64, tag = "4")]
     pub disk: u64,
+    /// The newest fence that the store has heard of; unset if it was never closed.
+    #[prost(message, optional, tag = "5")]
+    pub fence: ::core::option::Option<Fence>,
+}
+/// Row 00 "f" of the control region.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceRecord {
+    #[prost(message, optional, tag = "1")]
+    pub fence: ::core::option::Option<Fence>,
+    /// `FenceReading.read_at` of the newest reading.
+    #[prost(uint64, tag = "2")]
+    pub read_at: u64,
+    /// The highest shared-state version that was announced with a reading.
+    #[prost(uint64, tag = "3")]
+    pub shared_version: u64,
 }
 /// Row "d" + store id: the disk id of another store.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1171,6 +1262,9 @@ pub struct Heard {
 pub struct Announce {
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    /// Read after the change that `version` stands for. The fence follows the newest reading.
+    #[prost(message, optional, tag = "2")]
+    pub fence: ::core::option::Option<FenceReading>,
 }
 /// Asks a region's leader for the next changes in a key range, ordered by commit timestamp and then by key.
 /// It is rejected with `rolled_back` if `from` is below the region's GC safe point, belongs to another cluster, or has
@@ -1378,6 +1472,13 @@ pub struct Request {
     /// Older stores ignore this field.
     #[prost(uint64, tag = "190")]
     pub expires_ms: u64,
+    /// The highest `TimeRange.fence_version` that the client has received. A store that is behind answers `busy`.
+    #[prost(uint64, optional, tag = "77")]
+    pub fence_version: ::core::option::Option<u64>,
+    /// The request passes the fence, because its client loads the data or checks the cluster's state itself. For a write,
+    /// this needs a token that may write all keys.
+    #[prost(bool, tag = "78")]
+    pub unfenced: bool,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200"
@@ -1566,7 +1667,7 @@ pub struct Done {}
 pub struct Refusal {
     #[prost(
         oneof = "refusal::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19, 70"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19, 70, 71"
     )]
     pub why: ::core::option::Option<refusal::Why>,
 }
@@ -1637,6 +1738,9 @@ pub mod refusal {
         /// The region has seen this shared-state version, which is above `under_version`. No copy of the command can commit.
         #[prost(uint64, tag = "70")]
         StaleState(u64),
+        /// A restore or a Redis master is replacing the data. No copy of a refused write can commit.
+        #[prost(enumeration = "super::FenceMode", tag = "71")]
+        Fenced(i32),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2021,6 +2125,9 @@ pub struct TimeRange {
     /// The highest version that an Announce had stored when these timestamps were issued.
     #[prost(uint64, tag = "70")]
     pub shared_version: u64,
+    /// `Fence.version` when these timestamps were issued.
+    #[prost(uint64, tag = "71")]
+    pub fence_version: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ids {

@@ -7,15 +7,16 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 
+use super::fence::{refusal_of_read, refusal_of_write};
 use super::raft::Role;
 use super::validate::{highest_timestamp, is_for_control};
-use super::{AfterReadIndex, Group, Read, Reply, StoreContext, Ticket};
-use crate::limits;
+use super::{Admitted, AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket, control};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
+use crate::{fence, limits};
 
 /// The fields of a client request that affect how its command is evaluated.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct RequestOptions {
     /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no
     /// deadline.
@@ -26,8 +27,8 @@ pub(super) struct RequestOptions {
     pub run_at: u64,
     /// The id of the range lease that the transaction owns; 0 if none.
     pub lease: u64,
-    /// The highest shared-state version, if the command depends on a lower one.
-    pub superseded_by: Option<u64>,
+    /// Why the command must not commit: it depends on an outdated shared state, or the fence forbids it.
+    pub refusal: Option<Why>,
 }
 
 impl Group {
@@ -41,6 +42,16 @@ impl Group {
             return Ok(());
         }
         if let Err(why) = self.check(&request, ctx) {
+            self.mailbox.refuse(ticket, why);
+            return Ok(());
+        }
+
+        self.reads.fence_version = ctx.fence.version;
+        if self.region().id != control::REGION && fence::is_behind(ctx.fence, &request) {
+            self.mailbox.refuse(ticket, Why::retry_after_ms(2));
+            return Ok(());
+        }
+        if let Some(why) = refusal_of_read(ctx.fence, &request) {
             self.mailbox.refuse(ticket, why);
             return Ok(());
         }
@@ -76,12 +87,13 @@ impl Group {
         }
 
         let token = request.time_token;
+        let superseded_by = self.check_shared_version(&request, ctx);
         let options = RequestOptions {
             deadline_ms: request.commit_before_ms,
             clock_offset_ms: request.clock_offset_ms,
             run_at: request.run_at,
             lease: request.lease,
-            superseded_by: self.check_shared_version(&request, ctx),
+            refusal: superseded_by.map(Why::StaleState).or_else(|| refusal_of_write(ctx.fence, &request)),
         };
         if self.lacks_shared_version(&request) {
             self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
@@ -89,7 +101,7 @@ impl Group {
         }
 
         let Some(command) = request.command else { return Ok(()) };
-        if let (Command::Get(_) | Command::Scan(_), Some(highest)) = (&command, options.superseded_by) {
+        if let (Command::Get(_) | Command::Scan(_), Some(highest)) = (&command, superseded_by) {
             self.mailbox.refuse(ticket, Why::StaleState(highest));
             return Ok(());
         }
@@ -168,8 +180,22 @@ impl Group {
             _ if at != 0 => self.last_proposed(),
             _ => 0,
         };
-        let version = self.region().version;
-        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
+        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, self.admitted()));
+    }
+
+    /// The versions under which a read is admitted now.
+    pub(super) fn admitted(&self) -> Admitted {
+        Admitted { region_version: self.region().version, fence_version: self.reads.fence_version }
+    }
+
+    pub(super) fn permit(&self, read: Read, admitted: Admitted) -> Permit {
+        Permit {
+            region: (self.region().id, admitted.region_version),
+            peer: self.peer(),
+            read,
+            handed: self.timestamps.max_issued_ts(),
+            fence_version: admitted.fence_version,
+        }
     }
 
     pub(super) fn evaluate(
@@ -218,7 +244,7 @@ impl Group {
             return Ok(Some(Answer::IdRange(control.ids(ids.count, self.proposals.ops()))));
         }
         if let Command::Announce(announce) = command {
-            return Ok(Some(control.announce(announce.version, self.proposals.ops())));
+            return Ok(Some(control.announce(announce, self.proposals.ops())));
         }
         control.admin_command(command, ctx, self.proposals.ops())
     }

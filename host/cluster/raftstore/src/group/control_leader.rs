@@ -13,6 +13,11 @@ use crate::data::Data;
 use crate::refusal::refused;
 
 impl Group {
+    /// See [`Control::doubts_fence`].
+    pub(crate) fn doubts_fence(&self) -> bool {
+        self.duties.control.as_ref().is_some_and(Control::doubts_fence)
+    }
+
     /// Handles a store heartbeat if this replica leads the control region. `is_own` is true for the local
     /// store's heartbeat.
     ///

@@ -56,6 +56,7 @@ pub mod control;
 mod control_leader;
 pub mod coprocessor;
 mod duties;
+mod fence;
 mod gc;
 mod idle;
 mod inbox;
@@ -95,6 +96,8 @@ pub struct StoreContext<'a> {
     pub now: Now,
     /// Upper bound of the timestamps that the oracle has issued, as known to this store.
     pub time_limit: u64,
+    /// The newest fence that this store knows.
+    pub fence: &'a v1::Fence,
     /// The cluster version. Formats and messages of a higher version must not be written or sent.
     pub level: u32,
     /// Read access to the applied data.
@@ -131,6 +134,8 @@ pub struct Permit {
     pub read: Read,
     /// The highest timestamp that the oracle is known to have issued.
     pub handed: u64,
+    /// The version of the fence that admitted the read. Under a later one, it may find a loader's writes.
+    pub fence_version: u64,
 }
 
 /// A read-only command.
@@ -147,14 +152,21 @@ pub enum Read {
 /// The action to take once ReadIndex has confirmed the leader.
 #[derive(Debug)]
 enum AfterReadIndex {
-    /// Admit a read. The `u64` is the region epoch version in the client's request.
-    Read(Read, u64),
+    /// Permit a read that was admitted under these versions.
+    Read(Read, Admitted),
     Answer(Answer),
     Time(u32, u64),
     /// Count the followers that have the log up to this index.
     Copies(u64),
     /// Answer a follower's ReadIndex request: its peer id and request id.
     Follower(u64, u64),
+}
+
+/// The versions under which a read was admitted: see [`Permit`].
+#[derive(Debug, Clone, Copy)]
+struct Admitted {
+    region_version: u64,
+    fence_version: u64,
 }
 
 /// The request id of commands that the replica issues itself. Their replies are discarded.

@@ -175,6 +175,10 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
         Some("a key is longer than 65535 bytes")
     } else if primary.is_some_and(Bytes::is_empty) {
         Some("the transaction has no primary key")
+    } else if let Command::Announce(v1::Announce { fence: Some(reading), .. }) = command
+        && v1::FenceMode::try_from(reading.mode).is_err()
+    {
+        Some("unknown mode of the fence: upgrade the nodes")
     } else if lives_until > rules::unix_ms(time_limit) + limits::LOCK_MS_MAX {
         Some("the lock's time to live exceeds the limit")
     } else {
@@ -211,6 +215,9 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
         Command::Commit(commit) => commit.commit.max(commit.start),
         Command::Rollback(rollback) => rollback.start,
         Command::CheckTxn(check) => check.now.max(check.push).max(check.start),
+        Command::Announce(v1::Announce { fence: Some(reading), .. }) => {
+            reading.read_at.max(reading.changed_at)
+        }
         _ => 0,
     }
 }

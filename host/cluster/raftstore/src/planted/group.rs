@@ -11,7 +11,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Request, Value};
 
 use super::writes::evaluate::{Evaluation, push_op};
-use super::{AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket};
+use super::{AfterReadIndex, Group, Read, Reply, StoreContext, Ticket};
 use crate::planted::{Bug, is};
 
 impl Group {
@@ -56,19 +56,13 @@ impl Group {
         if !is_unrecorded {
             self.timestamps.on_read(at);
         }
-        let id = self.region().id;
-        let version = self.region().version;
+        let admitted = self.admitted();
         if is(Bug::ReadsWithoutRound) {
-            let permit = Permit {
-                region: (id, version),
-                peer: self.peer(),
-                read,
-                handed: self.timestamps.max_issued_ts(),
-            };
+            let permit = self.permit(read, admitted);
             return self.mailbox.replies.push((ticket, Reply::Read(permit)));
         }
         let need = if at == 0 || is(Bug::ReadsPassProposals) { 0 } else { self.last_proposed() };
-        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
+        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, admitted));
     }
 
     /// Injected bug: replies to a command that wrote nothing without waiting for ReadIndex or for the

@@ -20,6 +20,19 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// Injected bug: a leader serves any get without a timestamp, so a write that it has missed commits below
+    /// an earlier snapshot.
+    GetsAreUnordered,
+    /// Injected bug: a one-phase write is not checked against the fence, so a delayed one commits during a
+    /// restore or a sync.
+    LateWritesPassTheFence,
+    /// Injected bug: only prewrites are checked against the fence, so a transaction that locked its keys
+    /// earlier commits during a restore or a sync.
+    LateCommitsPassTheFence,
+    /// Injected bug: reads are not checked against the fence, and find a part of the loader's data.
+    PartialDataIsRead,
+    /// Injected bug: a store serves a loader before it has heard of the loader's fence, and so serves others too.
+    StoresServeBehindTheFence,
     /// Injected bug: a read at a timestamp does not wait for earlier proposals, so it misses a write that a
     /// repeated read finds.
     ReadsPassProposals,

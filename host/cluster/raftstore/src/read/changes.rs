@@ -7,8 +7,8 @@
 //!    were already seen.
 //! 2. A hint is valid only for the leader and term that issued it. A store may reuse sequence numbers after a
 //!    crash, but never leads the same term again.
-//! 3. In a feed without co-located rows, a write to a Redis collection appears as a delete, because the key
-//!    has no plain value.
+//! 3. In a feed without co-located rows, a write to a Redis collection appears without a value, because the
+//!    key has no plain one.
 //! 4. A range tombstone appears as a delete of each row that it hides.
 
 use std::collections::BTreeMap;

@@ -50,6 +50,11 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
         Ok(found) => found,
         Err(why) => return Ok(refused(why)),
     };
+    // The fence has moved since it admitted the read, so it must judge the read again.
+    if rows::fence_version_at(db, &snapshot)? > permit.fence_version {
+        return Ok(refused(Why::retry_after_ms(0)));
+    }
+
     let look = SnapshotReader {
         db,
         snapshot: &snapshot,

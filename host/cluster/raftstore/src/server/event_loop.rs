@@ -6,8 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use nokv_db::{Error, MemIndex, Result, Vfs};
+use nokv_proto::v1::Refusal;
 use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
 use tokio::sync::Mutex;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout_at;
@@ -36,6 +39,8 @@ pub(super) struct Stages {
     pub log_writer: LogWriter,
     pub workers: WorkerPool,
     pub read_pool: ReadPool,
+    /// See [`super::ServerOptions::fence_doubts`].
+    pub fence_doubts: Arc<Notify>,
 }
 
 /// A command that awaits its reply.
@@ -52,6 +57,7 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     log_writer: LogWriter,
     workers: WorkerPool,
     read_pool: ReadPool,
+    fence_doubts: Arc<Notify>,
     /// Serialises the compactions that reclaim the space of removed replicas.
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
@@ -88,12 +94,13 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     inputs: Inputs,
     links: Links,
     tick: Duration,
-    Stages { log_writer, workers, read_pool }: Stages,
+    Stages { log_writer, workers, read_pool, fence_doubts }: Stages,
 ) -> Result<()> {
     store.enable_read_pool(u64::MAX);
     let mut event_loop = EventLoop {
         store,
         read_pool,
+        fence_doubts,
         inputs,
         links,
         log_writer,
@@ -161,6 +168,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 self.links.budget.set_rate(self.store.snapshot_rate());
                 self.refuse_late();
                 region_stats.update(&self.store);
+                if self.store.doubts_fence() {
+                    self.fence_doubts.notify_one();
+                }
             }
 
             let mut inputs = 0;
@@ -241,6 +251,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let raft_batches = self.store.take_raft_batches(now, &mut out);
 
         for (ticket, reply) in out.replies {
+            if matches!(reply, Reply::Answer(Answer::Refusal(Refusal { why: Some(Why::Fenced(_)) }))) {
+                self.fence_doubts.notify_one();
+            }
             match self.waiting.remove(&ticket) {
                 Some(WaitingCommand { to, .. }) => to.send(reply),
                 None => drop(self.late.remove(&ticket)),

@@ -126,6 +126,9 @@ pub struct ServerOptions {
     /// The channel to the node's lock resolver. A transaction lock is sent here when it blocks a client that
     /// lacks the permission to resolve it.
     pub resolver: Option<mpsc::Sender<Lock>>,
+    /// Notified when the fence may be out of date: it has refused a request, or the shared state has changed
+    /// without it. The node then announces what the fence's rows say.
+    pub fence_doubts: Arc<tokio::sync::Notify>,
     /// Size on disk, in bytes, above which a region is split.
     pub split_bytes: u64,
     /// The GC lifetime: how long an unpinned snapshot stays readable.
@@ -168,6 +171,7 @@ impl ServerOptions {
             snapshot_patience: Duration::from_secs(30),
             gate: Authenticator::default(),
             resolver: None,
+            fence_doubts: Arc::default(),
             split_bytes: limits::SPLIT_BYTES,
             history: limits::GC_LIFETIME,
             zone: String::new(),
@@ -280,6 +284,7 @@ impl Server {
             log_writer: LogWriter::start(db.clone(), inputs.clone()).map_err(StartError::Threads)?,
             workers: WorkerPool::start(threads.raft_workers).map_err(StartError::Threads)?,
             read_pool: ReadPool::new(runtimes.readers().blocking, inputs.clone()),
+            fence_doubts: options.fence_doubts,
         };
 
         let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };

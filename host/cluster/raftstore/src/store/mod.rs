@@ -65,6 +65,7 @@ macro_rules! shared {
             heard: $store.directory.heard(),
             now: $now,
             time_limit: $store.clock.command_limit($now.mono_ms),
+            fence: &$store.fence,
             cluster_version: $store.cluster_version,
         }
     };
@@ -79,6 +80,7 @@ macro_rules! context {
 
 mod disk;
 mod event;
+mod fence;
 mod housekeeping;
 mod lifecycle;
 pub(crate) mod network;
@@ -109,6 +111,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     identity: Option<StoreIdentity>,
     /// The cluster version: the highest version that all stores support.
     cluster_version: u32,
+    fence: nokv_proto::v1::Fence,
     ticks: u64,
     settings: settings::StoreSettings,
     groups: replicas::groups::Groups,
@@ -201,6 +204,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             unix_ms: now.unix_ms,
             clock: self.clock.reading(now.mono_ms),
             level: self.cluster_version,
+            fence: (self.fence.version != 0).then_some(self.fence),
             ..RaftBatch::default()
         }
     }

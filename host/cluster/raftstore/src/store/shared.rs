@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use nokv_db::{Db, MemIndex, Vfs};
+use nokv_proto::v1::Fence;
 
 use super::StoreOptions;
 use super::disk::health::Health;
@@ -16,6 +17,7 @@ pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
     pub heard: &'a BTreeMap<u64, Now>,
     pub now: Now,
     pub time_limit: u64,
+    pub fence: &'a Fence,
     pub cluster_version: u32,
 }
 
@@ -24,6 +26,7 @@ impl<'a, V: Vfs, I: MemIndex> Shared<'a, V, I> {
         StoreContext {
             now: self.now,
             time_limit: self.time_limit,
+            fence: self.fence,
             level: self.cluster_version,
             full: &self.health.full,
             heard: self.heard,

@@ -1,5 +1,7 @@
 //! The checks that need the complete history of a simulation run, or access to the stores' internal state.
 
+use nokv_client::Bytes;
+
 use super::client::Client;
 use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
@@ -77,7 +79,7 @@ impl Simulation {
 
     /// Advances the simulation until the callback `open` reports no remaining problem (`None`). Fails with
     /// `symptom` after `ms` milliseconds.
-    fn wait_until(
+    pub(super) fn wait_until(
         &mut self,
         symptom: &'static str,
         ms: u64,
@@ -99,6 +101,16 @@ impl Simulation {
         let observed = self.recorder.observed();
         if let Some((key, history)) = observed.keys.iter().find(|(_, history)| !is_linearizable(history)) {
             return Err(("a key is not linearizable", format!("key {key}: {history:?}")));
+        }
+        for get in &observed.gets {
+            let missed = (get.version + 1, Bytes::new())..(get.begun_after + 1, Bytes::new());
+            let missed = (missed.start < missed.end).then(|| observed.written.range(missed));
+            if let Some(write) = missed.into_iter().flatten().find(|((_, key), _)| *key == get.key) {
+                return Err((
+                    "a get is not ordered against snapshots",
+                    format!("{get:?} has missed {write:?}"),
+                ));
+            }
         }
         lists::check(&observed.lists)
             .map_err(|anomaly| ("transactions are not isolated", anomaly.to_string()))?;

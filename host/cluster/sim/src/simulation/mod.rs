@@ -3,6 +3,8 @@
 //! | property | how it is checked |
 //! |---|---|
 //! | each key is linearizable | histories of reads and writes of unique values |
+//! | gets are ordered against snapshots | the commit timestamps of the writes that a get has missed |
+//! | a restore or a master excludes other clients | commit timestamps; the load that each read and feed shows |
 //! | strict snapshot isolation | the dependency graph of list appends; the total of all accounts |
 //! | no acknowledged write is lost or applied twice | a final read of all data; a counter of transfers |
 //! | leases are exclusive and keys expire on time | client observations, against true time |
@@ -33,6 +35,7 @@ mod copies;
 mod failure;
 mod injector;
 mod liveness;
+mod loads;
 mod plan;
 mod recorder;
 mod stats;
@@ -69,6 +72,7 @@ enum Extra {
     None,
     Copies,
     LastingFaults,
+    Loads,
     WriteLimit,
 }
 
@@ -213,6 +217,9 @@ impl Simulation {
             Some(workload) => self.start_workload(workload),
             None => self.start_clients(opened),
         }
+        if extra == Extra::Loads {
+            self.start_loads();
+        }
 
         self.clients.world.set_faults(self.plan.faults(&mut self.rng));
         self.inject_faults(injector, copies)?;
@@ -220,6 +227,7 @@ impl Simulation {
         self.clients.world.remove_copies();
         self.recorder.observed().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
+        self.finish_loads()?;
         self.check_final_state(workload.is_some())?;
         if extra == Extra::LastingFaults {
             self.check_liveness()?;

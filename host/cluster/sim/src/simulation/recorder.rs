@@ -8,12 +8,23 @@ use nokv_client::Bytes;
 use super::{Stats, Violation};
 use crate::history::{Op, leases, lists};
 
+/// A get of the latest value, which has found one.
+#[derive(Debug)]
+pub(super) struct Get {
+    pub key: Bytes,
+    pub version: u64,
+    /// A snapshot at this timestamp could be read before the get began.
+    pub begun_after: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Observations {
     clock: u64,
     pub answered: u64,
     pub keys: BTreeMap<u64, Vec<Op>>,
+    pub gets: Vec<Get>,
     pub lists: Vec<lists::Txn>,
+    pub loads: super::loads::Loads,
     pub leases: BTreeMap<u64, leases::Lease>,
     /// For each client, the numbers of acknowledged transfers and of transfers with an unknown outcome.
     pub transfers: BTreeMap<u64, (u64, u64)>,

@@ -243,9 +243,8 @@ impl World {
         if world.options.founders > 0 {
             stores.truncate(world.options.founders as usize);
         }
-        if stores.len() * 2 <= world.nodes.len() {
-            // The bootstrapping stores are not a majority of all stores. Bootstrap then requires a prior vote
-            // for the store that creates the cluster (the founder), so cast that vote for store 1.
+        if stores.len() < world.nodes.len() {
+            // A store that leaves others out must have been elected as the founder.
             let vote = Command::Form(Form { founder: 1, previous: 0 });
             let call = world.call(1, Request { command: Some(vote), ..Request::default() });
             world.wait(call, 60_000).expect("the first store answers");

@@ -35,7 +35,6 @@ use self::lane::{Lane, PACE_MS, Program};
 use crate::callers::Watched;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::Layout;
-use crate::messages::MARKER;
 use crate::services::Target;
 use crate::units;
 
@@ -378,8 +377,7 @@ impl<N: Net> Batcher<N> {
         let code = code.iter().map(units::write_code).collect();
         let header = RedisProgram { batches: Vec::new(), code, attaches: self.layout.colocates() };
         let len = header.encoded_len() + waiters.iter().map(|waiter| waiter.encoded.len()).sum::<usize>();
-        let mut program = Vec::with_capacity(MARKER.len() + len);
-        program.extend_from_slice(MARKER);
+        let mut program = Vec::with_capacity(len);
         header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
         for waiter in waiters {

@@ -240,6 +240,10 @@ impl Task {
             if !is_conflict {
                 break;
             }
+            // Only a unit that runs alone can run ahead of short-lived keys.
+            if super::lead::has_outlasted_a_key(&*transaction, &fork) {
+                break;
+            }
             // The members of a mixed group run alone after a conflict, because it may concern only one of
             // them.
             if is_mixed {

@@ -4,6 +4,7 @@
 //! route        chooses the route of each unit
 //!   forward      sends units to the leader of their keys, and answers from its report
 //!   transaction  runs units in the gateway, at a snapshot
+//!   lead         lets a slow transaction commit beside keys that keep expiring
 //!   group        lets waiting clients share a commit; `waiters` chooses them, and `contention` knows the busy keys
 //!   slow_routes  why units do not run at a leader
 //! shared       the state that all gateways share
@@ -57,6 +58,7 @@ mod expiry;
 mod forward;
 mod group;
 pub(crate) mod inbound;
+mod lead;
 mod members;
 mod memory;
 mod peers;

@@ -28,6 +28,7 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;
 
+use super::lead::Lead;
 use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, wakes_clients};
 use super::waiters::{Member, may_join};
 use super::{Frontend, Task};
@@ -128,6 +129,7 @@ impl Task {
         }
 
         self.waiters.borrow_mut().note_begin(regions.as_ref(), self.router.now_ms());
+        let mut lead = Lead::default();
         for attempt in 1.. {
             // A late attempt fails below. A stale one returns its units, to be admitted again under the new
             // shared state.
@@ -140,6 +142,7 @@ impl Task {
             if attempt > 1 {
                 client.borrow_mut().end_attempt();
             }
+            let begun_ms = self.router.now_ms();
             let reads_end_ms =
                 if count > 1 { deadline_ms.min(self.router.now_ms() + SHARED_WAIT_MS) } else { deadline_ms };
             let begun = if is_late {
@@ -175,7 +178,13 @@ impl Task {
                 transaction.use_lease(lease);
             }
 
+            lead.apply(&*transaction);
             let mut ended = self.attempt(client, &transaction, units, &keys).await?;
+            let Ended { ran, committed } = &mut ended;
+            let has_written = !ran.keys.txn_ref().changes().is_empty()
+                && (ran.responses.is_ok() || ran.units[0].is_watch());
+            lead.settle(&*transaction, &ran.keys, has_written, committed, self.router.now_ms() - begun_ms);
+
             if ended.committed.is_err() || ended.ran.responses.is_err() {
                 ended.ran.attempt.abandon(&mut self.server().state, client);
             } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {

@@ -22,10 +22,6 @@ use crate::messages::space;
 
 mod fields;
 
-/// This bit of `RedisBatch.events` is always set. Without it, a leader of 0.8.0 rewrites the strings of
-/// database 0 whole.
-const CHUNKS_ALL_DATABASES: u32 = 1 << 31;
-
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
     all.into_iter().map(B::from).collect()
 }
@@ -68,7 +64,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
         db: db.into(),
         space: spaces[usize::from(db) % SPACES].into(),
         resp3: protocol == Protocol::V3,
-        events: events.0 | CHUNKS_ALL_DATABASES,
+        events: events.0,
         hll_sparse_bytes_max: settings.hll_sparse_bytes_max as u64,
         stream_node_entries: settings.stream_node_entries,
         caller: Some(RedisCaller {
@@ -140,7 +136,8 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
                 size(batch.hll_sparse_bytes_max),
                 batch.stream_node_entries,
             ),
-            events: Class(batch.events & !CHUNKS_ALL_DATABASES),
+            // Gateways of release 0.9.0 set the highest bit, which is no class.
+            events: Class(batch.events & !(1 << 31)),
             user: (!caller.user.is_empty()).then(|| each(caller.user)),
             code: Vec::new(),
             audience: Audience {

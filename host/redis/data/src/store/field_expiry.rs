@@ -73,7 +73,7 @@ pub fn index_time(first: Option<u64>, expires_at: u64) -> Option<u64> {
 }
 
 /// The expiry time in a row of `redis.scores`, if it is a by-field row.
-pub fn time_in(row: &[u8], value: &[u8]) -> Option<u64> {
+fn time_in(row: &[u8], value: &[u8]) -> Option<u64> {
     if row.get(COLLECTION_PREFIX_BYTES) != Some(&BY_FIELD) {
         return None;
     }

@@ -32,6 +32,7 @@ pub mod position;
 mod prefetch;
 pub mod ranks;
 mod rebuild;
+pub mod sightings;
 pub mod sizes;
 pub mod txn;
 pub mod uses;

@@ -4,15 +4,18 @@
 //! 1. Every change to a collection also writes its head. Conflicts are therefore detected on keys alone, and
 //!    element reads need no precondition.
 //! 2. Nothing is written before [`Txn::commit`], except by [`Txn::spill`].
+//! 3. Point reads record the expiry of each stored entry in the [`Sightings`]. The user of a cursor does that
+//!    itself.
 
 use std::sync::Arc;
 
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
-use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
+use super::backend::{Backend, CommitError, Conditions, Cursor, KeyCount, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
 use super::counts::Deltas;
+use super::sightings::Sightings;
 use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
@@ -25,6 +28,9 @@ pub struct Txn {
     changes: Changes,
     read: Conditions,
     since: u64,
+    /// The time by which expiries are judged. At 0, nothing has expired.
+    now: u64,
+    sightings: Arc<Sightings>,
     /// Whether a key that is created and then deleted still gets a tombstone: see [`Txn::leave_traces`].
     leaves_traces: bool,
 }
@@ -32,10 +38,46 @@ pub struct Txn {
 impl Txn {
     /// Begins a transaction.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
-        let since = backend.begin();
-        let changes = Changes::default();
-        let read = Conditions::NONE;
-        Self { backend, other: None, is_blocking: true, changes, read, since, leaves_traces: false }
+        Self {
+            since: backend.begin(),
+            backend,
+            other: None,
+            is_blocking: true,
+            changes: Changes::default(),
+            read: Conditions::NONE,
+            now: 0,
+            sightings: Arc::default(),
+            leaves_traces: false,
+        }
+    }
+
+    /// The time by which expiries are judged.
+    pub(super) const fn now(&self) -> u64 {
+        self.now
+    }
+
+    pub(super) const fn set_now(&mut self, now: u64) {
+        self.now = now;
+    }
+
+    /// The expiries that the transaction has relied on.
+    pub const fn sightings(&self) -> &Arc<Sightings> {
+        &self.sightings
+    }
+
+    /// Records an expiry time (0 = never) that the transaction relies on, and returns whether it has passed.
+    #[inline]
+    pub(crate) fn see(&self, expires_at: u64) -> bool {
+        self.sightings.note(expires_at, self.now)
+    }
+
+    /// Records the expiry of an entry that was read from the backend.
+    #[inline]
+    fn seen<T>(&self, read: Result<Option<T>>, expires_at: impl FnOnce(&T) -> u64) -> Result<Option<T>> {
+        if let Ok(Some(entry)) = &read {
+            self.see(expires_at(entry));
+        }
+        read
     }
 
     /// Returns whether reads may wait.
@@ -77,6 +119,7 @@ impl Txn {
     pub fn begin(&mut self) {
         self.changes.clear();
         self.read.clear();
+        self.sightings.clear();
         self.since = self.backend.begin();
     }
 
@@ -137,7 +180,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.get(table, key)
+        self.seen(self.backend.get(table, key), |stored| stored.expires_at)
     }
 
     /// Reads a Redis key like [`Backend::get_for_part`], and sees the transaction's own writes.
@@ -146,7 +189,7 @@ impl Txn {
             return self.own_entry(table, key, own);
         }
         self.read.push(table, key, self.since);
-        self.backend.get_for_part(table, key)
+        self.seen(self.backend.get_for_part(table, key), |stored| stored.expires_at)
     }
 
     /// Reads like [`Txn::get`], for a row of a collection, which needs no precondition.
@@ -172,7 +215,7 @@ impl Txn {
             Some(own) => Ok(own.map(|put| stored(put).with_len())),
             None => {
                 self.read.push(table, key, self.since);
-                self.backend.get_metadata(table, key)
+                self.seen(self.backend.get_metadata(table, key), |(stored, _)| stored.expires_at)
             }
         }
     }
@@ -199,7 +242,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.expiry_of(table, key)
+        self.seen(self.backend.expiry_of(table, key), |expires_at| *expires_at)
     }
 
     /// Returns the metadata of `key`, if it exists, without loading the stored value.
@@ -217,7 +260,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.measure(table, key)
+        self.seen(self.backend.measure(table, key), |measure| measure.expires_at)
     }
 
     /// Sets `key`.
@@ -284,14 +327,17 @@ impl Txn {
     }
 
     /// Counts keys like [`Backend::count_keys`], including the transaction's own writes so far.
-    pub(crate) fn count_keys(&self, table: Table, now: u64) -> Result<Option<u64>> {
+    pub(crate) fn count_keys(&self, table: Table) -> Result<Option<u64>> {
         let is_flushed = match self.changes.ranges().iter().find(|range| range.table == table) {
             Some(range) if range.lower.is_empty() && range.upper.is_none() => true,
             Some(_) => return Ok(None),
             None => false,
         };
-        let stored = if is_flushed { Some((0, now)) } else { self.backend.count_keys(table, now)? };
-        let Some((mut count, now)) = stored else { return Ok(None) };
+        let nothing = KeyCount { keys: 0, as_of: self.now, first_expiry: 0 };
+        let stored = if is_flushed { Some(nothing) } else { self.backend.count_keys(table, self.now)? };
+        let Some(KeyCount { keys: mut count, as_of: now, first_expiry }) = stored else { return Ok(None) };
+        self.see(first_expiry);
+
         let mut written: Vec<&[u8]> = Vec::new();
         for (_, writes) in self.changes.tables().filter(|(of, _)| *of == table) {
             written.extend(writes.iter().map(|(key, _)| &key[..]));
@@ -356,6 +402,7 @@ impl Txn {
     /// [`CommitError`]: nothing was written.
     pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
         if !self.changes.is_empty() {
+            self.read.deadline = self.sightings.deadline();
             return self.backend.commit(&self.changes, &self.read);
         }
         Ok(self.backend.seq())

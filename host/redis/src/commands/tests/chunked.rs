@@ -288,3 +288,54 @@ fn single_additions_give_a_dense_hyperloglog_the_bytes_of_one_large_addition() {
         assert_eq!([bench.run("PFCOUNT single"), bench.run("PFCOUNT single")], [count.clone(), count]);
     }
 }
+
+/// Deletes the chunk with this index behind the server's back.
+fn lose_chunk(bench: &mut Bench, index: usize) {
+    let backend = bench.server.keys.txn().backend().clone();
+    let mut chunks = backend.scan(Table::Elements, &[], None, false).expect("a cursor");
+    let part = nokv_core::formats::redis::chunked::part_at(index * 2048);
+    while chunks.advance().expect("a row") && !chunks.key().ends_with(&part) {}
+    let mut changes = Changes::default();
+    changes.delete(Table::Elements, chunks.key());
+    backend.commit(&changes, &Conditions::NONE).expect("a commit");
+}
+
+#[test]
+fn a_lost_chunk_is_an_error_and_not_zeros() {
+    let value = text(20_000);
+    let builds = [
+        vec![format!("SETRANGE s 0 {value}")],
+        vec![format!("SET s {value}"), "APPEND s x".to_owned()],
+        vec![format!("APPEND s {}", text(1_000)); 20],
+        vec![format!("SETRANGE other 0 {value}"), "COPY other s".to_owned(), "DEL other".to_owned()],
+    ];
+    for build in builds {
+        let mut bench = optimized(&MemFs::new());
+        for command in &build {
+            assert!(!bench.run(command).starts_with('-'));
+        }
+        lose_chunk(&mut bench, 3);
+
+        let of_the_chunk =
+            ["GETBIT s 50000", "GETRANGE s 6000 6200", "SETRANGE s 6200 x", "SETBIT s 50000 1"];
+        for command in of_the_chunk.into_iter().chain(["GET s", "BITCOUNT s", "DUMP s", "COPY s t"]) {
+            assert!(bench.run(command).contains("has lost a chunk"), "{command} after {:.20}", build[0]);
+        }
+        assert!(!bench.run("GETRANGE s 0 6000").starts_with('-'));
+        assert_eq!(bench.run("DEL s"), ":1");
+    }
+}
+
+#[test]
+fn a_hole_of_a_sparse_string_is_zeros_but_a_lost_chunk_fails_a_whole_read() {
+    let mut bench = optimized(&MemFs::new());
+    for bit in [100_000, 0, 100_001, 800_000] {
+        assert_eq!(bench.run(&format!("SETBIT s {bit} 1")), ":0");
+    }
+    assert_eq!([bench.run("GETBIT s 400000"), bench.run("BITCOUNT s")], [":0", ":4"]);
+
+    lose_chunk(&mut bench, 6);
+    for command in ["GET s", "GETRANGE s 0 -1", "DUMP s", "COPY s t"] {
+        assert!(bench.run(command).contains("has lost a chunk"), "{command}");
+    }
+}

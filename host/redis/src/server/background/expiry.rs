@@ -32,11 +32,12 @@ impl CleanupLog {
 
 impl Server {
     /// Returns whether keys written locally on a replica may be expired now.
-    const fn may_expire_own(&self) -> bool {
+    fn may_expire_own(&self) -> bool {
         self.state.config.active_expire
             && self.state.clients.pause.is_none()
             && self.state.persistence.loading.is_none()
             && !self.is_busy()
+            && self.withheld_from().is_none()
     }
 
     /// Returns whether expired keys may be deleted now. On a replica, the master decides.
@@ -132,6 +133,9 @@ impl Server {
         }
         self.begin();
         expire_watched(&mut self.keys, db, args)?;
+        if self.has_seen_withheld_expiry() {
+            return Err(WOULD_BLOCK);
+        }
         self.commit_deletions().map(drop)
     }
 

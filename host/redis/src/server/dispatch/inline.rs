@@ -2,6 +2,7 @@
 
 use nokv_core::Error;
 
+use super::expiry_order::shows_expiry_from;
 use super::{CONTENDED, TRIES, Ticket};
 use crate::budget::MemorySource;
 use crate::commands::{Entry, Flags};
@@ -230,6 +231,12 @@ impl Server {
 
         if (may_defer && would_block(&result)) || (mode.is_tentative && self.has_torn_reads()) {
             return Ok(Outcome::Wait(Deferral::Slow));
+        }
+        if mode.yields
+            && let Some(time) = self.withheld_from()
+            && shows_expiry_from(time, &self.keys, attempt, request.entry.command.flags)
+        {
+            return Ok(Outcome::Wait(Deferral::Turn));
         }
         if result.is_err() {
             // An error such as WRONGTYPE reveals stored data too.

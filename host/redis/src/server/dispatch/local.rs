@@ -7,6 +7,7 @@
 //! 2. After a conflict, the unit also owns the keys that its earlier attempts accessed.
 //! 3. Per-key validation cannot detect phantoms. So a unit that scans keys and writes commits only if nothing
 //!    was written since its snapshot; its next attempt holds the commit lock from start to end.
+//!    So does the next attempt of a writer that has outlasted a key: see [`super::expiry_order`].
 //! 4. Effects are published in commit order, because a unit holds the commit lock until it has published.
 //! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can
 //!    continue.
@@ -19,6 +20,7 @@ use std::time::Instant;
 
 use nokv_redis_data::unit::SpaceKey;
 
+use super::expiry_order::shows_expiry_from;
 use super::owners::KEYS_MAX;
 use super::scheduler::Turn;
 use super::{CONTENDED, Mode, Outcome, TRIES, Task, Ticket};
@@ -43,6 +45,8 @@ struct Plan {
     keys: Vec<SpaceKey>,
     /// Hold the commit lock for the whole attempt.
     is_exclusive: bool,
+    /// An earlier attempt had to wait for the holder of the commit lock, so even a reader does that first.
+    awaits_turn: bool,
     /// The inline route was tried since the unit last waited, and is too slow.
     is_slow: bool,
     /// The declared keys have been read into the cache.
@@ -58,6 +62,8 @@ struct AtSnapshot {
     was_replica: bool,
     /// Another worker was committing, so the counts of keys may not match the snapshot.
     was_committing: bool,
+    /// Another unit withheld the expiries from this time on. It may have committed behind the snapshot.
+    withheld_from: Option<u64>,
 }
 
 impl Plan {
@@ -92,6 +98,7 @@ impl Task {
             keys,
             writes: unit.writes(),
             is_exclusive: false,
+            awaits_turn: matches!(unit.deferral, Deferral::Turn),
             is_slow: matches!(unit.deferral, Deferral::Slow),
             is_warm: !matches!(unit.deferral, Deferral::Slow),
             started: Instant::now(),
@@ -130,10 +137,14 @@ impl Task {
             }
 
             if !plan.is_slow || unit.needs_server {
-                match self.retry_inline(client, &unit, &ticket, plan.is_exclusive).await {
+                match self.retry_inline(client, &unit, &ticket, &plan).await {
                     Ok(()) => return Some(()),
                     Err(Deferral::Slow) => plan.is_slow = true,
-                    Err(Deferral::Turn | Deferral::Memory | Deferral::Eviction { .. }) => continue,
+                    Err(Deferral::Turn) => {
+                        plan.awaits_turn = true;
+                        continue;
+                    }
+                    Err(Deferral::Memory | Deferral::Eviction { .. }) => continue,
                     Err(Deferral::Owners(keys)) => {
                         plan.own(keys.iter().map(|(space, key)| (*space, &key[..])));
                         continue;
@@ -205,11 +216,11 @@ impl Task {
         client: &ClientRef,
         unit: &Pending,
         ticket: &Ticket,
-        is_exclusive: bool,
+        plan: &Plan,
     ) -> Result<(), Deferral> {
         let only_reads =
             !unit.writes() && !unit.needs_server && !unit.is_compound() && !unit.flags.has(Flags::SCANS_KEYS);
-        let _turn = if only_reads { None } else { self.turn_for(unit.writes()).await };
+        let _turn = if only_reads && !plan.awaits_turn { None } else { self.turn_for(unit.writes()).await };
         self.until_resumed(false).await;
 
         {
@@ -222,7 +233,8 @@ impl Task {
                 return Ok(());
             }
 
-            let mode = Mode { is_tentative: !unit.needs_server, yields: !is_exclusive, ticket: Some(ticket) };
+            let mode =
+                Mode { is_tentative: !unit.needs_server, yields: !plan.is_exclusive, ticket: Some(ticket) };
             let args = borrowed(&unit.unit.args);
             match server.run_inline(client, unit.request(&args), mode) {
                 Outcome::Replied(answer) => {
@@ -261,6 +273,9 @@ impl Task {
         } else {
             (None, scheduler.start(pool_bytes).await)
         };
+        if turn.is_none() && plan.awaits_turn && scheduler.withheld_from().is_some() {
+            drop(scheduler.turn().await);
+        }
         self.until_resumed(false).await;
         if self.ends_cancelled(client) {
             return Some(Break(()));
@@ -280,7 +295,13 @@ impl Task {
             let at = AtSnapshot {
                 was_replica: server.state.is_replica(),
                 was_committing: scheduler.is_committing.get(),
+                withheld_from: scheduler.withheld_from(),
             };
+            if let Some(turn) = &turn
+                && plan.writes
+            {
+                turn.withhold_expiries(fork.now() + 1);
+            }
             (server.job(client, &mut fork, vec![unit], control.control.clone()), fork, at)
         };
 
@@ -304,7 +325,8 @@ impl Task {
         plan.writes |= has_changes;
         self.until_resumed(false).await;
 
-        let is_valid = self.server().validate(client, &mut ran, ticket, at, plan);
+        let is_valid = self.server().validate(client, &mut ran, ticket, at, plan)
+            && self.server().precedes_expiries(&ran, turn.as_ref().filter(|_| has_changes), plan);
         let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
         let committed = match &ran.responses {
             _ if !is_valid => Err(CommitError::Conflict),
@@ -358,6 +380,12 @@ fn with_small_commit(mut ran: Ran) -> Ran {
     ran
 }
 
+/// Returns whether an attempt has listed or counted keys.
+fn scans_keys(ran: &Ran) -> bool {
+    let nested = ran.attempt.journal.calls.iter().map(|(spec, _)| spec.flags);
+    nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS))
+}
+
 /// Returns whether the client of a blocking command is gone. The command must not pop an element then.
 fn is_abandoned(client: &ClientRef, unit: &Pending) -> bool {
     let client = client.borrow();
@@ -370,6 +398,19 @@ impl Server {
         let snapshot =
             self.keys.txn().backend().snapshot()?.ok_or(Fail::of("ERR the backend has no snapshots"))?;
         Ok(self.keys.fork(snapshot, keys, self.clock.unix_ms()))
+    }
+
+    /// Returns whether nobody can have been told of an expiry that a worker's writes rely on. If so, nobody
+    /// will be until `turn` ends. `turn` is `None` if the worker has not written.
+    fn precedes_expiries(&self, ran: &Ran, turn: Option<&Turn<'_>>, plan: &mut Plan) -> bool {
+        let Some(turn) = turn.filter(|_| self.withheld_from().is_none()) else { return true };
+        let deadline = self.deadline_of(&ran.keys, scans_keys(ran));
+        if self.clock.unix_ms() >= deadline {
+            plan.is_exclusive = true;
+            return false;
+        }
+        turn.withhold_expiries(deadline);
+        true
     }
 
     /// Returns whether a worker's result is still valid. Checks only what its commit does not check by
@@ -393,10 +434,17 @@ impl Server {
             return false;
         }
 
+        if at
+            .withheld_from
+            .is_some_and(|time| shows_expiry_from(time, &ran.keys, &ran.attempt, ran.units[0].flags))
+        {
+            plan.awaits_turn = true;
+            return false;
+        }
+
+        let scans = scans_keys(ran);
         let keys = &mut ran.keys;
         let state = &self.state;
-        let nested = ran.attempt.journal.calls.iter().map(|(spec, _)| spec.flags);
-        let scans = nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS));
         if scans && at.was_committing {
             plan.is_exclusive = true;
             return false;

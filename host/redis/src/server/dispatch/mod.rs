@@ -8,6 +8,7 @@
 //! long_scripts  the scripts for which it is not worth trying
 //! scheduler     the task that drives the units that could not finish there; the worker pool
 //! local         their route on an embedded database: a worker at a snapshot, then validation and commit
+//! expiry_order  keeps expiries behind the commits that rely on the keys
 //! job           what a worker runs
 //! fork          what a gateway runs on the connection thread
 //! owners        queues of units per key, so that a slow unit does not starve
@@ -50,6 +51,7 @@ mod blocked;
 mod blocking;
 mod cleanup;
 mod cold;
+mod expiry_order;
 mod failed_sync;
 mod fork;
 mod inline;

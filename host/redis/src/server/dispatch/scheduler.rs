@@ -17,6 +17,7 @@ use super::long_scripts::LongScripts;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
 use crate::fail::Answer;
+use crate::planted::{self, Bug};
 use crate::server::clients::client::{Client, ClientRef, Close, Unblock};
 use crate::server::clients::wait_queues::Expected;
 use crate::server::pending::Pending;
@@ -61,6 +62,8 @@ pub struct Scheduler {
     /// A unit is running under the commit lock. A waiter that was granted the lock but has not resumed does
     /// not block inline writers yet; otherwise the lock's queue would never drain.
     is_turn_used: Cell<bool>,
+    /// See [`Turn::withhold_expiries`].
+    withheld_from: Cell<Option<u64>>,
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
     /// Signalled on each tick, and when a paused script or `CLIENT PAUSE` may have ended.
@@ -102,6 +105,7 @@ impl Scheduler {
             wake_order: Rc::default(),
             turn: Semaphore::new(1),
             is_turn_used: Cell::new(false),
+            withheld_from: Cell::new(None),
             is_committing: Cell::new(false),
             resumed: Notify::new(),
             controls: RefCell::default(),
@@ -146,7 +150,12 @@ impl Scheduler {
     pub(super) async fn turn(&self) -> Option<Turn<'_>> {
         let permit = self.turn.acquire().await.ok()?;
         self.is_turn_used.set(true);
-        Some(Turn { is_used: &self.is_turn_used, _permit: permit })
+        Some(Turn { scheduler: self, _permit: permit })
+    }
+
+    /// The time from which nobody may be told of expiries now: see [`Turn::withhold_expiries`].
+    pub(in crate::server) const fn withheld_from(&self) -> Option<u64> {
+        self.withheld_from.get()
     }
 
     /// Waits for a free worker.
@@ -229,13 +238,24 @@ impl Drop for ControlGuard<'_> {
 
 /// A guard of the commit lock.
 pub(super) struct Turn<'s> {
-    is_used: &'s Cell<bool>,
+    scheduler: &'s Scheduler,
     _permit: SemaphorePermit<'s>,
+}
+
+impl Turn<'_> {
+    /// Makes every other unit that sees an expiry at or after `time` wait for the commit lock, and run again.
+    /// The holder can then commit what it has seen alive, however long it takes.
+    pub(super) fn withhold_expiries(&self, time: u64) {
+        if !planted::is(Bug::ExpiriesOvertakeCommits) {
+            self.scheduler.withheld_from.set(Some(time));
+        }
+    }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.is_used.set(false);
+        self.scheduler.is_turn_used.set(false);
+        self.scheduler.withheld_from.set(None);
     }
 }
 

@@ -283,7 +283,7 @@ impl Server {
         };
 
         let mode = Mode { yields: !client.borrow().replication.is_master, ..Mode::default() };
-        if self.has_torn_reads() || self.held_by_others(mode).is_some() {
+        if self.has_torn_reads() || self.has_seen_withheld_expiry() || self.held_by_others(mode).is_some() {
             return false;
         }
 

@@ -31,7 +31,6 @@ impl Target for Embedded {
         let options =
             Options { background_threads: false, seed: Some(1), block_bytes: 1 << 10, ..Options::new("db") };
         let db = database_with(&fs, options);
-        db.engine().allow_value_compression(false);
         let mut keys = keyspace_with(db.clone());
         keys.set_packing(true);
         Self { bench: Bench::on(keys), db, fs }

@@ -86,7 +86,9 @@ impl Fixture {
     }
 
     pub fn delete_range(&self, from: u64, to: u64) {
-        self.db.delete_range(self.data, &key(from), &key(to)).unwrap();
+        let mut batch = WriteBatch::new();
+        batch.del_range(self.data, key(from)..key(to)).unwrap();
+        self.db.write(batch, &WriteOptions::default()).unwrap();
     }
 
     fn keep_up(&self) {

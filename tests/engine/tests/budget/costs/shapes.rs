@@ -81,7 +81,7 @@ shapes! {
     nested_range_deletes_in_a_batch_cost_linearly:
         |db, n| write(db, n, |batch, i| batch.delete_range(CF, key(i), key(2 * n - i)));
     trimming_a_log_by_range_deletes_costs_linearly: |db, n| (1..n).try_for_each(|i| {
-        db.delete_range(CF, b"", &key(i)).and_then(|()| db.run_background_work().map(drop))
+        db.del_range(&b""[..]..&key(i)[..]).and_then(|()| db.run_background_work().map(drop))
     });
     the_versions_of_a_key_cost_linearly:
         |db, n| (0..n).try_for_each(|i| db.set_versioned_entry(CF, b"key", Version(mix(i) / 2), key(i), 0));

@@ -102,7 +102,7 @@ fn call(fs: &MemFs, db: &TestDb, rng: &mut Rng, step: u64) -> String {
             format!("{told:?}")
         }
         130..145 => format!("{:?}", db.del(&key)),
-        145..150 => format!("{:?}", db.delete_range(CfId::DEFAULT, &key, b"key 150")),
+        145..150 => format!("{:?}", db.del_range(&key[..]..&b"key 150"[..])),
         150..165 => {
             let group = rng.below(5);
             let at = db.wal().append_typed(RecordKind::RaftEntries, group, &value, rng.below(3) == 0);

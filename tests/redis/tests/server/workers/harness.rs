@@ -123,7 +123,14 @@ impl Server {
         let bound = Bound::bind(config).expect("a port");
         let at = bound.local_addrs()[0];
         let ((stop, stopped), subscriber) = (tokio::sync::oneshot::channel(), log.clone());
-        let run = move || tracing::subscriber::with_default(subscriber, || bound.run(backend, stopped));
+        #[cfg(feature = "planted")]
+        let bug = nokv_redis::planted::ALL.iter().copied().find(|bug| nokv_redis::planted::is(*bug));
+        let run = move || {
+            // The server has the bug that its test has planted.
+            #[cfg(feature = "planted")]
+            nokv_redis::planted::plant(bug);
+            tracing::subscriber::with_default(subscriber, || bound.run(backend, stopped))
+        };
         let thread = std::thread::Builder::new().name(CONNECTION_THREAD.to_owned()).spawn(run);
         Self { at, db, gate, log, stop: Some(stop), thread: Some(thread.expect("a thread")), _dir: dir }
     }

@@ -11,6 +11,7 @@ mod differential;
 mod disk_waits;
 mod harness;
 mod io_threads;
+mod leases;
 mod scripts;
 
 /// A server whose key `cold` is on disk, and whose key `hot` is in memory.

@@ -107,7 +107,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         if cf == CfId::DEFAULT {
             self.db().del_range(&start..&end).expect("del_range");
         } else {
-            self.db().delete_range(cf, &start, &end).expect("delete_range");
+            let mut batch = WriteBatch::new();
+            batch.del_range(cf, &start..&end).expect("a range");
+            if !batch.is_empty() {
+                self.db().write(batch, &WriteOptions::default()).expect("delete_range");
+            }
         }
         if start < end {
             self.model.delete_range(cf, &start, &end);

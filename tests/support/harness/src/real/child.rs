@@ -184,10 +184,10 @@ impl Work<'_> {
                 self.db.set_cf(CfId(*cf), key.as_bytes(), value.bytes(seed))?;
             }
             Step::Single(Op::Delete((cf, key))) => self.db.del_cf(CfId(*cf), key.as_bytes())?,
-            Step::Single(op @ Op::DeleteRange(cf, ..)) => {
+            Step::Single(op @ Op::DeleteRange(..)) => {
                 let batch = batch_of(std::slice::from_ref(op), seed)?;
-                for op in batch.iter() {
-                    self.db.delete_range(CfId(*cf), op.key.user_key, op.value)?;
+                if !batch.is_empty() {
+                    self.db.write(batch, &WriteOptions::default())?;
                 }
             }
         }

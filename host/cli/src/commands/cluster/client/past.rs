@@ -58,7 +58,7 @@ impl Past {
     /// Returns the failure to report if `error` of a read means that this state is gone.
     pub(crate) fn explain(&self, error: &ClusterError) -> Option<Failure> {
         let what = format!(
-            "{} is too old: it is beyond the cluster's GC lifetime, or before its restore, or disk space was short",
+            "{} is too old: it is beyond the cluster's GC lifetime, or before its restore, or in a full sync, or disk space was short",
             date(self.unix_ms)
         );
         let next = "choose a later time, or restore a backup with nokv cluster restore --at";

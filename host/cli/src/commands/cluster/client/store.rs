@@ -17,8 +17,8 @@ use nokv_redis_cluster::overwrite;
 use nokv_server::monitor::not_served;
 use serde_json::Value as Json;
 
-use super::partial::refuse_partial;
 use super::past::Past;
+use super::swapped::is_swapped;
 use super::waiting::Waiting;
 use crate::args::moment::Moment;
 use crate::commands::cluster::monitor::page;
@@ -181,7 +181,7 @@ impl Backend for Clusters {
         Ok(store)
     }
 
-    fn open(&self, addresses: &Path, access: Access) -> Result<ClusterStore> {
+    fn open(&self, addresses: &Path, _: Access) -> Result<ClusterStore> {
         let addresses = addresses.display().to_string();
         let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
         let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
@@ -200,10 +200,7 @@ impl Backend for Clusters {
                 .map_err(|error| Failure::new(error.to_string(), &addresses, next_step(&error)))?;
         }
         // A gateway checks for itself.
-        let (client, is_swapped) = match self.is_server {
-            true => (client.unfenced(), false),
-            false => refuse_partial(client, &addresses, access)?,
-        };
+        let is_swapped = !self.is_server && is_swapped(&client);
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
 

@@ -12,7 +12,7 @@ use nokv_client::{Change, ClockOffset, ClusterError, NextStep, Position};
 use serde_json::{Value as Json, json};
 
 use super::Admin;
-use crate::commands::cluster::client::partial::is_swapped;
+use crate::commands::cluster::client::swapped::is_swapped;
 use crate::commands::cluster::subcommands::data::ChangesArgs;
 use crate::output;
 use crate::records::tsv;
@@ -42,7 +42,6 @@ fn print(
 ) -> io::Result<()> {
     let position = position.to_string();
     let key = user_key(&change.key);
-    // A node of release 0.8.0 marks the update of a collection as deleted too.
     let op = match change {
         Change { collection: true, .. } => "update",
         Change { deleted: true, .. } => "delete",

@@ -8,5 +8,6 @@ pub(super) mod lock_resolver;
 pub(super) mod primary;
 pub(super) mod range_check;
 pub(super) mod stamped;
+mod timestamp;
 pub(super) mod two_phase;
 pub(super) mod write;

@@ -11,6 +11,7 @@
 //!    in the background.
 //! 3. If two transactions wait for each other's locks, the younger one aborts.
 
+use nokv_percolator::unix_ms;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
@@ -90,7 +91,7 @@ impl<N: Net> Cluster<N> {
         let decided = async {
             let ttl_ms = self.lock_ttl_ms(pending, backoff);
             let prewritten = self.prewrite(pending, &pending.mutations, ttl_ms, backoff).await?;
-            let commit = self.checked_timestamps(1, backoff).await?;
+            let commit = self.commit_timestamp(pending, backoff).await?;
             self.commit_primary_batch(pending, commit, prewritten, backoff).await
         };
         let decided = decided.await;
@@ -138,7 +139,9 @@ impl<N: Net> Cluster<N> {
         } else {
             0
         };
-        age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms)
+        // Locks count from the start timestamp, as this wait does.
+        let locked_ms = age_ms.max(pending.conditions.earliest_ms.saturating_sub(unix_ms(pending.start)));
+        locked_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms)
     }
 
     /// Locks the keys of `mutations`, which are among those of `pending`. Returns one written key of each
@@ -240,8 +243,13 @@ impl<N: Net> Cluster<N> {
         let mut attempt = Attempt { commit, lost: false, prewritten };
         match self.retry_primary_batch(pending, &mut attempt, backoff).await {
             // After a lost commit response, only a rollback proves that the transaction did not commit. The
-            // leader also rolls back a stale transaction. Report any other error as an unknown outcome.
-            Err(why) if attempt.lost && why != ClusterError::RolledBack && !why.is_stale_state() => {
+            // leader also rolls back a stale or fenced one. Report any other error as an unknown outcome.
+            Err(why)
+                if attempt.lost
+                    && why != ClusterError::RolledBack
+                    && !why.is_stale_state()
+                    && !why.is_of_fence() =>
+            {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
             result => result,

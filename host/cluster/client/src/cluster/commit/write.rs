@@ -32,6 +32,9 @@ use crate::options::{ONE_PHASE_BYTES, PAIR_BYTES_MAX, WRITE_BYTES_MAX};
 pub(in crate::cluster) struct Conditions {
     /// The write must commit before this cluster time, in milliseconds; 0 = no deadline.
     pub(in crate::cluster) deadline_ms: u64,
+    /// The write must not commit before this cluster time, in milliseconds. Unless it is 0, it requires
+    /// two-phase commit.
+    pub(in crate::cluster) earliest_ms: u64,
     /// Ranges that must not change before the commit. They require two-phase commit.
     pub(in crate::cluster) ranges: Vec<RangeCheck>,
     /// Whether the client itself reads the checked keys at the commit timestamp and enforces the deadline.
@@ -45,7 +48,7 @@ impl Conditions {
     /// Returns whether the client validates the transaction after its prewrites, for one exact commit
     /// timestamp.
     pub(in crate::cluster) const fn need_validation(&self) -> bool {
-        self.reads_checks || !self.ranges.is_empty()
+        self.reads_checks || !self.ranges.is_empty() || self.earliest_ms != 0
     }
 }
 
@@ -212,9 +215,9 @@ impl<N: Net> Cluster<N> {
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         match self.retry_write(&mut pending, backoff).await {
-            // After a lost response, only a conflict, a rollback or a stale version proves that the write did
-            // not commit. Report any other error as an unknown outcome.
-            Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
+            // After a lost response, only a conflict, a rollback, a stale version or the fence proves that the
+            // write did not commit. Report any other error as an unknown outcome.
+            Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain && !why.is_of_fence() => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
             result => result,
@@ -223,12 +226,6 @@ impl<N: Net> Cluster<N> {
 
     async fn retry_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         loop {
-            // A write that may have committed must go on, to learn its outcome.
-            if !pending.lost {
-                let keys = pending.mutations.iter().map(Mutation::key);
-                self.check_write_fence(pending.begun_ms, keys, backoff).await?;
-            }
-
             let route = self.locate(pending.primary(), backoff).await?;
             let step = if pending.fits_one_phase(&route) {
                 self.commit_one_phase(pending, &route, backoff).await?

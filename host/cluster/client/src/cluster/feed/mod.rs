@@ -11,6 +11,7 @@
 //!    position.
 //! 4. Returned positions carry the cluster id. A position without one cannot resume across a restore, because
 //!    it may come from the cluster that was backed up.
+//! 5. A round never ends during a restore or a full sync: the fence refuses its timestamp.
 
 pub(super) mod position;
 
@@ -239,8 +240,8 @@ impl<N: Net> Feed<N> {
     /// caught up](Feed::is_caught_up).
     ///
     /// # Errors
-    /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the
-    /// call can be retried.
+    /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, such as
+    /// [`ClusterError::Restoring`], the call can be retried.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
         // Advance the feed's snapshot pin, which holds back GC, only when the consumer requests the next
         // batch of changes. Until then, the consumer might fail to store the previous batch and reopen the
@@ -252,7 +253,15 @@ impl<N: Net> Feed<N> {
             self.skip_unchanged_parts().await;
         }
         loop {
-            self.read_slowest_parts().await?;
+            match self.read_slowest_parts().await {
+                // The round's timestamp may be from a restore or a sync that has ended since.
+                Err(error) if error.is_of_fence() => {
+                    self.at = self.cluster.timestamps(1).await?;
+                    self.read_slowest_parts().await?;
+                }
+                read => read?,
+            }
+
             let slowest = self.parts.iter().map(|part| &part.next).min();
             self.position =
                 slowest.cloned().unwrap_or(Position::after(self.at)).in_cluster(self.cluster.id());

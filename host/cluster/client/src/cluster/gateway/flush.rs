@@ -98,7 +98,7 @@ impl<N: Net> Cluster<N> {
         self.advance_tso(newest.max(issued.saturating_add(AHEAD_MAX)), backoff).await?;
         self.on_reserve(true).abort_builders(pending, spaces, backoff).await?;
         let prewritten = self.prewrite(pending, others, ttl_ms, backoff).await?;
-        let commit = self.checked_timestamps(1, backoff).await?;
+        let commit = self.commit_timestamp(pending, backoff).await?;
         self.commit_primary_batch(pending, commit, prewritten, backoff).await
     }
 

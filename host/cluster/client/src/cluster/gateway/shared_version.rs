@@ -27,20 +27,26 @@ impl<N: Net> Cluster<N> {
         self.inner.shared_version.load(Ordering::Acquire)
     }
 
-    /// Raises the shared-state version to at least `version`.
+    /// Raises the shared-state version to at least `version`, and makes the fence agree with the rows of a
+    /// restore and of a replica's role. Afterwards, a region that serves this client also obeys that fence.
     ///
     /// # Errors
-    /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In
-    /// the second case the version may have been raised.
+    /// Fails if the token may not write all keys, or the control region or the region of those rows is
+    /// unavailable until the deadline. In the second case the version may have been raised.
     pub async fn announce(&self, version: u64) -> Result<()> {
-        let answer = self.send(&CONTROL, &Command::Announce(Announce { version }), &mut self.backoff()).await;
-        match answer?.map_err(TxnRefusal::into_error)? {
-            Answer::Done(_) => {
-                self.inner.shared_version.fetch_max(version, Ordering::AcqRel);
-                Ok(())
-            }
-            _ => Err(protocol("the control region", "expected a confirmation")),
+        let mut backoff = self.backoff();
+        let now = self.get_timestamps(1, 0, &backoff).await?;
+        // The reading also stands for every version that was announced before `now`.
+        let version = version.max(self.shared_version());
+        let fence = Some(self.read_fence(now, &mut backoff).await?);
+
+        let answer = self.send(&CONTROL, &Command::Announce(Announce { version, fence }), &mut backoff).await;
+        if !matches!(answer?.map_err(TxnRefusal::into_error)?, Answer::Done(_)) {
+            return Err(protocol("the control region", "expected a confirmation"));
         }
+
+        // Both versions come with a timestamp.
+        self.get_timestamps(1, 0, &backoff).await.map(drop)
     }
 
     /// Returns a clone whose reads, coprocessor requests and writes depend on the shared state at `version`.

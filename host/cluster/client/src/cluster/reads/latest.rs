@@ -22,7 +22,6 @@ use super::point::is_expired;
 use crate::backoff::Backoff;
 use crate::chunked::Chunks;
 use crate::cluster::Cluster;
-use crate::cluster::fence::Access;
 use crate::cluster::routing::group::check_key;
 use crate::cluster::routing::region_cache::Route;
 use crate::error::Result;
@@ -87,10 +86,8 @@ impl<N: Net> Cluster<N> {
 
     /// Makes one attempt without a timestamp. After `None`, the read at a timestamp deals with the cause.
     async fn try_untimed(&self, route: &Route, keys: &[Bytes], backoff: &Backoff) -> Result<Option<Started>> {
-        // Only a timestamp proves that a shared-state version is current, or shows the end of a restore.
-        let needs_timestamp =
-            self.under.is_some() || !self.is_known_to_allow(Access::Read, self.last_timestamp(), keys);
-        if needs_timestamp || !keys.iter().all(|key| route.covers(key)) {
+        // Only a timestamp proves that a shared-state version is current.
+        if self.under.is_some() || !keys.iter().all(|key| route.covers(key)) {
             return Ok(None);
         }
 

@@ -15,7 +15,6 @@ use crate::backoff::Backoff;
 use crate::chunked::Chunks;
 use crate::cluster::Cluster;
 use crate::cluster::commit::lock_resolver::Reader;
-use crate::cluster::fence::Access;
 use crate::cluster::routing::group::Group;
 use crate::cluster::routing::send::{AttemptError, TxnRefusal, protocol, run_all};
 use crate::error::Result;
@@ -83,7 +82,6 @@ impl<N: Net> Cluster<N> {
             reader.asks_for_untimed = self.reads_at_leader();
         }
 
-        self.check_fence(Access::Read, reader.at, keys, &backoff).await?;
         let stored = match stored {
             Some(stored) => stored,
             None => Box::pin(self.find(keys, &mut reader, &mut backoff)).await?,
@@ -97,7 +95,6 @@ impl<N: Net> Cluster<N> {
         reader: &mut Reader,
         backoff: &mut Backoff,
     ) -> Result<Vec<Option<Value>>> {
-        self.check_fence(Access::Read, reader.at, keys, backoff).await?;
         Ok(visible(self.find(keys, reader, backoff).await?, reader.at))
     }
 

@@ -107,9 +107,8 @@ impl<N: Net> Cluster<N> {
     ) -> Option<Arc<Replicas>> {
         let request = Request {
             cluster: self.id(),
-            shared_version: Some(self.shared_version()),
             command: Some(Command::Poll(Poll { life: known.life, serial: known.serial, ..poll.clone() })),
-            ..Request::default()
+            ..self.with_versions(Request::default())
         };
 
         let address = address?;

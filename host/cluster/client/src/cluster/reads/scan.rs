@@ -13,7 +13,6 @@ use super::point::is_visible;
 use crate::backoff::Backoff;
 use crate::cluster::Cluster;
 use crate::cluster::commit::lock_resolver::Reader;
-use crate::cluster::fence::Access;
 use crate::cluster::routing::group::check_key;
 use crate::cluster::routing::region_cache::Route;
 use crate::cluster::routing::send::{AttemptError, TxnRefusal, protocol};
@@ -115,7 +114,6 @@ impl<N: Net> Cluster<N> {
         self.check_shared_version()?;
 
         let mut backoff = self.backoff();
-        self.check_fence(Access::Read, reader.at, [&span.start], &backoff).await?;
         loop {
             let route = if span.reverse {
                 self.locate_last(span, &mut backoff).await?

@@ -160,12 +160,11 @@ impl<N: Net> Cluster<N> {
     ) -> std::result::Result<Answer, AttemptError> {
         let reads = matches!(request.command, Some(Command::Get(_) | Command::Scan(_) | Command::Run(_)));
         let request = Request {
-            shared_version: Some(self.shared_version()),
             under_version: if reads { self.under } else { request.under_version },
             cluster: self.inner.id.load(Ordering::Relaxed),
             region: route.region.id,
             region_version: route.region.version,
-            ..request
+            ..self.with_versions(request)
         };
         let writes = request.command.as_ref().is_some_and(crate::cluster::gateway::copies::is_write);
 
@@ -298,6 +297,7 @@ impl<N: Net> Cluster<N> {
             Some(Why::CommitTooLow(least)) => return AttemptError::Refused(TxnRefusal::CommitTooLow(least)),
             Some(Why::Forgotten(start)) => return AttemptError::Refused(TxnRefusal::Forgotten(start)),
             Some(Why::StaleState(version)) => return AttemptError::Fatal(ClusterError::StaleState(version)),
+            Some(Why::Fenced(mode)) => return AttemptError::Fatal(ClusterError::of_fence(mode)),
             Some(Why::DisksFull(_)) => return AttemptError::Fatal(ClusterError::DisksFull(route.region.id)),
             Some(Why::TooLarge(bytes)) => return AttemptError::Fatal(ClusterError::TooLarge(bytes)),
             Some(Why::Invalid(why)) => return AttemptError::Fatal(ClusterError::Invalid(why)),

@@ -8,8 +8,8 @@
 //! 00 "i"               -> u64         the lowest id that has not been allocated
 //! 00 "g"               -> u64         the shared-state version: that of the state which gateways cache
 //! ```
-//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings, the store ids and
-//! the backup followers.
+//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings, the store ids, the
+//! fence and the backup followers.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,8 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
+use self::fence::FenceKeeper;
+pub(crate) use self::fence::applied_fence;
 use self::followers::Followers;
 pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
 use self::store_ids::StoreIds;
@@ -30,6 +32,7 @@ use crate::data::Data;
 use crate::refusal::refused;
 use crate::scheduler::{AdminStatus, Scheduler};
 
+mod fence;
 mod followers;
 pub mod map;
 pub(crate) mod settings;
@@ -62,6 +65,7 @@ pub struct Control {
     /// The applied shared-state version, and the highest one that has been proposed.
     shared_version: u64,
     proposed_shared_version: u64,
+    fence: FenceKeeper,
     /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
     /// For each store, the last full heartbeat and the last brief one (without hibernating regions) that
@@ -106,6 +110,7 @@ impl Control {
             followers: Followers::load(data)?,
             shared_version: number(data, SHARED_VERSION)?,
             proposed_shared_version: 0,
+            fence: FenceKeeper::new(data)?,
             scheduler: Scheduler::default(),
             mapped: BTreeMap::new(),
         })
@@ -124,17 +129,28 @@ impl Control {
         request: (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
         let range = self.oracle.request_timestamps(now, ticket, request)?;
-        Ok(range.map(|range| TimeRange { shared_version: self.shared_version, ..range }))
+        let fence_version = self.fence.version();
+        Ok(range.map(|range| TimeRange { shared_version: self.shared_version, fence_version, ..range }))
     }
 
-    /// Appends to `ops` a write that raises the shared-state version, unless it has already reached
-    /// `version`.
-    pub(super) fn announce(&mut self, version: u64, ops: &mut Vec<u8>) -> Answer {
+    /// Appends to `ops` the writes that raise the shared-state version and move the fence, as far as
+    /// `announce` is news.
+    pub(super) fn announce(&mut self, announce: &v1::Announce, ops: &mut Vec<u8>) -> Answer {
+        let version = announce.version;
+        if let Some(reading) = announce.fence {
+            self.fence.record(reading, version, ops);
+        }
         if version > self.shared_version {
             self.proposed_shared_version = self.proposed_shared_version.max(version);
             put(ops, SHARED_VERSION, &self.proposed_shared_version.to_le_bytes());
         }
         Answer::Done(v1::Done {})
+    }
+
+    /// Whether the shared state has changed without a reading of the fence's rows, as it does when the
+    /// previous release announces it.
+    pub(crate) const fn doubts_fence(&self) -> bool {
+        !self.fence.reflects(self.shared_version)
     }
 
     /// Returns whether TSO requests are waiting for a new timestamp window (the persisted upper bound of
@@ -161,6 +177,7 @@ impl Control {
     /// Returns the engine's error if a read fails or a row is corrupt.
     pub fn applied(&mut self, data: &dyn Data) -> Result<Vec<(Ticket, u32, u64)>> {
         self.oracle.applied(data)?;
+        self.fence.applied(data)?;
         if self.proposed_shared_version > self.shared_version {
             self.shared_version = number(data, SHARED_VERSION)?;
         }

@@ -185,7 +185,7 @@ impl Oracle {
                     first: above + 1,
                     count: 0,
                     clock_offset_ms,
-                    shared_version: 0,
+                    ..TimeRange::default()
                 }));
             }
             self.is_exhausted |= is_reached;
@@ -194,7 +194,12 @@ impl Oracle {
         }
 
         self.last = last;
-        Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms, shared_version: 0 }))
+        Ok(Some(TimeRange {
+            first,
+            count,
+            clock_offset_ms: self.window.clock_offset_ms,
+            ..TimeRange::default()
+        }))
     }
 
     /// Withdraws a request that waits.

@@ -310,6 +310,7 @@ impl Group {
         // Only a leader that is not waiting for a change of its region knows the region's locks.
         let is_current = self.serves() && self.role.led_in(self.raft.term());
         let is_valid = permit.region.1 == self.region().version
+            && permit.fence_version == self.reads.fence_version
             && (get.at == 0 || get.at >= self.applied.state().readable_from);
         if !is_current || !is_valid || get.keys.len() > point::QUICK_KEYS_MAX {
             return None;

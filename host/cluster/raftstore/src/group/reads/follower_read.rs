@@ -30,8 +30,8 @@ pub(in crate::group) struct FollowerReads {
 impl Group {
     pub(in crate::group) fn read_as_follower(&mut self, ticket: Ticket, at: u64, read: Read) {
         self.reads.follower.at = self.reads.follower.at.max(at);
-        let version = self.region().version;
-        self.reads.follower.read_queue.push(ticket, 0, AfterReadIndex::Read(read, version));
+        let admitted = self.admitted();
+        self.reads.follower.read_queue.push(ticket, 0, AfterReadIndex::Read(read, admitted));
     }
 
     /// Sends the leader a ReadIndex request for the waiting reads. `id` must return a request id that this

@@ -19,6 +19,8 @@ pub(super) struct Reads {
     pub queue: ReadIndexQueue<AfterReadIndex>,
     pub follower: FollowerReads,
     pub cold: ColdReads,
+    /// The version of the fence when the last request arrived.
+    pub fence_version: u64,
 }
 
 impl Reads {

@@ -17,6 +17,7 @@ use nokv_proto::v1::request::Command;
 
 use crate::group::raft::Role;
 use crate::group::{Group, StoreContext};
+use crate::planted::{self, Bug};
 
 /// Untimed reads are admitted after `READS_MIN` reading requests and `QUIET_MS` without a one-phase write.
 const READS_MIN: u32 = 64;
@@ -55,7 +56,7 @@ impl Group {
     pub(in crate::group) fn admit_untimed(&mut self, request: &mut Request, ctx: &StoreContext<'_>) -> bool {
         let Some(command) = &mut request.command else { return true };
         match command {
-            Command::Get(get) if get.ordered => {
+            Command::Get(get) if get.ordered && !planted::is(Bug::GetsAreUnordered) => {
                 self.timestamps.untimed.gets = self.timestamps.untimed.gets.saturating_add(1);
                 get.ordered = self.timestamps.untimed.gets >= GETS_MIN
                     && self.is_quiet(ctx)

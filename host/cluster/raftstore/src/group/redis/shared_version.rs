@@ -13,20 +13,13 @@
 //!    waits for the leader to learn it. After an election, its write is compared with the versions that other
 //!    requests have brought.
 
-use nokv_db::Result;
-use nokv_percolator as rules;
-use nokv_proto::Bytes;
 use nokv_proto::v1::Request;
-use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::response::Answer;
 
 use crate::group::control::COUNTER_BITS;
 use crate::group::validate::timestamp_of;
-use crate::group::writes::evaluate::Evaluation;
 use crate::group::{Group, StoreContext};
 use crate::planted::{self, Bug};
-use crate::refusal::{refusal_of, refused};
 
 /// How long a version stays in force after a request last reported it. Later timestamps were issued after the
 /// report, so their clients have checked them against the control region's version. An invented version thus
@@ -91,41 +84,5 @@ impl Group {
             && !matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
             && self.leader.shared.fresh_token != self.time_token()
             && !planted::is(Bug::NewLeadersForgetSharedVersion)
-    }
-
-    /// Refuses a command that depends on a version below `highest`. Returns `None` if it may have committed
-    /// earlier: evaluating it then writes nothing new, and gives the stored outcome.
-    pub(in crate::group) fn refuse_stale(
-        &mut self,
-        command: &Command,
-        highest: u64,
-        ctx: &StoreContext<'_>,
-    ) -> Result<Option<Answer>> {
-        let stale = Ok(Some(refused(Why::StaleState(highest))));
-        let (start, primary) = match command {
-            _ if planted::is(Bug::StaleRetriesLoseTheirOutcome) => return stale,
-            Command::Write(write) if !write.mutations.is_empty() => (write.start, &write.mutations[0].key),
-            Command::Commit(commit) if commit.keys.contains(&commit.primary) => {
-                (commit.start, &commit.primary)
-            }
-            Command::Run(run) if run.writes => (run.start, &run.key),
-            _ => return stale,
-        };
-
-        if start < self.applied.state().outcomes_from {
-            return Ok(None);
-        }
-
-        // Roll the write back, so that no other copy of it can commit.
-        self.gc.written = self.gc.written.max(Some(ctx.time_limit));
-        let index = self.next_index();
-        let overlay = &mut self.leader.overlay;
-        let ops = self.proposals.ops();
-        let rows = &mut Evaluation { overlay, data: ctx.data, ops, index, reply: Bytes::new() };
-        match rules::rollback(rows, start, &[primary]) {
-            Ok(()) => stale,
-            Err(rules::Refusal::Committed(_)) => Ok(None),
-            Err(refusal) => refusal_of(refusal).map(Some),
-        }
     }
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod leases;
 pub(super) mod linking;
+mod refuse;
 pub(super) mod resolve_locks;
 pub(super) mod timestamps;
 
@@ -41,8 +42,8 @@ impl Group {
         let highest = self.timestamps.max_seen().max(ctx.time_limit);
         self.leader.overlay.cache.recent.prepare(token, self.timestamps.is_fresh(token).then_some(highest));
 
-        if let Some(highest) = options.superseded_by
-            && let Some(answer) = self.refuse_stale(command, highest, ctx)?
+        if let Some(why) = options.refusal.clone()
+            && let Some(answer) = self.refuse_for_good(command, why, ctx)?
         {
             return Ok(answer);
         }
@@ -59,7 +60,7 @@ impl Group {
             _ => {}
         }
 
-        if let Some(answer) = self.answer_early(command, options, ctx)? {
+        if let Some(answer) = self.answer_early(command, options.lease, ctx)? {
             return Ok(answer);
         }
 
@@ -72,7 +73,7 @@ impl Group {
     fn answer_early(
         &mut self,
         command: &Command,
-        options: RequestOptions,
+        lease: u64,
         ctx: &StoreContext<'_>,
     ) -> Result<Option<Answer>> {
         if let Some(why) = self.too_old(command, ctx)? {
@@ -83,7 +84,7 @@ impl Group {
         }
         if let Command::Write(v1::Write { start, mutations, .. })
         | Command::Prewrite(v1::Prewrite { start, mutations, .. }) = command
-            && let Some(range) = self.leased_range(mutations, *start, options.lease, ctx.now.mono_ms)
+            && let Some(range) = self.leased_range(mutations, *start, lease, ctx.now.mono_ms)
         {
             return Ok(Some(leases::refusal(range, matches!(command, Command::Prewrite(_)))));
         }

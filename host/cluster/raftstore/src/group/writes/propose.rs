@@ -11,7 +11,7 @@ use super::proposals::Barrier;
 use crate::group::control;
 use crate::group::gc::GcState;
 use crate::group::raft::{AfterPersist, LogProgress, Work};
-use crate::group::{AfterReadIndex, Group, Now, Permit, Reply, StoreContext, Ticket};
+use crate::group::{AfterReadIndex, Group, Now, Reply, StoreContext, Ticket};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 
@@ -181,10 +181,8 @@ impl Group {
                     self.mailbox.answer(waiter.ticket, v1::response::Answer::Copies(copies));
                 }
                 AfterReadIndex::Answer(answer) => self.mailbox.answer(waiter.ticket, answer),
-                AfterReadIndex::Read(read, version) => {
-                    let region = (self.region().id, version);
-                    let permit =
-                        Permit { region, peer: self.peer(), read, handed: self.timestamps.max_issued_ts() };
+                AfterReadIndex::Read(read, admitted) => {
+                    let permit = self.permit(read, admitted);
                     self.mailbox.replies.push((waiter.ticket, self.serve_read(permit)));
                 }
             }

@@ -126,12 +126,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns the reason why this store may not found the cluster, if there is one.
     fn check_vote(&self, init: &v1::Init) -> Result<Option<Why>> {
-        let left_out =
-            self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
+        let leaves_out = self.others().any(|(id, _)| init.stores.iter().all(|store| store.id != id));
         Ok(match rows::founder_vote(&self.db)?.founder {
-            // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such
-            // a request only if it lists a majority of the known stores.
-            0 if left_out >= init.stores.len() => {
+            // Without an election, the stores that are left out could found another cluster.
+            0 if leaves_out => {
                 Some(Why::Invalid("this node has peers that are not listed: list all of them".to_owned()))
             }
             founder if founder == 0 || founder == self.options.id => None,

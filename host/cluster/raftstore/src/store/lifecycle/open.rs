@@ -198,6 +198,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut store = Self {
             identity,
             cluster_version,
+            fence: identity.and_then(|identity| identity.fence).unwrap_or_default(),
             ticks: 0,
             settings: crate::store::settings::StoreSettings::new(&options),
             groups: Default::default(),

@@ -59,6 +59,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         self.clock.raise_limit(batch.time_limit);
+        if let Some(fence) = batch.fence {
+            self.adopt_fence(fence)?;
+        }
         if !self.raise_cluster_version(batch.level)? {
             return Ok(());
         }
@@ -285,7 +288,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         version: u32,
         mut batch: WriteBatch,
     ) -> Result<()> {
-        let identity = StoreIdentity { form: version, cluster, store: self.options.id, disk: self.disk() };
+        let identity =
+            StoreIdentity { form: version, cluster, store: self.options.id, disk: self.disk(), fence: None };
         rows::put_identity(&mut batch, &identity)?;
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };

@@ -6,6 +6,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Poll, Polled, ReplicaMark, Request};
 
+use crate::fence;
 use crate::group::{Now, control};
 use crate::refusal::refused;
 use crate::store::Store;
@@ -57,6 +58,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let clock = self.clock.reading(now.mono_ms);
         if poll.at > ctx.time_limit {
             return refused(Why::TimeAhead(ctx.time_limit));
+        }
+
+        // A region that the loader has not reached yet is unchanged, but its feed is not whole.
+        let is_fenced = !fence::is_unfenced(request) && fence::refuses_read(ctx.fence, poll.at).is_some();
+        if is_fenced || fence::is_behind(ctx.fence, request) {
+            return refused(Why::retry_after_ms(0));
         }
 
         let data = self.groups.iter_mut().filter(|(region, _)| **region != control::REGION);

@@ -125,6 +125,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
     pub fn apply_on(&mut self, workers: &mut dyn Workers, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        // ORDER: the fence reaches the engine before the loader's rows.
+        self.save_fence()?;
         let mut left = self.run_apply_stage(workers, now, out)?;
         if !left.is_empty() {
             left.sort_unstable();
@@ -217,6 +219,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.reload_cluster_version()?;
                 self.clock.raise_limit(control::time_limit(&self.db)?);
                 self.reload_settings()?;
+                self.reload_fence()?;
             }
 
             let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };

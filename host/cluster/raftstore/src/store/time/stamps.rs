@@ -68,6 +68,7 @@ fn stamp(mut request: Request, time: &TimeRange) -> Request {
     Request {
         clock_offset_ms: time.clock_offset_ms,
         shared_version: request.shared_version.max(Some(time.shared_version)),
+        fence_version: request.fence_version.map(|known| known.max(time.fence_version)),
         // An unconfirmed timestamp must not answer a new leader's challenge.
         time_token: 0,
         ..request

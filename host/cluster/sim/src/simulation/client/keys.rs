@@ -5,6 +5,7 @@ use nokv_client::{Bytes, ClusterError, Position, Result, Span, delete, put};
 
 use super::{Client, Part, is_outcome_unknown, key, number, number_in};
 use crate::history::{Op, OpKind};
+use crate::simulation::recorder::Get;
 
 pub(super) const KEYS: u64 = 12;
 
@@ -49,12 +50,25 @@ impl Client {
     async fn read_key(&mut self, at: u64) -> Result<()> {
         let begun = self.recorder.observed().tick();
         let found = if self.rng.chance(500) {
-            number(self.cluster.get(key('k', at)).await?)
+            self.get(key('k', at)).await?
         } else {
             self.read_twice(key('k', at)).await?
         };
         self.note(at, OpKind::Found(found), begun, true);
         Ok(())
+    }
+
+    /// Reads the latest value of a key, and records which snapshots came before.
+    async fn get(&self, key: Bytes) -> Result<u64> {
+        let begun_after = {
+            let observed = self.recorder.observed();
+            observed.written.last_key_value().map_or(0, |((commit, _), _)| *commit).max(observed.timestamp)
+        };
+        let found = self.cluster.get(key.clone()).await?;
+        if let Some(value) = &found {
+            self.recorder.observed().gets.push(Get { key, version: value.version, begun_after });
+        }
+        Ok(number(found))
     }
 
     /// Reads a key twice at the same timestamp, with a pause in between, and checks that the results agree.

@@ -14,6 +14,7 @@ mod accounts;
 mod keys;
 mod leases;
 mod lists;
+mod loads;
 mod operator;
 
 pub(super) use self::lists::Appender;

@@ -1,6 +1,6 @@
 //! Adds the keys of a dump to a cluster, while its clients go on. It holds the writer's lease, so there is
-//! one import at a time, and none while the cluster follows a master. It deletes no other keys, so it can be
-//! repeated.
+//! one import at a time, and none during a restore or while the cluster follows a master. It deletes no other
+//! keys, so it can be repeated.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -118,6 +118,11 @@ fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> 
     loop {
         if seen.role.is_some() {
             return Err(Fail::of("ERR the cluster follows a master: end that with REPLICAOF NO ONE first"));
+        }
+        if seen.is_restoring {
+            return Err(Fail::of(
+                "LOADING a restore into the cluster is unfinished: wait for it, or run it again",
+            ));
         }
         if seen.lease.is_some() && !seen.has_lease_of(&first) {
             return Err(Fail::of("ERR another import into this cluster is running"));

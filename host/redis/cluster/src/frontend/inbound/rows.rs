@@ -20,6 +20,7 @@ use nokv_redis::store::backend::{Backend, CommitError, Table, Unchanged, View};
 use nokv_redis::store::txn::Txn;
 
 use crate::frontend::shared::GUARD;
+use crate::internal::SharedRow;
 use crate::services::{Fence, Loader};
 
 /// The key of the role.
@@ -126,11 +127,12 @@ pub(super) struct Rows {
     beat: u64,
     pub(super) status: Status,
     pub(super) position: Option<Followed>,
+    pub(super) is_restoring: bool,
 }
 
 impl Rows {
     pub(super) fn read(txn: &mut Txn) -> Answer<Self> {
-        txn.backend().prefetch(Table::System, &OF_ROLE);
+        txn.backend().prefetch(Table::System, &[&OF_ROLE[..], &[SharedRow::RESTORING]].concat());
         let mut get = |key: &[u8]| txn.get(Table::System, key).map(|row| row.map(|row| row.value));
         let damaged = || Fail::of("ERR storage: the status of the cluster's replication is damaged");
         let status = get(STATUS)?.map(|row| Status::decode(&row).ok_or_else(damaged)).transpose()?;
@@ -141,6 +143,7 @@ impl Rows {
             beat,
             status,
             position: get(SYSTEM_MASTER)?.map(|row| Followed::decode(&row)).transpose()?,
+            is_restoring: get(SharedRow::RESTORING)?.is_some(),
         })
     }
 
@@ -220,13 +223,13 @@ pub(super) fn read_current(backend: Arc<dyn Backend>) -> Answer<Rows> {
     Rows::read(&mut Txn::new(backend))
 }
 
-/// Takes the lease, unless it or the role has changed since `seen`. Returns the rows as they were.
+/// Takes the lease, unless it, the role or a restore has changed since `seen`. Returns the rows as they were.
 pub(super) fn claim(backend: Arc<dyn Backend>, seen: &Rows, lease: &Lease) -> Answer<Option<Rows>> {
     let claimed = transact(backend, |txn, rows| {
-        if !rows.has_lease_of(seen) || rows.role != seen.role {
+        if !rows.has_lease_of(seen) || rows.role != seen.role || rows.is_restoring != seen.is_restoring {
             return Ok(None);
         }
-        require(txn, &[ROLE, LEASE]);
+        require(txn, &[ROLE, LEASE, SharedRow::RESTORING]);
         txn.set(Table::System, LEASE, lease.fence().value);
         Status { link: LinkState::Connecting, ..rows.status.clone() }.store(txn);
         Ok(Some(rows))

@@ -37,17 +37,16 @@ pub(in crate::commands) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Ans
         return counted(keys, db);
     }
     let table = Table::Keys(keys.space(db));
-    let now = keys.now();
     let txn = keys.txn_ref();
     if enough == u64::MAX
-        && let Some(count) = txn.count_keys(table, now)?
+        && let Some(count) = txn.count_keys(table)?
     {
         return Ok(Some(count));
     }
     let mut cursor = txn.scan_keys(table, &[], None)?;
     let mut count = 0;
     while count < enough && cursor.advance()? {
-        count += u64::from(!(1..=now).contains(&cursor.expires_at()?));
+        count += u64::from(!txn.see(cursor.expires_at()?));
     }
     Ok(Some(count))
 }

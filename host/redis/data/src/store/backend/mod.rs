@@ -69,6 +69,17 @@ pub struct Measure {
     pub len: u64,
 }
 
+/// The result of [`Backend::count_keys`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyCount {
+    /// The number of entries that had not expired at `as_of`.
+    pub keys: u64,
+    /// The time of the count.
+    pub as_of: u64,
+    /// No counted entry that is alive expires before this time; 0 if none expires.
+    pub first_expiry: u64,
+}
+
 /// A commit precondition: `key` has not been written after sequence number `since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unchanged {
@@ -86,11 +97,14 @@ pub struct Conditions {
     /// For each condition: the table, the end offset of its key in `keys`, and the sequence number.
     list: Vec<(Table, usize, u64)>,
     keys: Vec<u8>,
+    /// The commit must precede this time, at which something that was seen alive expires. A backend that
+    /// other servers share checks it. The only server of a backend does so itself, under its commit lock.
+    pub deadline: Option<u64>,
 }
 
 impl Conditions {
     /// No preconditions.
-    pub const NONE: Self = Self { list: Vec::new(), keys: Vec::new() };
+    pub const NONE: Self = Self { list: Vec::new(), keys: Vec::new(), deadline: None };
 
     /// Requires that `key` has not been written after `since`.
     pub fn push(&mut self, table: Table, key: &[u8], since: u64) {
@@ -117,6 +131,7 @@ impl Conditions {
     pub fn clear(&mut self) {
         self.list.clear();
         self.keys.clear();
+        self.deadline = None;
     }
 }
 
@@ -216,9 +231,9 @@ pub trait Backend: Placement + Clock + Admin + Send + Sync {
         self.scan(table, &[], None, true)
     }
 
-    /// The number of entries that have not expired at some time up to `now`, and that time. `None` if the
-    /// caller has to scan them.
-    fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<(u64, u64)>> {
+    /// Counts the entries that have not expired at some time up to `now`. `None` if the caller has to scan
+    /// them.
+    fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<KeyCount>> {
         Ok(None)
     }
 

@@ -95,7 +95,9 @@ impl Collection<'_> {
     fn check(&self, head: StoredValue<'_>, losses: &Losses) -> Verdict {
         match head {
             StoredValue::String { .. } | StoredValue::Json { .. } | StoredValue::Packed { .. } => Ok(()),
-            StoredValue::ChunkedString { len, .. } => self.chunks(chunked::checked_len(len)?, losses),
+            StoredValue::ChunkedString { len, stored, .. } => {
+                self.chunks(chunked::checked_len(len)?, stored, losses)
+            }
             StoredValue::List { count, positions, has_gaps, has_stale_rows, .. } => {
                 let (first, last) = positions.ok_or(Malformed::new(0, "head"))?;
                 self.list(count, (first, last), has_stale_rows)?;
@@ -122,7 +124,7 @@ impl Collection<'_> {
         }
     }
 
-    fn chunks(&self, len: usize, losses: &Losses) -> Verdict {
+    fn chunks(&self, len: usize, stored: u32, losses: &Losses) -> Verdict {
         let prefix = collection_prefix(self.key.space, self.rows.collection);
         let row_at = |offset| [&prefix[..], &chunked::part_at(offset)].concat();
         let require_zeros = |from: usize, to: usize| {
@@ -136,6 +138,7 @@ impl Collection<'_> {
             Ok(())
         };
         let mut covered = 0;
+        let mut found = 0;
         for row in self.parts(Table::Elements, true)? {
             let row = row?;
             let at = chunked::offset_of(&row.key).ok_or(Malformed::new(0, "index of a chunk"))?;
@@ -143,8 +146,10 @@ impl Collection<'_> {
             require(row.value.len() <= CHUNK_BYTES && end <= len, "has a chunk beyond its end")?;
             require_zeros(covered, at)?;
             covered = end;
+            found += 1;
         }
-        require_zeros(covered, len)
+        require_zeros(covered, len)?;
+        require(chunked::require_chunks(found, stored).is_ok(), "has lost chunks")
     }
 
     fn list(&self, count: u64, (first, last): (u64, u64), has_stale_rows: bool) -> Verdict {

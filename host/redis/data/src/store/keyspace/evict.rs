@@ -95,7 +95,7 @@ impl Keyspace {
         if !self.command.spares_uses && (self.command.takes_expired || !self.uses.ignores_reads) {
             match &mut self.footprint {
                 Some(footprint) => footprint.note(super::prepared::Access::Use, space, key),
-                None => self.uses.touch(space, key, self.now),
+                None => self.uses.touch(space, key, self.txn.now()),
             }
         }
     }
@@ -161,7 +161,11 @@ impl Keyspace {
             let is_fresh = self.hand.scanned.is_empty();
             let seen =
                 match self.hand.scanned.pop_front().map_or_else(|| self.sample_keys(policy, samples), Ok) {
-                    Ok(seen) if seen.is_empty() && (is_fresh || self.now <= self.hand.scanned_until) => break,
+                    Ok(seen)
+                        if seen.is_empty() && (is_fresh || self.txn.now() <= self.hand.scanned_until) =>
+                    {
+                        break;
+                    }
                     Err(Fail::Store(nokv_core::Error::WouldBlock)) if gone > 0 => break,
                     seen => seen?,
                 };
@@ -175,7 +179,7 @@ impl Keyspace {
     fn next_victim(&mut self) -> Option<Candidate> {
         let is_by_use = self.hand.policy.is_lru() || self.hand.policy.is_lfu();
         std::iter::from_fn(|| self.hand.found.pop_front())
-            .find(|of| !is_by_use || self.uses.coldness(of.space, &of.key, self.now) >= of.coldness)
+            .find(|of| !is_by_use || self.uses.coldness(of.space, &of.key, self.txn.now()) >= of.coldness)
     }
 
     /// Adds the coldest keys of a sampling pass to the candidates.
@@ -187,7 +191,7 @@ impl Keyspace {
         if policy != Policy::VolatileTtl {
             for of in &mut seen {
                 of.coldness = if is_by_use {
-                    self.uses.coldness(of.space, &of.key, self.now)
+                    self.uses.coldness(of.space, &of.key, self.txn.now())
                 } else {
                     crate::types::random::below(u64::MAX)
                 };
@@ -220,7 +224,8 @@ impl Keyspace {
 
     pub(super) fn take_back_victims(&mut self, fork: &mut Self) {
         if fork.hand.policy != Policy::default() {
-            self.hand = Hand { scanned_until: self.now + EMPTY_PASS_MS, ..std::mem::take(&mut fork.hand) };
+            self.hand =
+                Hand { scanned_until: self.txn.now() + EMPTY_PASS_MS, ..std::mem::take(&mut fork.hand) };
         }
     }
 

@@ -201,7 +201,7 @@ impl Keyspace {
     pub fn expire_due(&mut self, limit: usize) -> Answer<usize> {
         let mut done = 0;
         for space in 0..SPACES as u8 {
-            if self.due.next[usize::from(space)].0 <= self.now && done < limit {
+            if self.due.next[usize::from(space)].0 <= self.txn.now() && done < limit {
                 done += self.expire_due_of(space, limit - done).inspect_err(|_| self.due.not_committed())?;
             }
         }
@@ -242,7 +242,7 @@ impl Keyspace {
         let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
         while cursor.advance()? {
             let (time, key) = redis::split_expiry_key(cursor.key())?;
-            if time > self.now || due.len() == limit {
+            if time > self.txn.now() || due.len() == limit {
                 next = (time, key.to_vec());
                 break;
             }
@@ -271,7 +271,7 @@ impl Keyspace {
         }
 
         // If keys are still due, return `limit`, so that the caller comes back.
-        Ok(if self.due.next[usize::from(space)].0 <= self.now { limit } else { due.len() })
+        Ok(if self.due.next[usize::from(space)].0 <= self.txn.now() { limit } else { due.len() })
     }
 
     /// Deletes a key if it has expired, or otherwise some of its expired hash fields.
@@ -396,10 +396,9 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn expire_own(&mut self, limit: usize) -> Answer<usize> {
         for done in 0..limit {
-            let first = self
-                .own
-                .as_mut()
-                .and_then(|own| own.first().is_some_and(|own| own.0 <= self.now).then(|| own.pop_first()));
+            let first = self.own.as_mut().and_then(|own| {
+                own.first().is_some_and(|own| own.0 <= self.txn.now()).then(|| own.pop_first())
+            });
             let Some(Some((time, space, key))) = first else { return Ok(done) };
             // The master may have overwritten the key since, so check that its expiry is unchanged.
             if self.txn.expiry_of(Table::Keys(space), &key)? == Some(time) {
@@ -423,7 +422,7 @@ impl Keyspace {
         self.txn.set(Table::Expiries, &at, redis::expiry_value(kind, collection).to_vec());
         *self.expiry_totals(space) += Totals::of_expiry(time);
         self.due.add(space, time, key);
-        if let Some(own) = self.own.as_mut().filter(|own| self.now != 0 && own.len() < OWN_MAX) {
+        if let Some(own) = self.own.as_mut().filter(|own| self.txn.now() != 0 && own.len() < OWN_MAX) {
             own.insert((time, space, key.to_vec()));
         }
     }

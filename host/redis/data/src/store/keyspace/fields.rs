@@ -32,7 +32,7 @@ const STEP_BYTES: usize = 64 << 10;
 impl Keyspace {
     /// Returns whether a hash may have expired fields that are still stored.
     pub(crate) fn has_due_fields(&self, of: &Collection<'_>) -> bool {
-        field_expiry::first(&of.head).is_some_and(|first| first <= self.now)
+        field_expiry::first(&of.head).is_some_and(|first| first <= self.txn.now())
     }
 
     /// The stored expiry of a field, which may have passed; 0 for none.
@@ -40,17 +40,21 @@ impl Keyspace {
         if field_expiry::first(&of.head).is_none() {
             return Ok(0);
         }
-        match self.txn.get(Table::Scores, &of.element(&by_field(field)))? {
-            Some(stored) => Ok(field_expiry::time_of(&stored.value)?),
-            None => Ok(0),
-        }
+        let Some(stored) = self.txn.get(Table::Scores, &of.element(&by_field(field)))? else { return Ok(0) };
+        let time = field_expiry::time_of(&stored.value)?;
+        self.txn.see(time);
+        Ok(time)
+    }
+
+    /// Whether the running command reads the expiry of each field that it uses, and so relies on no other. On a
+    /// cluster a write command does, or it could not commit while other fields keep expiring.
+    const fn reads_each_expiry(&self) -> bool {
+        self.command.takes_expired && self.is_shared
     }
 
     /// Returns whether a field has expired and is still stored.
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
-        // On a cluster, a write command always reads the field's expiry, because that read makes the
-        // transaction commit before the field expires.
-        if !(self.has_due_fields(of) || (self.command.takes_expired && self.is_shared)) {
+        if !(self.has_due_fields(of) || self.reads_each_expiry()) {
             return Ok(false);
         }
         let time = self.field_expiry(of, field)?;
@@ -104,7 +108,7 @@ impl Keyspace {
         }));
         of.elements.is_first_stale &= old.count > 0 && time > old.first_ms;
         of.head.flags |= Head::EXPIRING_FIELDS;
-        if let Some(own) = self.own.as_mut().filter(|own| self.now != 0 && own.len() < OWN_MAX) {
+        if let Some(own) = self.own.as_mut().filter(|own| self.txn.now() != 0 && own.len() < OWN_MAX) {
             own.insert((time, of.space, of.key.to_vec()));
         }
     }
@@ -169,7 +173,7 @@ impl Keyspace {
     pub(crate) fn live_fields(&mut self, of: &Collection<'_>) -> Answer<u64> {
         let mut count = of.head.count;
         if self.has_due_fields(of) {
-            let mut cursor = self.fields_by_time(of, 0..=self.now)?;
+            let mut cursor = self.fields_by_time(of, 0..=self.txn.now())?;
             while cursor.advance()? {
                 count = count.saturating_sub(1);
             }
@@ -179,7 +183,7 @@ impl Keyspace {
 
     fn has_only_expired_fields(&mut self, of: &Collection<'_>) -> Answer<bool> {
         Ok(of.head.field_expiries().is_some_and(|expiries| expiries.count == of.head.count)
-            && !self.fields_by_time(of, self.now + 1..=u64::MAX)?.advance()?)
+            && !self.fields_by_time(of, self.txn.now() + 1..=u64::MAX)?.advance()?)
     }
 
     /// Applies field expiry to a lookup result. A write command deletes expired fields first.
@@ -189,9 +193,18 @@ impl Keyspace {
         key: &[u8],
         found: Found,
     ) -> Answer<Option<Found>> {
-        if field_expiry::first_of(found.kind as u8, &found.value).is_none_or(|first| first > self.now) {
+        let Some(first) = field_expiry::first_of(found.kind as u8, &found.value) else {
+            return Ok(Some(found));
+        };
+        let now = self.now();
+        // The head gives only the first expiry. Behind one that has passed, the next may come at any moment.
+        if !self.reads_each_expiry() {
+            self.txn.see(first.max(now + 1));
+        }
+        if first > now {
             return Ok(Some(found));
         }
+        self.txn.see(now);
 
         let of = self.collection_of(db, key, &found)?;
         let is_gone = self.has_only_expired_fields(&of)?;
@@ -208,7 +221,7 @@ impl Keyspace {
         if self.own.is_some() {
             return Ok(Some(found));
         }
-        self.delete_fields(of, 0..=self.now, LOOKUP_FIELDS_MAX)?;
+        self.delete_fields(of, 0..=self.txn.now(), LOOKUP_FIELDS_MAX)?;
         self.stored(db, key)
     }
 
@@ -221,7 +234,7 @@ impl Keyspace {
             if self.has_only_expired_fields(&of)? {
                 self.remove_expired_hash(&of, &found)?;
             } else {
-                self.delete_fields(of, 0..=self.now, STEP_FIELDS_MAX)?;
+                self.delete_fields(of, 0..=self.txn.now(), STEP_FIELDS_MAX)?;
             }
         }
         Ok(self.hash_with_expiries(space, key)?.and_then(|found| index_time_of(&found)))

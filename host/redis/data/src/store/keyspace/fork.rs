@@ -65,7 +65,7 @@ impl Keyspace {
         self.builds.take_leftovers(&mut fork.builds);
         self.numbers.take_back(&mut fork.numbers);
         self.ranks.take_back(&mut fork.ranks);
-        self.uses.merge(&fork.uses, fork.now);
+        self.uses.merge(&fork.uses, fork.txn.now());
 
         // Undo what the fork's expiry scan has passed since its last commit.
         fork.due.not_committed();

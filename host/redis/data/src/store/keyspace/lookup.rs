@@ -118,7 +118,7 @@ impl Keyspace {
 
     /// Returns whether an expiry time has been reached. 0 means never.
     pub(super) const fn is_over(&self, expires_at: u64) -> bool {
-        expires_at != 0 && expires_at <= self.now
+        expires_at != 0 && expires_at <= self.txn.now()
     }
 
     /// Returns whether a key exists. Neither reads the value nor deletes an expired key.

@@ -76,7 +76,6 @@ struct RunningCommand {
 /// The keys of all databases, and the current transaction on them.
 pub struct Keyspace {
     txn: Txn,
-    now: u64,
     effects: Effects,
     /// The database-to-space mapping: committed, and as the transaction sees it.
     spaces: [u8; SPACES],
@@ -134,7 +133,8 @@ impl Keyspace {
             None => std::array::from_fn(|i| i as u8),
         };
         let counts = Counts::open(&mut txn)?;
-        let mut keyspace = Self { now, counts, ..Self::new(txn, spaces) };
+        txn.set_now(now);
+        let mut keyspace = Self { counts, ..Self::new(txn, spaces) };
         keyspace.remove_unfinished()?;
         keyspace.load_stale_records()?;
         Ok(keyspace)
@@ -155,6 +155,7 @@ impl Keyspace {
         let mut new = Self::transient(self.txn.backend().clone(), spaces, numbers);
         std::mem::swap(&mut new.txn, &mut self.txn);
         new.txn.begin();
+        new.txn.set_now(0);
         *self = new;
     }
 
@@ -166,7 +167,6 @@ impl Keyspace {
             origin: None,
             footprint: None,
             txn,
-            now: 0,
             effects: Effects::default(),
             spaces,
             spaces_now: spaces,
@@ -205,7 +205,7 @@ impl Keyspace {
     /// The transaction's time in milliseconds on the backend's clock: Unix time, apart from a cluster's clock
     /// offset.
     pub const fn now(&self) -> u64 {
-        self.now
+        self.txn.now()
     }
 
     /// The transaction.

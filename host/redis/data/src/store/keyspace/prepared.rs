@@ -83,7 +83,7 @@ impl Keyspace {
         for (space, key) in self.read_keys() {
             footprint.note(Access::Read, space, key);
         }
-        let is_pure = self.txn.changes().is_empty() && footprint.lasts_at(self.now);
+        let is_pure = self.txn.changes().is_empty() && footprint.lasts_at(self.txn.now());
         let footprint = self.footprint.insert(footprint);
         is_pure.then(|| Footprint::clone(footprint))
     }
@@ -116,7 +116,7 @@ impl Keyspace {
         for (space, key) in footprint.keys(Access::Read) {
             self.txn.note_read(Table::Keys(space), key);
         }
-        let used_at = is_use.then_some(self.now);
+        let used_at = is_use.then_some(self.txn.now());
         for (space, key) in footprint.keys(Access::Use) {
             self.used_elsewhere(space, key, used_at, false);
         }

@@ -158,7 +158,7 @@ impl Keyspace {
     /// one write.
     fn write_clock(&self) -> u64 {
         let own: usize = self.txn.changes().tables().map(|(_, writes)| writes.len()).sum();
-        own as u64 + if self.is_shared { self.now } else { self.txn.since() }
+        own as u64 + if self.is_shared { self.txn.now() } else { self.txn.since() }
     }
 
     fn advance_survey(&self, table: Table, survey: &mut Survey, space: &Space) -> Result<()> {
@@ -205,7 +205,7 @@ impl Keyspace {
                 return Ok(None);
             }
         }
-        Ok((!self.is_over(cursor.expires_at()?)).then(|| cursor.key().to_vec()))
+        Ok((!self.txn.see(cursor.expires_at()?)).then(|| cursor.key().to_vec()))
     }
 
     /// A random name between the first and the last key.

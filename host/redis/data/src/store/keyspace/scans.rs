@@ -1,9 +1,12 @@
 //! Cursors over the keys of a database.
 
+use std::sync::Arc;
+
 use nokv_core::Result;
 
 use super::Keyspace;
 use crate::store::backend::{Cursor, Stored, Table};
+use crate::store::sightings::Sightings;
 
 impl Keyspace {
     /// Advances a key cursor to the next live key. Records the expired keys that it skips.
@@ -12,7 +15,7 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn next_live(&mut self, db: u8, cursor: &mut dyn Cursor) -> Result<bool> {
         while cursor.advance()? {
-            if !self.is_over(cursor.expires_at()?) {
+            if !self.txn.see(cursor.expires_at()?) {
                 return Ok(true);
             }
             self.meet(db, cursor.key());
@@ -26,7 +29,7 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
         let all = self.txn.scan(Table::Keys(self.space(db)), from, None, false)?;
-        Ok(Box::new(Live { all, now: self.now }))
+        Ok(self.only_live(all))
     }
 
     /// A cursor over the keys with `prefix` from `from` on, including expired ones. Use it with
@@ -51,7 +54,11 @@ impl Keyspace {
 
     /// Opens a cursor like [`Keyspace::all_keys_with`], without values and expired keys.
     pub(crate) fn keys_with(&self, db: u8, prefix: &[u8]) -> Result<Box<dyn Cursor>> {
-        Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix, false)?, now: self.now }))
+        Ok(self.only_live(self.all_keys_with(db, prefix, prefix, false)?))
+    }
+
+    fn only_live(&self, all: Box<dyn Cursor>) -> Box<dyn Cursor> {
+        Box::new(Live { all, now: self.now(), sightings: self.txn.sightings().clone() })
     }
 }
 
@@ -59,13 +66,13 @@ impl Keyspace {
 struct Live {
     all: Box<dyn Cursor>,
     now: u64,
+    sightings: Arc<Sightings>,
 }
 
 impl Cursor for Live {
     fn advance(&mut self) -> Result<bool> {
         while self.all.advance()? {
-            let expires_at = self.all.expires_at()?;
-            if expires_at == 0 || expires_at > self.now {
+            if !self.sightings.note(self.all.expires_at()?, self.now) {
                 return Ok(true);
             }
         }

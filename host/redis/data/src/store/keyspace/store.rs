@@ -40,7 +40,7 @@ impl Keyspace {
     pub(crate) fn may_cache(&self) -> bool {
         // The master's commands run at time 0.
         if self.own.is_some() {
-            return self.now == 0;
+            return self.txn.now() == 0;
         }
         let backend = self.txn.backend();
         backend.failure().is_none() && backend.write_pace() == WritePace::Free && backend.spare_bytes() > 0

@@ -4,6 +4,8 @@
 //!    expiry changes again. The split is part of the command's commit.
 //! 2. A chunk of zeros need not be stored, so a sparse bitmap costs only its bits, also when it is copied.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
+//! 4. The head counts the stored chunks. So a read of the whole string notices a lost one, and a read of a part
+//!    does if the string has no holes.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -24,6 +26,7 @@ const WHOLE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 const BYTES_PER_EFFORT: usize = 2;
 
 const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or chunk");
+const LOST: Fail = Fail::of("ERR storage: a string has lost a chunk");
 
 /// Returns whether a change to a part of a string of this length splits it.
 pub(super) const fn is_split(len: usize) -> bool {
@@ -38,6 +41,11 @@ fn length_of(head: &Head) -> Answer<usize> {
     chunked::checked_len(head.bytes).map_err(|_| CORRUPT)
 }
 
+/// Returns `len` if a string of this length is known to have no holes, and otherwise 0.
+const fn dense_len(head: &Head, len: usize) -> usize {
+    if head.longest >= chunks_in(0..len) { len } else { 0 }
+}
+
 /// Copies the bytes that two pieces of a string share, given the offsets at which they start.
 fn overlay(to: &mut [u8], to_at: usize, from: &[u8], from_at: usize) {
     let start = to_at.max(from_at);
@@ -47,13 +55,35 @@ fn overlay(to: &mut [u8], to_at: usize, from: &[u8], from_at: usize) {
     }
 }
 
-/// The bytes in `range`, given the chunks that overlap it.
-fn gather(chunks: &mut dyn Cursor, range: Range<usize>) -> Answer<Vec<u8>> {
-    let mut bytes = vec![0; range.len()];
-    while chunks.advance()? {
-        let at = chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)?;
-        chunks.with_value(&mut |chunk| overlay(&mut bytes, range.start, chunk, at))?;
+/// The number of chunks that hold a part of `range`, if all are stored.
+const fn chunks_in(range: Range<usize>) -> u32 {
+    if range.start >= range.end {
+        0
+    } else {
+        (range.end.div_ceil(CHUNK_BYTES) - range.start / CHUNK_BYTES) as u32
     }
+}
+
+/// Passes each chunk to `take`, with its offset. Fails if there are fewer than `stored`.
+fn each_chunk(
+    chunks: &mut dyn Cursor,
+    stored: u32,
+    mut take: impl FnMut(usize, &dyn Cursor) -> Answer<()>,
+) -> Answer<()> {
+    let mut found = 0;
+    while chunks.advance()? {
+        take(chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)?, chunks)?;
+        found += 1;
+    }
+    chunked::require_chunks(found, stored).map_err(|_| LOST)
+}
+
+/// The bytes in `range`, given the chunks that overlap it, of which there must be at least `stored`.
+fn gather(chunks: &mut dyn Cursor, range: Range<usize>, stored: u32) -> Answer<Vec<u8>> {
+    let mut bytes = vec![0; range.len()];
+    each_chunk(chunks, stored, |at, chunk| {
+        Ok(chunk.with_value(&mut |chunk| overlay(&mut bytes, range.start, chunk, at))?)
+    })?;
     Ok(bytes)
 }
 
@@ -73,22 +103,18 @@ pub fn in_order<T>(
     begin(to, len)?;
 
     let mut done = 0;
-    loop {
-        let has_chunk = chunks.advance()?;
-        let at = if has_chunk { chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)? } else { len };
+    let mut take_after_zeros = |at: usize, chunk: &[u8]| {
         if !(done..=len).contains(&at) {
             return Err(CORRUPT);
         }
         for start in (done..at).step_by(CHUNK_BYTES) {
             take(to, &ZEROS[..CHUNK_BYTES.min(at - start)])?;
         }
-        if !has_chunk {
-            return Ok(());
-        }
-        let chunk = chunks.entry()?.value;
-        take(to, &chunk)?;
         done = at + chunk.len();
-    }
+        if chunk.is_empty() { Ok(()) } else { take(to, chunk) }
+    };
+    each_chunk(chunks, head.longest, |at, chunk| take_after_zeros(at, &chunk.entry()?.value))?;
+    take_after_zeros(len, &[])
 }
 
 /// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its
@@ -110,6 +136,10 @@ pub(crate) struct Parts<'k> {
     /// The value, unless it is in `chunks`.
     whole: Value,
     chunks: Option<Collection<'k>>,
+    /// Every chunk that begins below this offset is stored.
+    dense_len: usize,
+    /// No chunk that begins at or above this offset is stored.
+    stored_len: usize,
 }
 
 impl<'k> Parts<'k> {
@@ -124,7 +154,16 @@ impl<'k> Parts<'k> {
             None => {}
         }
         let len = chunks.as_ref().map_or(Ok(whole.len()), |of| length_of(&of.head))?;
-        Ok(Self { slot, len, whole, chunks })
+        let dense_len = chunks.as_ref().map_or(0, |of| dense_len(&of.head, len));
+        Ok(Self { slot, len, whole, chunks, dense_len, stored_len: len })
+    }
+
+    /// The chunk that begins at `start`; `None` for a hole.
+    fn chunk(&self, keys: &mut Keyspace, row: &[u8], start: usize) -> Answer<Option<Value>> {
+        match keys.txn.get(Table::Elements, row)? {
+            None if start < self.dense_len => Err(LOST),
+            chunk => Ok(chunk.map(|chunk| chunk.value)),
+        }
     }
 
     /// Returns whether the key existed at the lookup.
@@ -151,11 +190,16 @@ impl<'k> Parts<'k> {
             keys.budget.check_tentative(range.len())?;
             let upper = of.element(&chunked::part_at(range.end.next_multiple_of(CHUNK_BYTES)));
             let mut chunks = keys.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
-            return gather(&mut *chunks, range);
+            let stored = if first == 0 && range.end >= self.len {
+                of.head.longest
+            } else {
+                chunks_in(first..range.end.min(self.dense_len))
+            };
+            return gather(&mut *chunks, range, stored);
         }
         let mut bytes = vec![0; range.len()];
-        if let Some(chunk) = keys.txn.get(Table::Elements, &lower)? {
-            overlay(&mut bytes, range.start, &chunk.value, first);
+        if let Some(chunk) = self.chunk(keys, &lower, first)? {
+            overlay(&mut bytes, range.start, &chunk, first);
         }
         Ok(bytes)
     }
@@ -180,6 +224,7 @@ impl<'k> Parts<'k> {
         let is_flushed = || keys.txn.changes().hides(Table::Keys(keys.space(self.slot.db)), self.slot.key);
         if self.chunks.is_none() && is_split(self.len) && !is_flushed() {
             let whole = self.take_whole();
+            self.stored_len = whole.len();
             self.chunks = Some(keys.split(&self.slot, &whole, self.slot.expires_at())?);
         }
         if let Some(of) = &mut self.chunks {
@@ -204,15 +249,24 @@ impl<'k> Parts<'k> {
             return Ok(());
         };
         keys.budget.note_value(bytes.len());
+
+        // A chunk that is replaced is not read, so it counts as new only if it certainly is.
+        let mut added = 0;
         for start in (at - at % CHUNK_BYTES..end).step_by(CHUNK_BYTES) {
             let row = of.element(&chunked::part_at(start));
             let len = CHUNK_BYTES.min(end - start);
             let is_replaced = at <= start && len == CHUNK_BYTES;
-            let old = if is_replaced { None } else { keys.txn.get(Table::Elements, &row)? };
-            let mut chunk = old.map_or_else(Vec::new, |old| old.value.into_vec());
+            let old = if is_replaced { None } else { self.chunk(keys, &row, start)? };
+            added += u32::from(if is_replaced { start >= self.stored_len } else { old.is_none() });
+            let mut chunk = old.map_or_else(Vec::new, Value::into_vec);
             pad(&mut chunk, len);
             overlay(&mut chunk, start, bytes, at);
             keys.txn.set(Table::Elements, &row, chunk);
+        }
+
+        self.stored_len = self.stored_len.max(end);
+        if let Some(of) = &mut self.chunks {
+            of.head.longest = of.head.longest.saturating_add(added);
         }
         Ok(())
     }
@@ -264,7 +318,7 @@ impl Keyspace {
         let len = length_of(&of.head)?;
         self.budget.check_tentative(len)?;
         let mut chunks = self.all_elements(&of)?;
-        let value = Value::owned(gather(&mut *chunks, 0..len)?);
+        let value = Value::owned(gather(&mut *chunks, 0..len, of.head.longest)?);
         Ok(Found { kind: Kind::String, value, ..found })
     }
 
@@ -300,10 +354,9 @@ impl Keyspace {
         let source = self.collection_of(from.0, from.1, found)?;
         let mut string = ChunkWriter::new(self, to.0, to.1, length_of(&source.head)?);
         let mut chunks = self.all_elements(&source)?;
-        while chunks.advance()? {
-            let at = chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)?;
-            string.write(self, at, &chunks.entry()?.value)?;
-        }
+        each_chunk(&mut *chunks, source.head.longest, |at, chunk| {
+            string.write(self, at, &chunk.entry()?.value)
+        })?;
         drop(chunks);
         string.finish(self, found.expires_at).map(drop)
     }
@@ -326,7 +379,7 @@ impl<'k> ChunkWriter<'k> {
         Self { build, len }
     }
 
-    /// Writes `bytes` at `at`, where a chunk begins.
+    /// Writes `bytes` at `at`, where a chunk begins that has not been written yet.
     ///
     /// # Errors
     /// A storage operation failed.
@@ -337,6 +390,7 @@ impl<'k> ChunkWriter<'k> {
             // The last chunk stays, because a collection without rows looks as if it had lost them.
             if start + CHUNK_BYTES >= self.len || chunk != &[0; CHUNK_BYTES][..chunk.len()] {
                 self.build.part(keys, &chunked::part_at(start), chunk.to_vec())?;
+                self.build.collection.head.longest += 1;
             }
         }
         Ok(())

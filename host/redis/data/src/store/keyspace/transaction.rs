@@ -22,7 +22,7 @@ impl Keyspace {
         }
         self.ranks.begin();
         self.txn.begin();
-        self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
+        self.txn.set_now(self.txn.backend().snapshot_ms().unwrap_or(now));
         // Clear an earlier allocation failure. Nothing was written under the invalid number.
         let _ = self.numbers.check();
     }
@@ -44,7 +44,7 @@ impl Keyspace {
     /// Starts a command like [`Keyspace::starts`], and also sets the time against which expiries are checked.
     #[inline]
     pub fn starts_at(&mut self, now: u64, writes: bool) {
-        self.now = now;
+        self.txn.set_now(now);
         self.starts(writes);
     }
 
@@ -76,7 +76,7 @@ impl Keyspace {
         }
         // The master's commands run at time 0.
         if self.own.is_some()
-            && self.now != 0
+            && self.txn.now() != 0
             && self.effects.stream.changes > 0
             && !self.is_shared
             && !self.txn.changes().is_empty()
