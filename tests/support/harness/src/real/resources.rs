@@ -53,19 +53,34 @@ struct Round {
     child_threads: u64,
     /// In KiB.
     child_memory: u64,
+    /// The files of the value log and of the WAL, each of which the child may have open.
+    segments: u64,
+    log_files: u64,
 }
 
-fn entries(path: &str) -> u64 {
-    std::fs::read_dir(path).unwrap_or_else(|e| panic!("{path}: {e}")).count() as u64
+impl Round {
+    /// Takes in what the stopped child has now.
+    fn measure(&mut self, pid: u32, dir: &Path) -> Result<(), String> {
+        self.child_files = self.child_files.max(entries(&format!("/proc/{pid}/fd"))?);
+        self.child_threads = self.child_threads.max(entries(&format!("/proc/{pid}/task"))?);
+        self.child_memory = self.child_memory.max(memory_kib(pid)?);
+        self.segments = self.segments.max(files_below(&dir.join("vlog"))?);
+        self.log_files = self.log_files.max(files_below(&dir.join("wal"))?);
+        Ok(())
+    }
+}
+
+fn entries(path: &str) -> Result<u64, String> {
+    Ok(std::fs::read_dir(path).map_err(|e| format!("{path}: {e}"))?.count() as u64)
 }
 
 /// What a process has resident of its own, in KiB.
-fn memory_kib(pid: &str) -> u64 {
+fn memory_kib(pid: u32) -> Result<u64, String> {
     let path = format!("/proc/{pid}/status");
-    let status = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path}: {e}"));
+    let status = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-    kib.unwrap_or_else(|| panic!("{path} does not tell what is resident:\n{status}"))
+    kib.ok_or_else(|| format!("{path} does not tell what is resident:\n{status}"))
 }
 
 /// Names of what this process has open in or below `dir`.
@@ -153,28 +168,25 @@ fn work_and_kill(
         ballast: Vec::new(),
     };
     let mut child = Process::start(&child_args.to_args(), &temp_dir.join("errors"));
-    // Files that it may have open each on its own: those of the moment with the most, as the open files are.
-    let (mut segments, mut log) = (0, 0);
     // Until it has done something.
     let mut steps = 0;
     while steps < 2_000 {
         std::thread::sleep(Duration::from_millis(1 + rng.below(4)));
         child.stop()?;
         steps += model.follow(&record, first).map_err(|e| e.to_string())?;
-        let pid = child.id();
         if model.created {
-            figures.child_files = figures.child_files.max(entries(&format!("/proc/{pid}/fd")));
-            figures.child_threads = figures.child_threads.max(entries(&format!("/proc/{pid}/task")));
-            segments = segments.max(files_below(&dir.join("vlog"))?);
-            log = log.max(files_below(&dir.join("wal"))?);
-            figures.child_memory = figures.child_memory.max(memory_kib(&pid.to_string()));
+            figures.measure(child.id(), dir).map_err(|error| format!("{error}\n{}", child.describe()))?;
         }
         child.go_on()?;
     }
     child.kill()?;
+    // A thread may have panicked just before the kill, or without ending the process.
+    if !child.said().is_empty() {
+        return Err(child.describe());
+    }
     model.follow(&record, first).map_err(|e| e.to_string())?;
     let child_options = options(dir, shape.seed, n * 2);
-    check_child(&figures, &child_options, (segments, log))
+    check_child(&figures, &child_options)
 }
 
 /// Checks the contents of what the child has left, and that nothing of the database outlives its close.
@@ -210,8 +222,9 @@ fn files_below(dir: &Path) -> Result<u64, String> {
     Ok(Image::take(dir).map_err(|e| e.to_string())?.files() as u64)
 }
 
-fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) -> Result<(), String> {
-    let most = FILES_OF_PROCESS + FILES_OF_DB + options.open_files_max as u64 + 2 * segments + log;
+fn check_child(figures: &Round, options: &Options) -> Result<(), String> {
+    let logs = 2 * figures.segments + figures.log_files;
+    let most = FILES_OF_PROCESS + FILES_OF_DB + options.open_files_max as u64 + logs;
     if figures.child_files > most {
         return Err(format!("{} open files of a child, more than {most}", figures.child_files));
     }

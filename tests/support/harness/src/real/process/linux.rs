@@ -23,7 +23,8 @@ pub struct Process {
     /// Not waited for through this: that could not tell a stop from an end.
     _child: Child,
     errors: PathBuf,
-    over: bool,
+    /// How it has ended, once that is known.
+    end: Option<WaitStatus>,
 }
 
 impl Process {
@@ -33,7 +34,7 @@ impl Process {
     /// When the system does not let it.
     pub fn start(args: &[String], errors: &Path) -> Self {
         let child = super::spawn(args, errors);
-        Self { pid: Pid::from_child(&child), _child: child, errors: errors.to_owned(), over: false }
+        Self { pid: Pid::from_child(&child), _child: child, errors: errors.to_owned(), end: None }
     }
 
     /// Its number.
@@ -51,7 +52,7 @@ impl Process {
             match waitpid(Some(self.pid), options) {
                 Ok(None) => return None,
                 Ok(Some((_, status))) => {
-                    self.over = status.exited() || status.signaled();
+                    self.end = (status.exited() || status.signaled()).then_some(status);
                     return Some(status);
                 }
                 Err(rustix::io::Errno::INTR) => {}
@@ -67,6 +68,14 @@ impl Process {
             _ => "changed its state".to_owned(),
         };
         format!("the process {how} and said: {}", self.said())
+    }
+
+    /// Its exit status, if it has ended, and what it said. For the report of a failure.
+    pub fn describe(&mut self) -> String {
+        match self.end.or_else(|| self.wait(WaitOptions::NOHANG)) {
+            Some(status) => self.end_of(status),
+            None => format!("the process has not ended, and said: {}", self.said()),
+        }
     }
 
     /// Stops all its threads; returns when they stand.
@@ -123,7 +132,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if !self.over {
+        if self.end.is_none() {
             let _ = kill_process(self.pid, Signal::KILL);
             let _ = self.wait(WaitOptions::empty());
         }

@@ -58,6 +58,7 @@ fn spawn(args: &[String], errors: &Path) -> Child {
     add_child_args(&mut command, args);
     // Nothing is written to the pipe. Its end tells the child that its parent is gone.
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(file);
+    command.env("RUST_BACKTRACE", "1");
     // Otherwise glibc keeps a varying share of freed buffers, which tests would count as memory in use.
     command.env("MALLOC_MMAP_THRESHOLD_", "1048576");
     command.spawn().unwrap_or_else(|e| panic!("{}: {e}", program().display()))
