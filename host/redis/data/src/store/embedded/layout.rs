@@ -124,8 +124,7 @@ impl ColumnFamilies {
             match (&range.upper, &end) {
                 (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
                 (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
-                // This bound is longer than any Redis key, so it sorts after all of them.
-                (None, None) => batch.delete_range(place.cf, lower, [0xff; redis::NAME_BYTES_MAX + 1])?,
+                (None, None) => batch.del_range(place.cf, lower..)?,
             }
         }
 

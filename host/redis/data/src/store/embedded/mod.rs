@@ -321,7 +321,10 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             }
         };
 
-        match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
+        let commit = |batch| self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write);
+        // An open range is larger than a small database's reserve. The ledger must count the shortened batch.
+        let shortened = self.db.engine().commit_shortened(&batch, |short| commit(std::mem::take(short)));
+        match shortened.transpose().unwrap_or_else(|| commit(batch)) {
             Ok((seq, batch)) => {
                 if let Some(marking) = marking {
                     marking.committed();

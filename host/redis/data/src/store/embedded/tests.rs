@@ -181,3 +181,23 @@ fn a_random_key_of_a_table_needs_no_disk_once_its_block_is_cached() {
         }
     }
 }
+
+#[test]
+fn clearing_the_first_space_logs_few_bytes_and_misses_no_key() {
+    let (backend, _fs) = open();
+    let logged_bytes = || backend.db.engine().written_bytes();
+    let mut clear = Changes::default();
+    clear.delete_range(Table::Keys(0), &[], None);
+
+    for key in [&b"short"[..], &[0xff; 100]] {
+        let mut changes = Changes::default();
+        changes.put(Table::Keys(0), key, Put { value: b"value".to_vec(), kind: 0, expires_at: 0 });
+        backend.commit(&changes, &Conditions::NONE).unwrap();
+
+        let before = logged_bytes();
+        backend.commit(&clear, &Conditions::NONE).unwrap();
+        assert!(backend.get(Table::Keys(0), key).unwrap().is_none());
+        // More would not fit the reserve of a small database.
+        assert!(key[0] == 0xff || logged_bytes() - before < 256);
+    }
+}
