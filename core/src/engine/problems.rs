@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use nokv_formats::ValuePtr;
 
 use crate::access::faults::{DataFile, QUIET_NS, is_damage};
+use crate::engine::space::Waiter;
 use crate::engine::state::{RefusedWrite, StallStart, is_transient};
 use crate::engine::{Engine, Stall};
 use crate::error::{Error, Result};
@@ -157,7 +158,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn probe_wal(&self) -> Result<()> {
         let _commit = self.commit.lock();
-        self.wal_reserve_error().map_or(Ok(()), Err)
+        self.wal_reserve_error(|| Waiter::NewData).map_or(Ok(()), Err)
     }
 
     /// If writes are stopped, the milliseconds since the first call that found them so. A waiting writer

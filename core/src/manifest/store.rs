@@ -435,12 +435,10 @@ impl<V: Vfs> Manifest<V> {
         self.dead.as_ref()
     }
 
-    /// Rewrites the file if most of it is history, which every open has to replay.
-    pub(crate) fn shrink(&mut self) -> Result<()> {
-        /// The size of history whose replay takes about as long as a rewrite.
-        const HISTORY_BYTES: u64 = 8 << 10;
+    /// Rewrites the file if most of it is history, besides the `history_bytes` that are not worth a rewrite.
+    pub(crate) fn shrink(&mut self, history_bytes: u64) -> Result<()> {
         self.check_alive()?;
-        if self.len > HISTORY_BYTES && self.len > HISTORY_BYTES + 2 * self.encode_state().len() as u64 {
+        if self.len > history_bytes && self.len > history_bytes + 2 * self.encode_state().len() as u64 {
             self.write_whole()?;
         }
         Ok(())

@@ -29,6 +29,8 @@ use sample::WriteSample;
 pub struct Memtable<I> {
     index: Arc<I>,
     preallocated: Option<Preallocated>,
+    /// [`Memtable::memory_bytes`] before the first insert.
+    empty_bytes: usize,
     keys: KeyFilter,
     ranges: RwLock<RangeSet>,
     has_ranges: AtomicBool,
@@ -75,10 +77,14 @@ impl<I: MemIndex> Memtable<I> {
     /// `first_seq`.
     pub fn new(config: &I::Config, bytes: usize, wal_segment: u32, first_seq: Seq) -> Self {
         let index = Arc::new(I::new(config, bytes));
+        let preallocated = Preallocated::detect(index.memory_bytes(), bytes);
+        let keys = KeyFilter::new(bytes);
+        let index_bytes = if preallocated.is_some() { 0 } else { index.memory_bytes() };
         Self {
-            preallocated: Preallocated::detect(index.memory_bytes(), bytes),
+            preallocated,
+            empty_bytes: index_bytes + keys.memory_bytes(),
             index,
-            keys: KeyFilter::new(bytes),
+            keys,
             ranges: RwLock::new(RangeSet::new()),
             has_ranges: AtomicBool::new(false),
             range_bytes: AtomicUsize::new(0),
@@ -306,9 +312,9 @@ impl<I: MemIndex> Memtable<I> {
         used + self.keys.memory_bytes() + self.range_bytes.load(Ordering::Relaxed)
     }
 
-    /// The part of [`Memtable::memory_bytes`] that a flush does not write.
-    pub(crate) fn filter_bytes(&self) -> usize {
-        self.keys.memory_bytes()
+    /// The memory that its entries have added, which is about the most that a flush writes.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.memory_bytes().saturating_sub(self.empty_bytes)
     }
 
     /// Holds neither entries nor range deletes.

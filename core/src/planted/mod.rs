@@ -127,6 +127,18 @@ pub enum Bug {
     /// A table below a range delete is removed although a snapshot is older than that delete. The snapshot
     /// loses keys.
     DeadTableIgnoresSnapshots,
+    /// A WAL segment is never planned below the smallest size of the options. A small database on a full disk
+    /// stays unwritable, whatever is deleted.
+    WalSegmentsStayLarge,
+    /// A new database has no reserve file until its first background step. After an early crash, it cannot
+    /// write on a full disk.
+    ReserveComesLate,
+    /// Deletes on a full disk ask for reviews as new data does. A series of them waits for many flushes.
+    DeletesAskForReviews,
+    /// Each review searches the tables, although they have not changed. Refused writes take milliseconds.
+    TablesSearchedAgain,
+    /// Tiny tables are not joined on a full disk. Their blocks use up the floor of the reserve file.
+    TinyTablesStay,
 }
 
 /// All planted bugs.
@@ -173,6 +185,11 @@ pub const ALL: &[Bug] = &[
     Bug::PhantomAfterLastKey,
     Bug::OldRecordsReplayed,
     Bug::DeadTableIgnoresSnapshots,
+    Bug::WalSegmentsStayLarge,
+    Bug::ReserveComesLate,
+    Bug::DeletesAskForReviews,
+    Bug::TablesSearchedAgain,
+    Bug::TinyTablesStay,
 ];
 
 // The numbers ascend without a hole, so none is missing in the list.
@@ -182,7 +199,7 @@ const _: () = {
         assert!(ALL[i] as usize == i + 1);
         i += 1;
     }
-    assert!(ALL.len() == Bug::DeadTableIgnoresSnapshots as usize);
+    assert!(ALL.len() == Bug::TinyTablesStay as usize);
 };
 
 #[cfg(feature = "planted")]

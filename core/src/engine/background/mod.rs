@@ -33,6 +33,9 @@ use upkeep::Upkeep;
 
 /// WAL bytes appended between checks for whether to preallocate the next segment.
 const PREALLOCATE_CHECK_BYTES: u64 = 64 << 10;
+/// WAL bytes appended between charges to the space budget. A small database has only a few blocks to spare.
+const SPACE_CHECK_BYTES: u64 = 4 << 10;
+const _: () = assert!(PREALLOCATE_CHECK_BYTES.is_multiple_of(SPACE_CHECK_BYTES));
 
 /// A claimed background step. Always run it: dropping it never releases the claim.
 pub enum Work<I> {
@@ -75,9 +78,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if start.segment != end.segment || start == Position::start_of(start.segment) {
             self.note_new_segment();
         }
-        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES {
-            self.note_log_grew(end.offset.saturating_sub(start.offset).max(PREALLOCATE_CHECK_BYTES));
-            if self.schedule_populate(log) || log.wants_next() {
+        let crosses = |bytes: u64| start.offset / bytes != end.offset / bytes;
+        if crosses(SPACE_CHECK_BYTES) {
+            self.note_log_grew(end.offset.saturating_sub(start.offset).max(SPACE_CHECK_BYTES));
+            if crosses(PREALLOCATE_CHECK_BYTES) && (self.schedule_populate(log) || log.wants_next()) {
                 self.signals.work_ready();
             }
         }

@@ -8,7 +8,7 @@ use super::Work;
 use super::timers::{Check, Triggers};
 use crate::engine::Engine;
 use crate::engine::gc::CollectStep;
-use crate::engine::space::When;
+use crate::engine::space::{Waiter, When};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Ordering;
@@ -148,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.poll_free_space();
         if self.is_short_of_space() {
             self.gc.request_pick();
-            self.request_review();
+            self.request_review(Waiter::NewData);
         }
         if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
             self.health.poison_if_fatal(&error);

@@ -24,6 +24,8 @@ const FIRST_STEP_BYTES_MAX: u64 = 1 << 30;
 const STEP_BYTES: u64 = 1 << 20;
 /// The number of small segments that a value-log bucket may keep.
 const SMALL_SEGMENTS_MAX: usize = 4;
+/// The size of the manifest's history whose replay, at every open, takes about as long as a rewrite.
+const MANIFEST_HISTORY_BYTES: u64 = 8 << 10;
 
 #[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -58,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let run = || {
             self.flush_all()?;
             if self.options.manifest_rewrite_bytes != 0 {
-                self.install.lock().manifest.shrink()?;
+                self.install.lock().manifest.shrink(MANIFEST_HISTORY_BYTES)?;
             }
             let left = self.maintain_tables(budget)?;
             if self.gc.is_automatic { self.maintain_values(left) } else { Ok(()) }

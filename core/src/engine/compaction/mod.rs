@@ -145,7 +145,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let is_due = busy.running() == 0 && self.is_review_due();
             is_due.then_some((Choice::Idle, Task::ReviewSpace(stamp)))
         };
-        self.pick_reclaim(&view.tables, &picker, &pressure).or_else(review)
+        let join = || Some((picker.join_tiny(self.joined_bytes_max()?)?, Task::Compact));
+        self.pick_reclaim(&view.tables, &picker, &pressure).or_else(join).or_else(review)
     }
 
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {

@@ -87,6 +87,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.start_writing(deferred.found)?;
         self.health.defer_writes(None);
         self.learn_from_no_space(self.reserve_stamp());
+        // Writers must find the floor again, or learn that the disk has no room for it.
+        self.note_retries_ended();
+        self.measure_space();
         Ok(())
     }
 

@@ -32,7 +32,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::Collector;
 use crate::engine::open::deferred::Deferred;
 use crate::engine::open::replay::Replay;
-use crate::engine::space::Space;
+use crate::engine::space::{Space, When};
 use crate::engine::state::{
     Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
     Watermarks,
@@ -184,6 +184,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             engine.open_report.swept_files = engine.prepare_files(found)?;
             engine.renew_reserve();
             engine.start_writing(found)?;
+            if engine.open_report.created && !planted::is(Bug::ReserveComesLate) {
+                // The process may die before its first background step.
+                engine.refill_reserve(When::Busy);
+            }
         }
         Ok(Arc::new(engine))
     }

@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.is_flush_stuck() { self.sync() } else { Ok(Seq::ZERO) }
     }
 
-    fn is_flush_stuck(&self) -> bool {
+    pub(super) fn is_flush_stuck(&self) -> bool {
         self.has_flush_work() && self.health.is_out_of_space()
     }
 
@@ -216,7 +216,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let tables = &*view.tables;
         let sample = view.active.sample();
         let full = (self.options.memtable_bytes as u64).min(self.space_share());
-        let cost = (view.active.memory_bytes() as u64).max(full / FLUSH_SHARE);
+        let cost = (view.active.entry_bytes() as u64).max(full / FLUSH_SHARE);
         let needed = (cost / 100).saturating_mul(self.gain_percent()).max(1);
         if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers() {
             return Ok(false);

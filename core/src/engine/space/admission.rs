@@ -4,6 +4,7 @@ use alloc::format;
 
 use nokv_formats::Kind;
 
+use super::Waiter;
 use crate::engine::Engine;
 use crate::error::{Error, IoOp, Result};
 use crate::index::MemIndex;
@@ -26,8 +27,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// because GC waits for prepared writers.
     #[inline]
     pub fn poll_space(&self, batch: &WriteBatch) -> Result<()> {
-        let waits = self.space.lacks_room_for_writers() && (self.space.is_overdrawn() || !frees_space(batch));
-        if waits { self.poll_reclaim() } else { Ok(()) }
+        if !self.space.lacks_room_for_writers() {
+            return Ok(());
+        }
+        match Waiter::of(batch) {
+            Waiter::Delete if !self.space.is_overdrawn() => Ok(()),
+            waiter => self.poll_reclaim(waiter),
+        }
     }
 
     /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed
@@ -89,15 +95,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         space.wanted_bytes.fetch_max(bytes, Ordering::Relaxed);
         self.measure_space();
-        self.poll_reclaim()?;
+        self.poll_reclaim(Waiter::NewData)?;
         space.wanted_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }
 
     #[cold]
-    fn poll_reclaim(&self) -> Result<()> {
+    fn poll_reclaim(&self, waiter: Waiter) -> Result<()> {
         let host_admits = self.space.host_reserve_bytes.load(Ordering::Relaxed) > 0;
-        if !host_admits && self.may_reclaim() { Err(RECLAIMING) } else { Ok(()) }
+        if !host_admits && self.may_reclaim(waiter) { Err(RECLAIMING) } else { Ok(()) }
     }
 
     /// As [`Engine::admit_copy`], on the database's own disk.
@@ -126,7 +132,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[cold]
     pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
-        self.admit_if_left(self.left_after(bytes))
+        self.admit_if_left(self.left_after(bytes).or_else(|| self.yield_reserve_to_writer(bytes)))
     }
 
     /// As [`Engine::refresh_free_space`], for a request that no caller waits for, and that is thus worth no
@@ -177,12 +183,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Whether a writer may have to wait for space.
+    /// Whether any writer may have to wait for space. New data may have to wait longer, before it is refused.
     #[inline]
     pub(in crate::engine) fn writers_wait_for_space(&self) -> bool {
         self.level0_crowds_disk()
             || ((self.space.lacks_room_for_writers() || self.space.log_is_short.load(Ordering::Relaxed))
-                && self.may_reclaim())
+                && self.may_reclaim(Waiter::Delete))
     }
 }
 

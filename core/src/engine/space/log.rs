@@ -9,6 +9,8 @@
 //! 4. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
 
 use super::admission::RECLAIMING;
+use super::policy::wal_segment_bytes_max;
+use super::{Reading, Waiter};
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::index::MemIndex;
@@ -16,21 +18,19 @@ use crate::memtable::Memtable;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
-/// A WAL segment takes at most this fraction of the free space.
-const SEGMENT_SHARE: u64 = 16;
-/// A memtable with its separated values holds at most this many such segments.
+/// A memtable with its separated values holds at most this many WAL segments.
 const MEMTABLE_SEGMENTS: u64 = 2;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    pub(super) fn limit_log(&self, free_bytes: u64) {
-        self.wal.retention.note_free_bytes(free_bytes, self.space.review.is_enabled());
+    pub(super) fn limit_log(&self, reading: &Reading) {
+        self.wal.retention.note_free_bytes(reading.free_bytes, self.space.review.is_enabled());
         if let Some(log) = self.wal.log() {
-            log.set_size_limit(free_bytes / SEGMENT_SHARE);
+            log.set_size_limit(wal_segment_bytes_max(reading.free_bytes, reading.capacity.reserve_bytes));
         }
     }
 
     pub(in crate::engine) fn memtables_bytes(&self) -> u64 {
-        self.view.load().memtables().map(|m| m.memory_bytes().saturating_sub(m.filter_bytes()) as u64).sum()
+        self.view.load().memtables().map(|m| m.entry_bytes() as u64).sum()
     }
 
     /// Checks the free space when a writer starts a new WAL segment, so that the reserve also holds while no
@@ -88,8 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The size of a memtable's entries and separated values.
     #[inline]
     pub(in crate::engine) fn unflushed_bytes(&self, memtable: &Memtable<I>) -> u64 {
-        let bytes = memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64;
-        if memtable.is_empty() { 0 } else { bytes + memtable.value_bytes() }
+        memtable.entry_bytes() as u64 + memtable.value_bytes()
     }
 
     /// Is the next log segment to be made now?
@@ -103,9 +102,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds
-    /// `commit`.
+    /// `commit`. `waiter` is called only if space is short.
     #[inline]
-    pub(in crate::engine) fn wal_reserve_error(&self) -> Option<Error> {
+    pub(in crate::engine) fn wal_reserve_error(&self, waiter: impl FnOnce() -> Waiter) -> Option<Error> {
         if self.level0_crowds_disk() {
             // The free space may have shrunk since the last background step.
             if !self.space.is_crowded.swap(true, Ordering::Relaxed) {
@@ -121,10 +120,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         } else {
             return None;
         };
+        let waiter = waiter();
         // ORDER: before the measurement, which a step that ends meanwhile would outdate.
-        let may_wait = self.may_reclaim();
+        let may_wait = self.may_reclaim(waiter);
         let full = self.refresh_free_space(needed_bytes).err()?;
-        Some(if may_wait || self.may_reclaim() { RECLAIMING } else { full })
+        Some(if may_wait || self.may_reclaim(waiter) { RECLAIMING } else { full })
     }
 
     /// Whether batches marked with `use_reserve` may still use the WAL's reserve.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use crate::compact::{BusySet, Choice, Input, PickOptions, Reason};
 use crate::engine::Engine;
 use crate::index::MemIndex;
+use crate::planted::{self, Bug};
 use crate::read::view::Tables;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
@@ -12,6 +13,8 @@ use crate::vfs::Vfs;
 /// On a disk that readers have filled, they may keep this fraction of a compaction's inputs. Otherwise one
 /// small table could block the merge that frees the rest.
 const HELD_SHARE_MAX: u64 = 4;
+/// Tables that are larger together are not joined for the block or so that this would free.
+const JOINED_BYTES_MAX: u64 = 32 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The size at which a compaction ends an output.
@@ -38,7 +41,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .iter()
             .filter_map(|input| tables.find(input.id))
             .map(|source| source.table.meta().file_bytes);
-        bytes.sum::<u64>() <= self.space.last_free_bytes() / 4 * 3
+        bytes.sum::<u64>() <= self.merged_bytes_max()
+    }
+
+    fn merged_bytes_max(&self) -> u64 {
+        let plan = self.space.plan();
+        let room = if self.step_empties_reserve(&plan) { plan.held_bytes } else { plan.free_bytes };
+        room / 4 * 3
+    }
+
+    /// The size up to which neighbouring tables are joined to free space; `None` if that is not needed.
+    pub(in crate::engine) fn joined_bytes_max(&self) -> Option<u64> {
+        let is_needed = self.lacks_spare_space()
+            && !self.space.is_filled_by_readers()
+            && !planted::is(Bug::TinyTablesStay);
+        is_needed.then(|| JOINED_BYTES_MAX.min(self.table_bytes() / 2).min(self.merged_bytes_max()))
     }
 
     /// Whether a compaction must wait for the space that another step is about to release.

@@ -30,11 +30,12 @@ mod tests;
 pub(super) use admission::{FULLER_THAN_IT_SEEMED, frees_space};
 pub(super) use flushes::Retries;
 pub(super) use policy::{Plan, Room};
-use policy::{Sizes, Usage};
+use policy::{ROOMY_FILE_BYTES_MAX, Sizes, Usage};
 pub(crate) use reserve::RESERVE_FILE;
 use reserve::{Reading, Reserve};
 pub(super) use reserve::{ReserveStamp, When};
 use review::Review;
+pub(super) use review::Waiter;
 
 /// The plan of the last measurement, and the inputs that cannot be measured.
 pub(crate) struct Space {
@@ -195,8 +196,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Asks the file system, and puts the resulting plan into effect.
     pub(super) fn measure_space(&self) -> Plan {
         let reading = self.read_disk();
-        let free_bytes = reading.free_bytes;
-        self.limit_log(free_bytes);
+        self.limit_log(&reading);
         let plan = Plan::new(&self.usage(&reading), &self.space.sizes);
 
         if plan.held_bytes > self.space.plan().held_bytes.saturating_add(plan.file_bytes_max) {
@@ -256,7 +256,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 .map_or(0, |_| self.view.load().memtables().map(|m| m.value_bytes()).sum()),
             reserve_file: reading.capacity.reserve_bytes,
             largest_file: if space.sizes.is_roomy(reading.free_bytes) {
-                0
+                (tables + value_log).min(ROOMY_FILE_BYTES_MAX)
             } else {
                 self.largest_file_bytes()
             },

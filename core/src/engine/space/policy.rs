@@ -10,7 +10,8 @@
 //! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of
 //!    the disk. But it is at least a 14th of the *volume*, the part of the disk that other programs leave,
 //!    because less costs too many rewrites. Garbage may take two thirds of it.
-//!    A margin below a tenth is not worth small sweeps, and fades away.
+//!    A margin below a tenth is not worth small sweeps, and fades away. The rest of the disk may belong to
+//!    other databases, so a 14th of that counts as their working space, which they return to the margin.
 //! 3. Writers slow down if they outrun GC into the margin, or into the space that a running sweep needs.
 //! 4. Close to the reserve they wait while anything can be reclaimed. They are refused only at the reserve.
 //! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps,
@@ -19,6 +20,12 @@
 //! 6. If the free space and the file together are below the floor and one WAL segment, no new data is taken,
 //!    even if the WAL has room, and deletes wait while anything can be reclaimed. So the segment that they
 //!    need next does not take the floor.
+//! 7. Deleting half of a small database frees little. So no size that a write needs beside the floor is
+//!    fixed: each shrinks with the space that the database has, to a few blocks.
+
+use crate::limits::WAL_SEGMENT_BYTES_MIN;
+use crate::planted::{self, Bug};
+use crate::wal::batch_log::SEGMENT_BYTES_ON_FULL_DISK;
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
@@ -28,6 +35,7 @@ const WORKING_SHARE_MIN: u64 = 14;
 const DEFENDED_SHARE: u64 = 8;
 /// A margin below this fraction of the disk shrinks towards zero (rule 2).
 const FADING_SHARE: u64 = 10;
+const _: () = assert!(FADING_SHARE <= WORKING_SHARE_MIN);
 /// Writers are slowest after taking this fraction of the margin.
 const OVERRUN_SHARE: u64 = 8;
 /// The largest slowdown, in thousandths: see [`Plan::slowdown`].
@@ -48,19 +56,37 @@ const STEP_SEGMENTS: u64 = 2;
 const STEP_BASES: u64 = 4;
 /// The space that is reserved for the manifest and the first WAL segment of the next open.
 const OPEN_BYTES: u64 = 1 << 20;
+/// That space is at most this fraction of the volume (rule 7).
+const OPEN_SHARE: u64 = 16;
+/// A WAL segment takes at most this fraction of the free space.
+const WAL_SEGMENT_SHARE: u64 = 16;
+/// Smaller segments than the options allow cost many syncs. Up to that size, one may take this fraction of the
+/// free space and the reserve file.
+const SMALL_WAL_SEGMENT_SHARE: u64 = 8;
+
+/// The usual block of a file system, which allocates and frees nothing smaller.
+pub(super) const BLOCK_BYTES: u64 = 4 << 10;
+/// The floor has some slack for the WAL segment of deletes and for partly filled blocks: the minimum, plus this
+/// fraction of the data.
+const SLACK_SHARE: u64 = 8;
+const SLACK_BYTES_MIN: u64 = 2 * SEGMENT_BYTES_ON_FULL_DISK;
+const SLACK_BYTES_MAX: u64 = 48 << 10;
 
 /// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a
 /// full step.
 const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 /// The reserve file of a small database has this fraction, up to [`OPEN_BYTES`].
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
-/// The smallest reserve file. It is enough to open with the smallest WAL segment, and to flush some deletes.
-const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
+/// The smallest reserve file. A database that has nothing to delete can open with it, and take a few writes.
+pub(super) const RESERVE_FILE_BYTES_MIN: u64 = 56 << 10;
+// One WAL segment for the open and one by rule 6, and as much again for the manifest and the memtable.
+const _: () = assert!(RESERVE_FILE_BYTES_MIN >= SLACK_BYTES_MIN + 4 * SEGMENT_BYTES_ON_FULL_DISK);
 /// Above its floor, the reserve file takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
-/// The floor covers no file if the disk seems to have room for this many memtables. The reserve file of a small database
-/// would otherwise have half its size.
+/// If the disk seems to have room for this many memtables, the floor covers no file above
+/// [`ROOMY_FILE_BYTES_MAX`]. The reserve file of a database of one table would otherwise have half its size.
 const ROOMY_MEMTABLES: u64 = 64;
+pub(super) const ROOMY_FILE_BYTES_MAX: u64 = 256 << 10;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
 
@@ -96,7 +122,7 @@ pub(super) struct Usage {
     pub unsynced: u64,
     pub unflushed_values: u64,
     pub reserve_file: u64,
-    /// The largest table or value-log segment; 0 if the disk [is roomy](Sizes::is_roomy).
+    /// The largest table or value-log segment that the floor covers: see [`Sizes::is_roomy`].
     pub largest_file: u64,
     pub manifest: u64,
     /// The size of a WAL segment, at most.
@@ -181,8 +207,10 @@ pub(in crate::engine) struct Plan {
     pub look_ahead_bytes: u64,
     /// The free space after the reserve file has been given up.
     pub held_bytes: u64,
-    /// What the reserve file must hold (rule 5); 0 for a database that is too small for a probe.
+    /// What the reserve file must hold (rule 5).
     pub floor_bytes: u64,
+    /// The size of a WAL segment, at most.
+    pub wal_segment_bytes: u64,
     /// Whether another WAL segment would take a part of the floor (rule 6).
     pub is_overdrawn: bool,
     /// The size of the reserve file on a disk that has room for it.
@@ -206,13 +234,25 @@ impl Plan {
         let value_step = (segment_max * STEP_SEGMENTS).min(usage.value_log);
         let step = table_step.max(value_step).min(stored / STEP_SHARE);
         let reserved_step = if usage.is_replica { 0 } else { step };
-        let whole_reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
+        let open_max = OPEN_BYTES.min(sizes.wal_segment);
+        let open = open_max.min(held.saturating_add(stored) / OPEN_SHARE);
+        let whole_reserve = usage.memtables + reserved_step + open;
         let floor = floor_bytes(usage, segment, sizes.table.min(file_max));
         let reserve = whole_reserve - usage.reserve_file.min(floor).min(usage.memtables + reserved_step / 2);
+        // Rule 7 must not hand out what the file lacks of its floor.
+        let unreduced_reserve = reserve + (open_max - open);
+        let reserve = floor.saturating_sub(usage.reserve_file).clamp(reserve, unreduced_reserve);
         debug_assert!(segment <= file_max, "a segment exceeds the limit of a file (rule 1)");
 
+        // Rule 6. The floor may be out of reach if the files were sized for a larger disk. A whole reserve then
+        // has to do, but not one that rule 7 has reduced.
+        let is_own_admission = !usage.is_replica && usage.host_reserve == 0;
+        let has_reserve = free >= unreduced_reserve;
+        let next_wal_segment = if usage.next_wal_segment == 0 { 0 } else { usage.wal_segment };
+        let is_overdrawn = is_own_admission && !has_reserve && held < floor + next_wal_segment;
+
         // Rule 4.
-        let spare = spare_bytes(usage, reserve);
+        let spare = if is_overdrawn { 0 } else { spare_bytes(usage, reserve) };
         debug_assert!(spare <= free.saturating_sub(reserve), "writers are refused before they wait (rule 4)");
         let usable = spare.saturating_sub(usage.host_reserve);
 
@@ -224,7 +264,8 @@ impl Plan {
         let half = leftover.saturating_sub(whole_reserve) / 2;
         let working_min = volume / WORKING_SHARE_MIN;
         let working = half.min(leftover.saturating_sub(defended)).max(working_min);
-        let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
+        let others_working = (disk - volume) / WORKING_SHARE_MIN;
+        let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE - others_working);
         debug_assert!(
             margin <= leftover.saturating_sub(working),
             "the margin overlaps the working space (rule 2)"
@@ -244,12 +285,9 @@ impl Plan {
             .max((stored / SMALL_RESERVE_FILE_SHARE).min(OPEN_BYTES))
             .max(RESERVE_FILE_BYTES_MIN);
         // Writers go on while the file grows, so it stays ahead of the memtables.
-        let ahead = if floor > 0 { floor + usage.memtables / 2 } else { 0 };
+        let ahead = floor + usage.memtables / 2;
         let reserve_file = reserve_file.max(ahead);
         let reserve_file_max = (working / RESERVE_FILE_WORKING_SHARE).max(ahead);
-
-        // Rule 6.
-        let is_own_admission = !usage.is_replica && usage.host_reserve == 0;
 
         let plan = Self {
             room: Room::of(usable, stored),
@@ -277,7 +315,8 @@ impl Plan {
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
             held_bytes: held,
             floor_bytes: floor,
-            is_overdrawn: is_own_admission && free < reserve && held < floor + usage.wal_segment,
+            wal_segment_bytes: usage.wal_segment,
+            is_overdrawn,
             reserve_file_bytes: reserve_file,
             reserve_file_bytes_max: reserve_file_max.max(RESERVE_FILE_BYTES_MIN),
         };
@@ -311,7 +350,17 @@ impl Plan {
 
     /// What is left beside the reserve after `bytes` of new data; `None` if those are refused.
     pub fn left_after(&self, bytes: u64) -> Option<u64> {
-        self.free_bytes.checked_sub(self.reserve_bytes)?.checked_sub(bytes)
+        self.free_bytes.checked_sub(self.reserve_bytes)?.checked_sub(bytes).filter(|_| !self.is_overdrawn)
+    }
+
+    /// The size to which the reserve file must shrink so that `bytes` of new data fit; `None` if that would
+    /// break rule 5 or 6.
+    pub fn reserve_file_bytes_beside(&self, bytes: u64) -> Option<u64> {
+        let left = self.held_bytes.checked_sub(self.reserve_bytes)?.checked_sub(bytes)?;
+        let kept = left / BLOCK_BYTES * BLOCK_BYTES;
+        // Below seven eighths of its floor the file would grow again, and the writer would wait for that.
+        let keeps_floor = self.held_bytes - bytes >= self.floor_bytes && kept >= self.floor_bytes / 8 * 7;
+        (keeps_floor && !self.is_overdrawn).then_some(kept)
     }
 }
 
@@ -331,18 +380,23 @@ const fn fade(bytes: u64, from: u64) -> u64 {
     bytes.saturating_sub(2 * from.saturating_sub(bytes))
 }
 
+/// The largest WAL segment for a disk with `free` bytes, beside a reserve file of `reserve_file` bytes.
+pub(super) fn wal_segment_bytes_max(free: u64, reserve_file: u64) -> u64 {
+    let small = free.saturating_add(reserve_file) / SMALL_WAL_SEGMENT_SHARE;
+    let small = if planted::is(Bug::WalSegmentsStayLarge) { u64::MAX } else { small };
+    (free / WAL_SEGMENT_SHARE).max(small.clamp(SEGMENT_BYTES_ON_FULL_DISK, WAL_SEGMENT_BYTES_MIN as u64))
+}
+
 /// Computes the floor of rule 5, for the present size limits of a value-log segment and a table.
 fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
-    if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
-        return 0;
-    }
     // After a crash, the recovery first writes again what was not synced. On btrfs, the old blocks stay taken.
     let owed = usage.memtables + usage.unsynced + usage.unflushed_values.min(segment) + usage.manifest;
     // A file is rewritten after half of it was deleted. Those deletes take tables of their own, but no more
     // than the keys do now.
     let deletes = (usage.largest_file.min(table) / 2).min(usage.tables + usage.memtables);
     let rewrite = usage.largest_file / 8 * 5 + deletes;
-    owed + rewrite + RESERVE_FILE_BYTES_MIN
+    let data = usage.tables + usage.value_log + usage.memtables;
+    owed + rewrite + (SLACK_BYTES_MIN + data / SLACK_SHARE).min(SLACK_BYTES_MAX)
 }
 
 fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {

@@ -78,6 +78,14 @@ fn databases_that_share_a_disk_leave_one_margin_of_its_size() {
     assert_eq!(4 * (172 + garbage), 856);
 }
 
+#[test]
+fn a_database_keeps_the_margin_that_the_garbage_of_others_has_entered() {
+    // All four have overrun their working space, and 8 % of the disk is free.
+    let own = Usage { free: 80 * GIB, disk: 1000 * GIB, ahead_of_gc: 4 * GIB, ..disk(180, 25) };
+    let plan = plan(own);
+    assert!(plan.slowdown > 0 && plan.sweep_bytes_max < 5 * GIB, "{plan:?}");
+}
+
 /// Seeded usages whose fields range over all orders of magnitude.
 fn usages() -> impl Iterator<Item = Usage> {
     let mut state = 1u64;
@@ -151,6 +159,15 @@ fn more_free_space_never_allows_less() {
         let more = plan(Usage { free: usage.free * 2, ..usage });
         assert!(more.spare_bytes >= less.spare_bytes && more.room >= less.room, "{usage:?}");
         assert!(more.garbage_bytes_max >= less.garbage_bytes_max, "{usage:?}");
+    }
+}
+
+#[test]
+fn the_reserve_file_never_yields_what_it_would_take_back() {
+    for usage in usages() {
+        let plan = plan(usage);
+        let Some(kept) = plan.reserve_file_bytes_beside(usage.wanted) else { continue };
+        assert!(kept >= plan.floor_bytes / 8 * 7 && !plan.is_overdrawn, "{usage:?}");
     }
 }
 

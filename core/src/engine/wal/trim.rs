@@ -58,7 +58,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Steps a to c, if the WAL has more than `bytes`.
     pub(in crate::engine) fn trim_log_above(&self, bytes: u64) -> Result<()> {
-        if self.wal.log().is_none_or(|log| log.file_bytes() <= bytes) || !self.restart_log(u64::MAX)? {
+        let Some(log) = self.wal.log() else { return Ok(()) };
+        if log.file_bytes() <= bytes || !self.restart_log(log.size_limit())? {
             return Ok(());
         }
         self.rotate_memtable()?;
@@ -68,7 +69,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.record_group(&mut install, Vec::new())?;
         }
         drop(install);
-        self.wal.log().map_or(Ok(()), |log| log.drop_spares().map(drop))
+        log.drop_spares().map(drop)
     }
 
     /// Steps a and b at close, when everything is flushed. The next open makes a segment of its own.

@@ -18,7 +18,7 @@ use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, KeyRef, Kind, Seq, Version};
 
 use crate::access::budget::{ReadBudget, ReadTier, spend_rows};
-use crate::engine::space::{FULLER_THAN_IT_SEEMED, frees_space};
+use crate::engine::space::{FULLER_THAN_IT_SEEMED, Waiter, frees_space};
 use crate::engine::state::{TimeHold, is_transient};
 use crate::engine::writes::separate::Separator;
 use crate::engine::{Commit, Engine, ReadMode};
@@ -209,8 +209,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.signals.work_ready();
         }
 
-        let refusal =
-            group.iter().any(|member| !member.disable_wal).then(|| self.wal_reserve_error()).flatten();
+        let is_logged = group.iter().any(|member| !member.disable_wal);
+        let waiter = || Waiter::of_all(group.iter().map(|member| member.batch));
+        let refusal = if is_logged { self.wal_reserve_error(waiter) } else { None };
         let is_shared = refusal.is_some() && self.is_wal_reserve_shared();
         // Deletes may use the reserve, or a full disk could never be emptied.
         let is_exempt = |batch: &WriteBatch| is_shared && batch.uses_reserve || frees_space(batch);

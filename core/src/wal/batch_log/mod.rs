@@ -43,7 +43,7 @@ const PART_FREE_BYTES_MIN: u64 = 4096;
 /// Size of the first segment after a start, in bytes, if `segment_bytes` is not smaller.
 pub(crate) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The size of a segment on a full disk. It leaves the rest of the reserve to the flush of its deletes.
-pub(crate) const SEGMENT_BYTES_ON_FULL_DISK: u64 = 16 << 10;
+pub(crate) const SEGMENT_BYTES_ON_FULL_DISK: u64 = 8 << 10;
 /// The smallest segment: a frame of an envelope and some bytes.
 const SEGMENT_BYTES_MIN: u64 = 512;
 

@@ -21,7 +21,7 @@ impl<V: Vfs> Tail<V> {
     }
 
     pub fn set_size_limit(&self, bytes: u64) {
-        self.size_limit.store(bytes.max(WAL_SEGMENT_BYTES_MIN as u64), Ordering::Relaxed);
+        self.size_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// Makes the successor of segment `number`, with `bytes` if they fit. The caller holds `next`.
@@ -35,7 +35,8 @@ impl<V: Vfs> Tail<V> {
                         && e.is_no_space()
                         && bytes > self.config.segment_bytes_min =>
                 {
-                    self.set_size_limit(bytes / 16);
+                    self.size_limit
+                        .fetch_min((bytes / 16).max(WAL_SEGMENT_BYTES_MIN as u64), Ordering::Relaxed);
                     bytes = self.bytes_after(bytes).min(bytes / 16 * 8);
                 }
                 made => return made,

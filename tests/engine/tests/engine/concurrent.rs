@@ -173,7 +173,7 @@ fn a_full_disk_is_reported_to_writers_and_flushes_until_space_returns() {
     fs.set_capacity(fs.used() + (100 << 10));
     let mut refused = None;
     for k in 0..2000u32 {
-        if let Err(error) = db.set(k.to_be_bytes(), [1; 1000]) {
+        if let Err(error) = db.set(k.to_be_bytes(), nokv_testkit::Rng::new(k.into()).bytes(1000)) {
             refused = Some((k, error));
             break;
         }

@@ -37,6 +37,8 @@ fn timely_log_preparation_spares_writers_all_segment_creation() {
     let environment = Environment { signals: told.clone(), ..environment() };
     let engine = open_engine(fs.clone(), "db", options, environment).unwrap();
     let segments = || fs.list("db/wal").unwrap().len();
+    // The open has made the reserve file itself.
+    told.0.store(false, Ordering::Relaxed);
     for key in 0..10_000u32 {
         let before = segments();
         put(&engine, key);
@@ -71,20 +73,25 @@ fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
     let engine = open_engine(fs.clone(), "db", options, environment()).unwrap();
-    let ahead = (0..10_000).find_map(|key| {
-        put(&engine, key);
-        engine.next_log_work()
-    });
-    engine.run_work(ahead.expect("a segment is due")).unwrap();
+    let log_bytes = || {
+        std::iter::from_fn(|| engine.next_log_work()).for_each(|work| engine.run_work(work).unwrap());
+        fs.list("db/wal").unwrap().iter().map(|file| file.size).sum::<u64>()
+    };
+    assert!((0..10_000).map(|key| put(&engine, key)).any(|()| log_bytes() == 512 << 10));
+    // The reserve file would hold the flush.
+    fs.unlink("db/RESERVE").unwrap();
     engine.rotate_memtable().unwrap();
     // Another program fills the disk.
     fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap());
     let flush = || engine.run_work(engine.next_work(true).expect("a flush is due"));
     flush().unwrap();
     assert!(!engine.has_flush_work());
-    assert!(engine.next_log_work().is_none());
+    assert!(log_bytes() <= (256 + 16) << 10, "only a segment that is sized for the rest may follow");
     fs.set_capacity(DISK_BYTES);
-    engine.run_work(engine.next_log_work().expect("there is room again")).unwrap();
+    assert!(
+        (0..10_000).map(|key| put(&engine, key)).any(|()| log_bytes() >= 512 << 10),
+        "there is room again"
+    );
 }
 
 #[test]
@@ -95,11 +102,13 @@ fn marked_batches_leave_half_of_the_reserve_to_deletes() {
     let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
     let engine = open_engine(fs.clone(), "db", options, environment()).unwrap();
-    // Too little for another segment.
-    fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap() + (256 << 10));
+    // No segment fits, however small. A host with its own reserve is not stopped at the floor.
+    fs.set_foreign_bytes(DISK_BYTES);
+    engine.set_host_reserve(1);
     let is_accepted = |batch: &WriteBatch| {
-        // Only the reserve file has work.
-        std::iter::from_fn(|| engine.next_log_work()).for_each(|work| engine.run_work(work).unwrap());
+        for work in [engine.next_log_work(), engine.next_work(true)].into_iter().flatten() {
+            assert!(engine.run_work(work).err().is_none_or(|error| error.is_no_space()));
+        }
         assert_eq!(fs.list("db/wal").unwrap().len(), 1);
         let mut member = Member { batch, disable_wal: false, outcome: None };
         engine.log(core::slice::from_mut(&mut member));

@@ -2,10 +2,10 @@
 
 use nokv_core::engine::{GcStep, ReadMode};
 use nokv_core::formats::KeyRef;
-use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_db::{CfId, Error, Options, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, TestDb, open_db};
-use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 const FUTURE_MS: u64 = 1 << 50;
 
@@ -33,6 +33,8 @@ fn changes_of_expiry_touch_no_value_and_recovery_reads_it_once() {
     let fs = FaultFs::new(MemFs::new());
     let db = open_db(fs.clone(), options()).unwrap();
     db.set([0], vec![7; 1 << 20]).unwrap();
+    // The reserve file would grow with the memtable, and note that in its record.
+    fs.add_rule(Rule::new(Op::Open, IoErrorKind::Other).path("RESERVE").sticky());
     let before = (fs.bytes_read(), fs.bytes_written());
     (0..1000).for_each(|n| set_expiry(&db, 0, FUTURE_MS + n, || {}));
     assert_eq!((fs.bytes_read(), fs.bytes_written()), before, "the WAL is mapped");

@@ -3,228 +3,19 @@
 //!
 //! `NOKV_DISK_SEEDS=300` runs more seeds, and `NOKV_DISK_SEEDS=17..18` one of them.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use nokv_core::formats::{KeyRef, Version};
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
-use nokv_db::{CfId, Compression, ManualClock, Options, Result, WriteBatch};
-use nokv_harness::foreign::{Misreporting, Report};
+use nokv_db::{Compression, Options};
 use nokv_testkit::{AnyFs, Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule, SpaceRules};
 
-use crate::hosts::{Handle, Host};
+use crate::hosts::Host;
 use crate::life::key;
+use crate::trial::{MIB, Setup, Trial};
 
-const MIB: u64 = 1 << 20;
-/// A refused write is tried again after each of this many seconds.
-const PATIENCE: u64 = 40;
-
-#[derive(Debug, Clone, Copy)]
-struct Setup {
-    host: Host,
-    rules: SpaceRules,
-    report: Report,
-    disk_bytes: u64,
-    value_bytes: u64,
-    has_default_sizes: bool,
-}
-
-impl Setup {
-    fn plain(host: Host) -> Self {
-        let rules = SpaceRules::default();
-        Self {
-            host,
-            rules,
-            report: Report::True,
-            disk_bytes: 16 * MIB,
-            value_bytes: 1000,
-            has_default_sizes: true,
-        }
-    }
-
-    fn draw(host: Host, rng: &mut Rng) -> Self {
-        let rules = SpaceRules {
-            overwrites_need_space: rng.below(2) == 0,
-            allocation_reserves_nothing: rng.below(4) == 0,
-            reports_late: rng.below(3) == 0,
-        };
-        Self {
-            host,
-            rules,
-            report: rng.choose(&[Report::True, Report::True, Report::Unknown, Report::TooLarge]),
-            disk_bytes: (8 + rng.below(9)) * MIB,
-            value_bytes: rng.choose(&[200, 1000, 3000, 8000, 60_000]),
-            has_default_sizes: rng.below(2) == 0,
-        }
-    }
-
-    fn open(self, fs: &MemFs, clock: &Arc<ManualClock>) -> Handle {
-        let fs = AnyFs::new(Misreporting(fs.clone(), self.report));
-        if !self.has_default_sizes {
-            return self.host.open(fs, "db", clock, true);
-        }
-        self.host.open_with(fs, clock, Options { compression: Compression::None, ..Options::new("db") })
-    }
-}
-
-/// A database, and the keys that it must have.
-struct Trial {
-    setup: Setup,
-    fs: MemFs,
-    clock: Arc<ManualClock>,
-    handle: Option<Handle>,
-    live: BTreeSet<u64>,
-    written: u64,
-    /// What has happened, for the message of a failure.
-    story: String,
-}
-
-impl Trial {
-    fn new(setup: Setup) -> Self {
-        let fs = MemFs::new();
-        fs.set_capacity(setup.disk_bytes);
-        fs.set_space_rules(setup.rules);
-        let clock = Arc::new(ManualClock::new(1_000_000));
-        let handle = Some(setup.open(&fs, &clock));
-        Self { setup, fs, clock, handle, live: BTreeSet::new(), written: 0, story: format!("{setup:?}") }
-    }
-
-    fn handle(&self) -> &Handle {
-        self.handle.as_ref().unwrap()
-    }
-
-    fn value(&self, n: u64) -> Vec<u8> {
-        Rng::new(n).bytes(self.setup.value_bytes as usize)
-    }
-
-    /// Adds a key. Their order is scattered, so that tables overlap.
-    fn put(&mut self) -> Result<()> {
-        let n = self.written * 7919 % 1_000_003;
-        let mut batch = WriteBatch::new();
-        batch.put(CfId::DEFAULT, key(n), self.value(n))?;
-        self.handle().write(batch)?;
-        self.live.insert(n);
-        self.written += 1;
-        Ok(())
-    }
-
-    fn delete(&mut self, keys: &[u64], as_range: bool) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        if as_range {
-            batch.delete_range(CfId::DEFAULT, key(keys[0]), key(keys[keys.len() - 1] + 1))?;
-        } else {
-            keys.iter().try_for_each(|n| batch.delete(CfId::DEFAULT, key(*n)))?;
-        }
-        self.handle().write(batch)?;
-        keys.iter().for_each(|n| assert!(self.live.remove(n)));
-        Ok(())
-    }
-
-    /// Repeats `write` while the disk refuses it, and lets background work run in between.
-    fn insist(&mut self, what: &str, mut write: impl FnMut(&mut Self) -> Result<()>) {
-        for second in 0.. {
-            let Err(error) = write(self) else { return };
-            assert!(
-                error.is_no_space() && second < PATIENCE,
-                "{what}: {error}\n{}\n{}",
-                self.story,
-                self.files()
-            );
-            self.pass_a_second();
-            if self.setup.host == Host::Threads {
-                // Threads pause in real time after a step has failed.
-                std::thread::sleep(std::time::Duration::from_millis(second * second));
-            }
-        }
-    }
-
-    fn files(&self) -> String {
-        let kib = |dir| Vec::from_iter(self.fs.list(dir).into_iter().flatten().map(|file| file.size >> 10));
-        let [top, tables, log] = ["db", "db/tables", "db/wal"].map(kib);
-        let [used, free] = [self.fs.used(), self.fs.free_space("db").unwrap()].map(|bytes| bytes >> 10);
-        format!("KiB: {used} used, {free} free; in db {top:?}, tables {tables:?}, log {log:?}")
-    }
-
-    fn pass_a_second(&self) {
-        self.clock.advance_ms(1000);
-        let worked = self.handle().maintain().and_then(|()| self.handle().wait_for_threads());
-        assert!(worked.as_ref().err().is_none_or(|error| error.is_no_space()), "{worked:?}\n{}", self.story);
-    }
-
-    /// Writes until the live values have `bytes`, or the disk refuses.
-    fn fill(&mut self, bytes: u64) {
-        while self.live.len() as u64 * self.setup.value_bytes < bytes {
-            if let Err(error) = self.put() {
-                assert!(error.is_no_space(), "{error}\n{}", self.story);
-                break;
-            }
-        }
-    }
-
-    fn let_others_take_the_rest(&self) {
-        self.fs.set_foreign_bytes(self.setup.disk_bytes - self.fs.used());
-    }
-
-    /// Restarts after a kill or a close, once `meanwhile` has run.
-    fn restart(&mut self, is_killed: bool, meanwhile: impl FnOnce(&Self)) {
-        let handle = self.handle.take().unwrap();
-        if is_killed {
-            self.fs = self.fs.kill_clone();
-            drop(handle);
-        } else if let Err(error) = handle.close() {
-            assert!(error.is_no_space(), "{error}\n{}", self.story);
-        }
-        meanwhile(self);
-        self.handle = Some(self.setup.open(&self.fs, &self.clock));
-    }
-
-    fn assert_whole(&self) {
-        let engine = self.handle().engine();
-        for n in (0..self.written).map(|i| i * 7919 % 1_000_003) {
-            let key = key(n);
-            let hit = engine.get(KeyRef::new(CfId::DEFAULT, &key), Version::MAX).unwrap();
-            let expected = self.live.contains(&n).then(|| self.value(n));
-            assert!(hit.map(|hit| hit.value.to_vec()) == expected, "key {n}\n{}", self.story);
-        }
-    }
-
-    /// Deletes at least half of the keys, in one of many ways. Returns how many.
-    fn delete_a_share(&mut self, rng: &mut Rng) -> u64 {
-        let mut keys = Vec::from_iter(self.live.iter().copied());
-        // On a disk that seems large, files may be too large to rewrite in the reserve.
-        let percent = rng.choose(&[50, 50, 75, 100]);
-        let seems_large = self.setup.report != Report::True && self.setup.has_default_sizes;
-        let count = if seems_large { keys.len() } else { keys.len() * percent / 100 };
-        let way = rng.choose(&["in order", "backwards", "at random", "as ranges"]);
-        let batch_len = rng.choose(&[1, 7, 50, 400, 100_000]);
-        let pauses = rng.below(2) == 0;
-        self.story +=
-            &format!("; deleted {count} of {} {way}, {batch_len} at a time, pauses: {pauses}", keys.len());
-
-        match way {
-            "backwards" => keys.reverse(),
-            "at random" => keys.sort_by_cached_key(|_| rng.below(u64::MAX)),
-            _ => {}
-        }
-        let as_range = way == "as ranges";
-        // A batch must fit the smallest memtable.
-        let batch_len = if as_range { batch_len.max(7) } else { batch_len.min(500) };
-        for (n, batch) in keys[..count].chunks(batch_len).enumerate() {
-            self.insist("a delete", |trial| trial.delete(batch, as_range));
-            if pauses && (n * batch_len) % 400 < batch_len {
-                self.pass_a_second();
-            }
-        }
-        count as u64
-    }
-
-    fn refill(&mut self, keys: u64) {
-        (0..keys).for_each(|n| self.insist(&format!("write {n} of {keys}"), Self::put));
-    }
-}
-
+/// A database that has much of its disk.
 fn run(host: Host, seed: u64) {
     let mut rng = Rng::new(seed);
     let mut trial = Trial::new(Setup::draw(host, &mut rng));
@@ -263,25 +54,120 @@ fn run(host: Host, seed: u64) {
     trial.assert_whole();
 }
 
+/// A number of rows from none to a few MiB of them, with each order of magnitude equally likely.
+fn draw_rows(setup: Setup, rng: &mut Rng) -> u64 {
+    let rows_max = (3 * MIB / setup.value_bytes).min(4096);
+    let halvings = rng.below(u64::from(rows_max.ilog2()));
+    rng.below(1 + (rows_max >> halvings))
+}
+
+/// A database of any smaller size, whose disk another program fills.
+fn run_small(host: Host, seed: u64) {
+    let mut rng = Rng::new(seed);
+    let setup = Setup::draw(host, &mut rng);
+    let setup = Setup { value_bytes: rng.choose(&[16, 300, setup.value_bytes, setup.value_bytes]), ..setup };
+    let mut trial = Trial::new(setup);
+    trial.story += &format!(", small, seed {seed}");
+    for round in 0..2 {
+        let rows = draw_rows(setup, &mut rng);
+        let restart = rng.choose(&["no restart", "killed", "closed"]);
+        // A database that has been short of space needs a moment to take its reserve back.
+        let pauses = round > 0 || rng.below(2) == 0;
+        trial.story += &format!("\nfilled to {rows} rows, pauses: {pauses}; {restart}");
+
+        trial.fs.set_foreign_bytes(0);
+        trial.fill(rows * setup.value_bytes);
+        if pauses {
+            trial.pass_a_second();
+            trial.pass_a_second();
+        }
+        if restart == "no restart" {
+            trial.handle().wait_for_threads().unwrap();
+            trial.let_others_take_the_rest();
+        } else {
+            trial.restart(restart == "killed", Trial::let_others_take_the_rest);
+        }
+        if rng.below(2) == 0 {
+            trial.story += "; written to until it refuses";
+            trial.fill(u64::MAX);
+        }
+        trial.assert_whole();
+
+        let deleted = trial.delete_a_share(&mut rng);
+        trial.refill(deleted / 8);
+        trial.assert_whole();
+    }
+    trial.restart(true, |_| {});
+    trial.assert_whole();
+}
+
+/// Databases of different sizes that fill one disk together. Each in turn loses half of its data.
+fn run_several(host: Host, seed: u64) {
+    let mut rng = Rng::new(seed);
+    let setup = Setup::draw(host, &mut rng);
+    let disk = setup.disk();
+    let dirs = &["a", "b", "c", "d"][..2 + rng.below(3) as usize];
+    let mut trials = Vec::from_iter(dirs.iter().map(|dir| Trial::on(disk.clone(), Setup { dir, ..setup })));
+
+    let (small, large) = trials.split_first_mut().unwrap();
+    small.fill(draw_rows(setup, &mut rng) * setup.value_bytes);
+    let mut is_full = false;
+    while !is_full {
+        is_full = true;
+        for trial in &mut *large {
+            is_full &= trial.put().inspect_err(|error| assert!(error.is_no_space(), "{error}")).is_err();
+        }
+    }
+    trials.iter().for_each(Trial::pass_a_second);
+
+    for trial in &mut trials {
+        trial.story += &format!(", one of {}, seed {seed}", dirs.len());
+        let deleted = trial.delete_a_share(&mut rng);
+        trial.refill(deleted / 8);
+        trial.assert_whole();
+    }
+}
+
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("NOKV_DISK_SEEDS") else { return 0..sampled(2, 12) };
     let (first, end) = text.split_once("..").unwrap_or(("0", &text));
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-fn assert_deletes_free_the_disk(host: Host) {
+fn assert_seeds_pass(run: fn(Host, u64), host: Host) {
     let has_failed = |seed: &u64| std::panic::catch_unwind(|| run(host, *seed)).is_err();
     assert_eq!(Vec::from_iter(seeds().filter(has_failed)), [0u64; 0], "failed seeds");
 }
 
 #[test]
 fn deletes_free_any_full_disk_of_the_bare_engine() {
-    assert_deletes_free_the_disk(Host::Bare);
+    assert_seeds_pass(run, Host::Bare);
 }
 
 #[test]
 fn deletes_free_any_full_disk_of_a_db_without_threads() {
-    assert_deletes_free_the_disk(Host::Inline);
+    assert_seeds_pass(run, Host::Inline);
+}
+
+#[test]
+fn deletes_free_a_small_database_of_the_bare_engine() {
+    assert_seeds_pass(run_small, Host::Bare);
+}
+
+#[test]
+fn deletes_free_a_small_db_without_threads() {
+    assert_seeds_pass(run_small, Host::Inline);
+}
+
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn deletes_free_a_small_db_with_threads() {
+    assert_seeds_pass(run_small, Host::Threads);
+}
+
+#[test]
+fn deletes_free_each_of_several_databases_on_one_disk() {
+    assert_seeds_pass(run_several, Host::Inline);
 }
 
 #[test]
@@ -292,11 +178,11 @@ fn a_failing_merge_or_a_refused_reserve_does_not_leave_the_disk_stuck() {
     }
 }
 
-/// It is slow because threads pause in real time after a step has failed.
+/// Threads pause in real time after a step has failed.
 #[test]
-#[ignore = "slow: .ci/full slow"]
+#[ignore = "long: .ci/run runs it"]
 fn deletes_free_any_full_disk_of_a_db_with_threads() {
-    assert_deletes_free_the_disk(Host::Threads);
+    assert_seeds_pass(run, Host::Threads);
 }
 
 #[test]

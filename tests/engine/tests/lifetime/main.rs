@@ -14,6 +14,8 @@ mod pace;
 mod reclaiming;
 mod shared_disk;
 mod sizes;
+mod trial;
+mod way_out;
 
 use hosts::{HOSTS, Host};
 use life::{Disk, Mix, Plan};

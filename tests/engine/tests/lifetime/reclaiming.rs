@@ -93,7 +93,7 @@ fn a_write_that_waits_for_space_ends_at_its_deadline_and_stores_nothing() {
     let db = open_db(fs.clone(), Options { background_threads: true, ..options() }).unwrap();
     let blocks_the_sweep = db.engine().reuse_values();
     db.wait_idle().unwrap();
-    fs.set_capacity(fs.used() + (700 << 10));
+    fs.set_capacity(fs.used() + (400 << 10));
     db.engine().gc_tick().unwrap();
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, b"new", value(1)).unwrap();
@@ -107,7 +107,7 @@ fn a_write_that_waits_for_space_ends_at_its_deadline_and_stores_nothing() {
 #[test]
 fn a_write_does_not_wait_for_ever_for_a_sweep_that_waits_for_it() {
     let (fs, db) = mostly_dead();
-    fs.inner().set_capacity(fs.inner().used() + (700 << 10));
+    fs.inner().set_capacity(fs.inner().used() + (400 << 10));
     let _blocks_the_sweep = db.engine().reuse_values();
     assert!(matches!(db.engine().gc_tick().unwrap(), GcTick::Started(_)));
     assert_eq!(db.engine().stall_after_flushes(), Stall::Stop);

@@ -44,5 +44,6 @@ pub mod recycled_log;
 pub mod serializable;
 #[cfg(not(shuttle))]
 pub mod small_db;
+pub mod way_out;
 
 pub use nokv_conformance::each_index_law;

@@ -42,9 +42,9 @@ impl Reading {
         let record = self.capacity.record;
         let proven_bytes = record.proven_bytes.saturating_sub(self.occupied_bytes);
         // The reserve file must keep up with the memtables.
-        let budget_bytes_max = (plan.reserve_file_bytes / 4).max(PROBED_BYTES_MIN);
+        let budget_bytes_max = plan.reserve_file_bytes / 4;
         if plan.spare_bytes == 0 {
-            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: 0 };
+            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: plan.wal_segment_bytes / 4 };
         }
         if record.limit_bytes.is_some() {
             return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max };
@@ -57,7 +57,7 @@ impl Reading {
         let budget_bytes = (proven_bytes.saturating_sub(needed_bytes) / NEEDED_PER_WRITTEN_BYTE)
             .min(budget_bytes_max)
             .max(plan.look_ahead_bytes / BUDGET_SHARE_MIN)
-            .max(PROBED_BYTES_MIN);
+            .max(PROBED_BYTES_MIN.min(budget_bytes_max));
         LookAhead { needed_bytes, proven_bytes, budget_bytes }
     }
 }

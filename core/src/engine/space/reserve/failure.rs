@@ -3,6 +3,7 @@
 use super::file::{Fallback, RECORD_BYTES};
 use super::{Probing, ReserveStamp};
 use crate::engine::Engine;
+use crate::engine::space::policy::PROBED_BYTES_MIN;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::sync::Ordering;
@@ -54,8 +55,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let had_run_out = reserve.has_run_out.swap(true, Ordering::Relaxed);
         let plan = self.measure_space();
         let before = self.read_disk();
-        // No step needs more than a copy of everything.
-        let enough_bytes = (2 * before.occupied_bytes).max(plan.look_ahead_bytes);
+        // No step needs more than a copy of everything. A small database needs more for its next writes.
+        let small_bytes = plan.reserve_file_bytes + PROBED_BYTES_MIN;
+        let enough_bytes = (2 * before.occupied_bytes).max(plan.look_ahead_bytes).max(small_bytes);
 
         // A failure that a probe does not explain, such as a lack of inodes, repeats several times a second.
         let is_new = !had_run_out || (before.is_limited() && plan.spare_bytes > 0);

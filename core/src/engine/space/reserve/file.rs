@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::crc::crc32c;
 
+use crate::engine::space::policy::BLOCK_BYTES;
 use crate::error::{IoContext, IoOp, Result};
 use crate::splitmix;
 use crate::vfs::{IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join};
@@ -23,10 +24,9 @@ use crate::vfs::{IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join};
 pub(crate) const RESERVE_FILE: &str = "RESERVE";
 /// The length of an empty reserve.
 pub(super) const RECORD_BYTES: u64 = 20;
-/// Filler is written in pieces of this size. It is also the smallest request, and so the best precision of a
-/// measurement.
+/// Filler is written in pieces of this size.
 const PIECE_BYTES: u64 = 16 << 10;
-/// A measurement ends when a request of this fraction of the growth has failed.
+/// A measurement ends when a request of this fraction of the growth, or of one block, has failed.
 const PRECISION_SHARE: u64 = 128;
 
 /// What is remembered between runs.
@@ -173,7 +173,7 @@ impl ReserveFile {
         fallback: Fallback,
         growth: &mut Growth,
     ) -> IoResult<()> {
-        let precision = (len.saturating_sub(self.len) / PRECISION_SHARE).max(PIECE_BYTES);
+        let precision = (len.saturating_sub(self.len) / PRECISION_SHARE).max(BLOCK_BYTES);
         let mut request = u64::MAX;
 
         while self.len < len {
@@ -182,6 +182,8 @@ impl ReserveFile {
             file.set_len(self.len)?;
             match error.kind {
                 IoErrorKind::NoSpace if request > precision && growth.written_bytes == 0 => request /= 2,
+                // Filler has found the end to within a piece.
+                IoErrorKind::NoSpace if request > precision && precision < PIECE_BYTES => request = precision,
                 IoErrorKind::NoSpace => {
                     growth.refused_bytes = Some(request.min(precision));
                     break;

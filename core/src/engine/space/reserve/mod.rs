@@ -16,7 +16,7 @@
 //! 3. The file holds no data, so its errors fail nothing else. They are reported, and it then only shrinks.
 //! 4. `probing` is taken after the engine's three locks, and is held across file system calls.
 
-use super::policy::Plan;
+use super::policy::{PROBED_BYTES_MIN, Plan};
 use crate::engine::Engine;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
@@ -181,15 +181,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn schedule_reserve(&self, reading: &Reading, plan: &Plan) {
         let reserve = &self.space.reserve;
         let ahead = reading.look_ahead(plan);
-        // A database that is too small for a probe gets its reserve file in a pause, or at close.
-        let is_large = plan.floor_bytes > 0;
         let is_due = reserve.may_grow()
             && (ahead.is_due()
                 || self.has_turned_over(reading)
-                || (is_large && self.next_reserve_bytes(plan, When::Busy).is_some()));
+                || self.next_reserve_bytes(plan, When::Busy).is_some());
 
         reserve.log_budget_bytes.store(ahead.budget_bytes, Ordering::Relaxed);
-        let is_behind = ahead.is_overdue() || reading.capacity.reserve_bytes < plan.floor_bytes / 4 * 3;
+        // Writers need not wait for the last part of a large floor, which has room for more than one step.
+        let tolerance = plan.floor_bytes.saturating_sub(PROBED_BYTES_MIN) / 4;
+        let is_behind = ahead.is_overdue() || reading.capacity.reserve_bytes < plan.floor_bytes - tolerance;
         reserve.is_overdue.store(is_due && is_behind, Ordering::Relaxed);
         let was_due = reserve.is_due.swap(is_due, Ordering::AcqRel);
         if is_due && !was_due {

@@ -4,7 +4,7 @@
 use super::Probing;
 use super::file::{Fallback, Growth, RECORD_BYTES};
 use crate::engine::Engine;
-use crate::engine::space::policy::Plan;
+use crate::engine::space::policy::{BLOCK_BYTES, Plan, RESERVE_FILE_BYTES_MIN};
 use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
@@ -37,11 +37,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let bytes_max = plan.reserve_file_bytes_max;
         // Both limits change with every step, and following them closely would cost a port its filler each time.
         let tolerance = bytes_max.saturating_sub(plan.floor_bytes).max(plan.floor_bytes / 4);
-        if plan.left_after(self.gc.unmoved_bytes()).is_none() {
+        if self.step_empties_reserve(&plan) {
             self.shrink_reserve(0);
         } else if self.space.reserve.capacity().reserve_bytes > bytes_max.saturating_add(tolerance) {
             self.shrink_reserve(bytes_max);
         }
+    }
+
+    pub(in crate::engine::space) fn step_empties_reserve(&self, plan: &Plan) -> bool {
+        plan.left_after(self.gc.unmoved_bytes()).is_none()
     }
 
     /// Called after each step. Asks for the floor of the reserve file back, before others can take it.
@@ -63,6 +67,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.shrink_reserve(0);
         }
         is_enough
+    }
+
+    /// Gives `bytes` of new data what the file holds above its floor, if that is enough. Returns what is left
+    /// after them, as [`Plan::left_after`].
+    pub(in crate::engine::space) fn yield_reserve_to_writer(&self, bytes: u64) -> Option<u64> {
+        let kept_bytes = self.space.plan().reserve_file_bytes_beside(bytes)?;
+        self.shrink_reserve(kept_bytes);
+        self.space.plan().left_after(bytes)
     }
 
     /// Empties the reserve file, for a step that gets out of a full disk.
@@ -103,25 +115,37 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !reserve.may_grow() {
             return None;
         }
-        // Under writes it would have to grow again after each flush.
-        if !matches!(when, When::Busy) && current / 2 > wanted {
+        let is_too_large = match when {
+            // It would have to grow again after each flush.
+            When::Busy => false,
+            When::AtRest => current / 2 > wanted,
+            When::Closed => current > wanted,
+        };
+        if is_too_large {
             return Some(wanted);
         }
 
         // The floor may take all but an eighth of the free space.
         let floor = plan.floor_bytes.min(current.saturating_add(plan.free_bytes / 8 * 7));
+        // No writer uses the rest of the disk now, but other programs could.
+        let held = plan.free_bytes.saturating_add(current);
+        let smallest =
+            (held.saturating_sub(BLOCK_BYTES) / BLOCK_BYTES * BLOCK_BYTES).min(RESERVE_FILE_BYTES_MIN);
+        let guarded = floor.max(held / 2).max(smallest);
         let room = match when {
-            When::Busy if self.is_step_under_way() && plan.left_after(self.gc.unmoved_bytes()).is_none() => 0,
-            // No writer can use the rest of the disk, but other programs could.
-            When::AtRest if plan.spare_bytes == 0 => floor.max(plan.free_bytes.saturating_add(current) / 2),
-            When::Closed => floor.max(plan.free_bytes.saturating_add(current) / 2),
+            When::Busy if self.is_step_under_way() && self.step_empties_reserve(plan) => 0,
+            When::AtRest if plan.spare_bytes == 0 => guarded,
+            When::Closed => guarded,
+            When::AtRest if current < smallest => guarded,
             When::AtRest | When::Busy => {
                 floor.max(plan.reserve_file_bytes_max.min(current + plan.spare_bytes / 2))
             }
         };
         // The room changes with every sweep, and following it closely would cost a port its filler each time.
         let bytes = wanted.min(room);
-        let is_worthwhile = current < bytes / 4 * 3 || current < bytes.min(floor) / 8 * 7;
+        let is_worthwhile = current < bytes / 4 * 3
+            || current < bytes.min(floor) / 8 * 7
+            || (!matches!(when, When::Busy) && current < smallest);
         (is_worthwhile && !reserve.has_run_out()).then_some(bytes)
     }
 

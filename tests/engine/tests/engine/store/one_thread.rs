@@ -182,12 +182,13 @@ fn a_full_disk_is_reported_to_writers_until_space_returns() {
     let write = |i: u32| {
         db.apply({
             let mut batch = WriteBatch::new();
-            batch.put(CfId::DEFAULT, i.to_be_bytes(), [1; 500]).unwrap();
+            batch.put(CfId::DEFAULT, i.to_be_bytes(), nokv_testkit::Rng::new(i.into()).bytes(500)).unwrap();
             batch
         })
     };
     fs.set_capacity(fs.used());
-    let (mut i, error) = (0..).find_map(|i| write(i).err().map(|error| (i, error))).unwrap();
+    // After the first failed flush, the memtable may still grow to its full size.
+    let (mut i, error) = (0..).find_map(|i| Some((i, write(i).or_else(|_| write(i)).err()?))).unwrap();
     assert!(error.is_no_space(), "{error}");
     assert!(write(i).unwrap_err().is_no_space());
     assert!(db.run_background_work().unwrap_err().is_no_space());

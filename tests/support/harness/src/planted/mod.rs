@@ -14,10 +14,10 @@ use crate::crash::suite::run_named;
 use crate::faults::{calls, space, syncs};
 use crate::model::{Setup, run};
 use crate::{damage, dead_tables, glimpse, serializable};
-use crate::{record_log, recycled_log};
+use crate::{record_log, recycled_log, way_out};
 
 /// A run of a campaign.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub enum Probe {
     /// Crash at every call of one workload.
     Crash(&'static str),
@@ -41,6 +41,8 @@ pub enum Probe {
     Serializable,
     /// A snapshot reads a table that a range delete covers.
     DeadTables,
+    /// Deletes on a disk that another program has filled, in one scenario of [`way_out`].
+    WayOut(&'static str, fn() -> u64),
 }
 
 impl Probe {
@@ -77,6 +79,7 @@ impl Probe {
             Self::RecycledLog => recycled_log::run_all(),
             Self::Serializable => serializable::run(1).committed,
             Self::DeadTables => dead_tables::run(),
+            Self::WayOut(_, run) => run(),
         }
     }
 
@@ -90,6 +93,7 @@ impl Probe {
             Self::Glimpse => "looks",
             Self::Serializable => "transactions",
             Self::DeadTables => "reads",
+            Self::WayOut(..) => "cases",
         }
     }
 }
@@ -108,6 +112,7 @@ impl std::fmt::Display for Probe {
             Self::RecycledLog => "recycled log".to_owned(),
             Self::Serializable => "serializable".to_owned(),
             Self::DeadTables => "dead tables".to_owned(),
+            Self::WayOut(name, _) => format!("way out, {name}"),
         };
         f.pad(&text)
     }
@@ -159,4 +164,9 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::PhantomAfterLastKey, Probe::Serializable),
     (Bug::OldRecordsReplayed, Probe::RecycledLog),
     (Bug::DeadTableIgnoresSnapshots, Probe::DeadTables),
+    (Bug::WalSegmentsStayLarge, Probe::WayOut("small databases", way_out::small_databases)),
+    (Bug::ReserveComesLate, Probe::WayOut("killed at once", way_out::killed_at_once)),
+    (Bug::DeletesAskForReviews, Probe::WayOut("single deletes", way_out::single_deletes)),
+    (Bug::TablesSearchedAgain, Probe::WayOut("refusals", way_out::refusals_between_deletes)),
+    (Bug::TinyTablesStay, Probe::WayOut("tiny tables", way_out::tiny_tables)),
 ];
