@@ -59,6 +59,10 @@ fn spawn(args: &[String], errors: &Path) -> Child {
     // Nothing is written to the pipe. Its end tells the child that its parent is gone.
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(file);
     command.env("RUST_BACKTRACE", "1");
+    // A stopped process gets SIGHUP when its group is orphaned, as when the shell that has put the tests in the
+    // background exits. A group of its own has its parent in this process, and `die_with_parent` ends it.
+    #[cfg(target_os = "linux")]
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
     // Otherwise glibc keeps a varying share of freed buffers, which tests would count as memory in use.
     command.env("MALLOC_MMAP_THRESHOLD_", "1048576");
     command.spawn().unwrap_or_else(|e| panic!("{}: {e}", program().display()))
