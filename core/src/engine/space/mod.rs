@@ -29,8 +29,8 @@ mod tests;
 
 pub(super) use admission::{FULLER_THAN_IT_SEEMED, frees_space};
 pub(super) use flushes::Retries;
+use policy::{HEADROOM_DISK_BYTES_MIN, ROOMY_FILE_BYTES_MAX, Sizes, Usage};
 pub(super) use policy::{Plan, Room};
-use policy::{ROOMY_FILE_BYTES_MAX, Sizes, Usage};
 pub(crate) use reserve::RESERVE_FILE;
 use reserve::{Reading, Reserve};
 pub(super) use reserve::{ReserveStamp, When};
@@ -243,6 +243,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let unmoved = self.gc.unmoved_bytes();
         let is_gc_behind = unmoved > 0 || self.gc.growth.exceeds_threshold();
         let unsynced = log.and_then(|log| log.bytes_to_rewrite());
+        let is_roomy = space.sizes.is_roomy(reading.free_bytes);
+        let is_large_disk = reading.capacity.disk_bytes.is_some_and(|bytes| bytes >= HEADROOM_DISK_BYTES_MIN);
 
         Usage {
             free: reading.free_bytes,
@@ -254,8 +256,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             unsynced: unsynced.unwrap_or(0),
             unflushed_values: unsynced
                 .map_or(0, |_| self.view.load().memtables().map(|m| m.value_bytes()).sum()),
+            needs_headroom: unsynced.is_some() && is_large_disk && !is_roomy,
             reserve_file: reading.capacity.reserve_bytes,
-            largest_file: if space.sizes.is_roomy(reading.free_bytes) {
+            largest_file: if is_roomy {
                 (tables + value_log).min(ROOMY_FILE_BYTES_MAX)
             } else {
                 self.largest_file_bytes()

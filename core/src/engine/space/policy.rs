@@ -71,6 +71,11 @@ pub(super) const BLOCK_BYTES: u64 = 4 << 10;
 const SLACK_SHARE: u64 = 8;
 const SLACK_BYTES_MIN: u64 = 2 * SEGMENT_BYTES_ON_FULL_DISK;
 const SLACK_BYTES_MAX: u64 = 48 << 10;
+/// XFS and btrfs refuse a new file or block while some hundred KiB are free. The floor covers that, and the
+/// reserve file has twice as much, so that a database with nothing to delete stays above its floor.
+const HEADROOM_BYTES: u64 = 512 << 10;
+/// Neither of them fits a smaller disk.
+pub(super) const HEADROOM_DISK_BYTES_MIN: u64 = 100 << 20;
 
 /// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a
 /// full step.
@@ -78,7 +83,7 @@ const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 /// The reserve file of a small database has this fraction, up to [`OPEN_BYTES`].
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
 /// The smallest reserve file. A database that has nothing to delete can open with it, and take a few writes.
-pub(super) const RESERVE_FILE_BYTES_MIN: u64 = 56 << 10;
+const RESERVE_FILE_BYTES_MIN: u64 = 56 << 10;
 // One WAL segment for the open and one by rule 6, and as much again for the manifest and the memtable.
 const _: () = assert!(RESERVE_FILE_BYTES_MIN >= SLACK_BYTES_MIN + 4 * SEGMENT_BYTES_ON_FULL_DISK);
 /// Above its floor, the reserve file takes at most this fraction of the working space.
@@ -121,6 +126,8 @@ pub(super) struct Usage {
     /// needs no space.
     pub unsynced: u64,
     pub unflushed_values: u64,
+    /// Whether the file system may be one that needs [`HEADROOM_BYTES`], and the disk is not roomy.
+    pub needs_headroom: bool,
     pub reserve_file: u64,
     /// The largest table or value-log segment that the floor covers: see [`Sizes::is_roomy`].
     pub largest_file: u64,
@@ -144,6 +151,12 @@ pub(super) struct Usage {
     /// Whether this is a cluster node. It must apply what is committed, so only its host can reserve space
     /// for a step.
     pub is_replica: bool,
+}
+
+impl Usage {
+    const fn headroom_bytes(&self) -> u64 {
+        if self.needs_headroom { HEADROOM_BYTES } else { 0 }
+    }
 }
 
 /// How much spare disk space there is, which decides how aggressively garbage is reclaimed.
@@ -217,6 +230,8 @@ pub(in crate::engine) struct Plan {
     pub reserve_file_bytes: u64,
     /// The most that the reserve file may take of the working space.
     pub reserve_file_bytes_max: u64,
+    /// The size with which a database that has nothing to delete can open and write.
+    pub reserve_file_bytes_min: u64,
 }
 
 impl Plan {
@@ -280,10 +295,11 @@ impl Plan {
         let victim_max = free.saturating_sub(beside_victim) / 16 * 15;
 
         // Rule 5.
+        let reserve_file_min = RESERVE_FILE_BYTES_MIN + 2 * usage.headroom_bytes();
         let reserve_file = (stored / RESERVE_FILE_SHARE)
             .min(step)
             .max((stored / SMALL_RESERVE_FILE_SHARE).min(OPEN_BYTES))
-            .max(RESERVE_FILE_BYTES_MIN);
+            .max(reserve_file_min);
         // Writers go on while the file grows, so it stays ahead of the memtables.
         let ahead = floor + usage.memtables / 2;
         let reserve_file = reserve_file.max(ahead);
@@ -318,7 +334,8 @@ impl Plan {
             wal_segment_bytes: usage.wal_segment,
             is_overdrawn,
             reserve_file_bytes: reserve_file,
-            reserve_file_bytes_max: reserve_file_max.max(RESERVE_FILE_BYTES_MIN),
+            reserve_file_bytes_max: reserve_file_max.max(reserve_file_min),
+            reserve_file_bytes_min: reserve_file_min,
         };
         debug_assert!(
             victim_max == 0 || plan.free_bytes_for_victim(victim_max) <= free,
@@ -396,7 +413,7 @@ fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
     let deletes = (usage.largest_file.min(table) / 2).min(usage.tables + usage.memtables);
     let rewrite = usage.largest_file / 8 * 5 + deletes;
     let data = usage.tables + usage.value_log + usage.memtables;
-    owed + rewrite + (SLACK_BYTES_MIN + data / SLACK_SHARE).min(SLACK_BYTES_MAX)
+    owed + rewrite + usage.headroom_bytes() + (SLACK_BYTES_MIN + data / SLACK_SHARE).min(SLACK_BYTES_MAX)
 }
 
 fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {

@@ -86,6 +86,14 @@ fn a_database_keeps_the_margin_that_the_garbage_of_others_has_entered() {
     assert!(plan.slowdown > 0 && plan.sweep_bytes_max < 5 * GIB, "{plan:?}");
 }
 
+#[test]
+fn an_empty_database_stays_writable_above_the_headroom_of_its_file_system() {
+    let empty = Usage { needs_headroom: true, wal_segment: MIB / 8, next_wal_segment: 1, ..Usage::default() };
+    let reserve_file = plan(Usage { free: GIB, ..empty }).reserve_file_bytes;
+    let is_writable = |free| plan(Usage { free, ..empty }).left_after(1).is_some();
+    assert!(is_writable(reserve_file) && !is_writable(MIB / 2));
+}
+
 /// Seeded usages whose fields range over all orders of magnitude.
 fn usages() -> impl Iterator<Item = Usage> {
     let mut state = 1u64;
@@ -104,6 +112,7 @@ fn usages() -> impl Iterator<Item = Usage> {
             memtables: bytes() % GIB,
             unsynced: bytes() % GIB,
             unflushed_values: bytes().min(value_log),
+            needs_headroom: n % 3 == 0,
             reserve_file: bytes(),
             largest_file: bytes() % GIB,
             manifest: bytes() % MIB,

@@ -4,7 +4,7 @@
 use super::Probing;
 use super::file::{Fallback, Growth, RECORD_BYTES};
 use crate::engine::Engine;
-use crate::engine::space::policy::{BLOCK_BYTES, Plan, RESERVE_FILE_BYTES_MIN};
+use crate::engine::space::policy::{BLOCK_BYTES, Plan};
 use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // No writer uses the rest of the disk now, but other programs could.
         let held = plan.free_bytes.saturating_add(current);
         let smallest =
-            (held.saturating_sub(BLOCK_BYTES) / BLOCK_BYTES * BLOCK_BYTES).min(RESERVE_FILE_BYTES_MIN);
+            (held.saturating_sub(BLOCK_BYTES) / BLOCK_BYTES * BLOCK_BYTES).min(plan.reserve_file_bytes_min);
         let guarded = floor.max(held / 2).max(smallest);
         let room = match when {
             When::Busy if self.is_step_under_way() && self.step_empties_reserve(plan) => 0,
