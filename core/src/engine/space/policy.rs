@@ -38,6 +38,8 @@ const FADING_SHARE: u64 = 10;
 const _: () = assert!(FADING_SHARE <= WORKING_SHARE_MIN);
 /// Writers are slowest after taking this fraction of the margin.
 const OVERRUN_SHARE: u64 = 8;
+/// A database with a part of a disk has that part of the margin, but at least this fraction.
+const SHARERS_MAX: u64 = 4;
 /// The largest slowdown, in thousandths: see [`Plan::slowdown`].
 pub(super) const SLOWDOWN_MAX: u64 = 4000;
 
@@ -311,7 +313,7 @@ impl Plan {
             stored_bytes: stored,
             reserve_bytes: reserve,
             spare_bytes: spare,
-            slowdown: slowdown(usage, margin.min(defended)),
+            slowdown: slowdown(usage, margin.min(defended), (disk / volume.max(1)).clamp(1, SHARERS_MAX)),
             runway_bytes: usable / 8,
             garbage_bytes_max: (working / 3 * 2).min(usable).max(garbage_min),
             hidden_bytes_max: (working / 3).min(usable).max(garbage_min),
@@ -444,11 +446,11 @@ fn unclaimed_bytes(usage: &Usage) -> u64 {
     free.saturating_sub(usage.host_reserve).max(usage.host_reserve.min(free))
 }
 
-/// Computes the delay of writers by rule 3, in thousandths.
-fn slowdown(usage: &Usage, margin: u64) -> u64 {
+/// Computes the delay of writers by rule 3, in thousandths. `sharers` databases may overrun the margin at once.
+fn slowdown(usage: &Usage, margin: u64, sharers: u64) -> u64 {
     let missing = margin.saturating_sub(usage.free.saturating_sub(usage.unmoved));
     // If another program took the margin, moderate writers do not pay for that.
-    let overrun = missing.min(usage.ahead_of_gc);
+    let overrun = missing.min(usage.ahead_of_gc).saturating_mul(sharers);
     let for_margin = overrun.saturating_mul(SLOWDOWN_MAX) / (margin / OVERRUN_SHARE).max(1);
     // From 0 while the sweep needs half of the free space, to 1000 when it needs all.
     let for_sweep = (usage.unmoved.saturating_mul(2000) / usage.free.max(1)).saturating_sub(1000);

@@ -83,7 +83,7 @@ fn a_database_keeps_the_margin_that_the_garbage_of_others_has_entered() {
     // All four have overrun their working space, and 8 % of the disk is free.
     let own = Usage { free: 80 * GIB, disk: 1000 * GIB, ahead_of_gc: 4 * GIB, ..disk(180, 25) };
     let plan = plan(own);
-    assert!(plan.slowdown > 0 && plan.sweep_bytes_max < 5 * GIB, "{plan:?}");
+    assert!(plan.slowdown == SLOWDOWN_MAX && plan.sweep_bytes_max < 5 * GIB, "{plan:?}");
 }
 
 #[test]

@@ -88,6 +88,7 @@ fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     assert!(!engine.has_flush_work());
     assert!(log_bytes() <= (256 + 16) << 10, "only a segment that is sized for the rest may follow");
     fs.set_capacity(DISK_BYTES);
+    engine.look_when_idle();
     assert!(
         (0..10_000).map(|key| put(&engine, key)).any(|()| log_bytes() >= 512 << 10),
         "there is room again"

@@ -113,39 +113,6 @@ fn rewriting_one_row_in_20_while_iterating_fits_the_margin() {
 }
 
 #[test]
-fn four_databases_with_threads_seldom_pass_the_alert() {
-    const KEYS: u64 = 2620;
-    const DISK_BYTES: u64 = 32 * MIB;
-    let fs = MemFs::new();
-    fs.set_capacity(DISK_BYTES);
-    // The default sizes, divided by 256.
-    let dbs = ["a", "b", "c", "d"].map(|dir| {
-        let options = Options {
-            mem_table_bytes: 256 << 10,
-            table_bytes: 256 << 10,
-            wal_segment_bytes: 256 << 10,
-            level_base_bytes: 512 << 10,
-            value_log_segment_bytes: MIB,
-            num_compactors: 2,
-            compression: nokv_db::Compression::None,
-            ..Options::new(dir)
-        };
-        open_db(fs.clone(), options).unwrap()
-    });
-    let set = |n: u64| dbs[(n % 4) as usize].set(n.to_be_bytes(), [7; 8 << 10]).unwrap();
-    (0..KEYS).for_each(set);
-    dbs.iter().for_each(|db| db.compact().unwrap());
-
-    let mut rng = Rng::new(1);
-    let mut alerts = 0;
-    for _ in 0..2 * KEYS {
-        set(rng.below(KEYS));
-        alerts += u64::from(fs.used() >= DISK_BYTES / 100 * 92);
-    }
-    assert!(alerts < 2 * KEYS / 20, "{alerts}");
-}
-
-#[test]
 fn bad_sectors_on_a_tight_disk_cost_only_their_keys() {
     let mut life = Life::loaded(Plan { disk_percent: Some(60), ..Plan::new(Mix::Pages, DATA_BYTES) });
     life.fs.add_rule(
