@@ -143,6 +143,22 @@ fn a_slow_script_commits_beside_keys_that_keep_expiring() {
     }
 }
 
+/// The attempt that runs ahead waits for longer than its range lease, so the cleanup deletes keys in its range.
+#[test]
+fn a_script_that_outlasts_its_range_lease_commits_beside_the_cleanup() {
+    let mut lab = Lab::with_regions(3);
+    let ((slow, writer), (_, reader)) = (lab.gateway(), lab.gateway());
+    let first_ms = lab.clients.world.wall_ms() + 2_000;
+    let leases = Vec::from_iter((0..200).map(|n| format!("SET a{n:03} 1 PXAT {}", first_ms + 50 * n)));
+    lab.pipeline(&reader, &leases);
+    lab.clients.run(first_ms - lab.clients.world.wall_ms());
+
+    slow.set_scan_lag(700);
+    let reply = lab.ask(&writer, "EVAL \"return redis.call('SET', 'd', #redis.call('KEYS', 'a*'))\" 0");
+    assert_eq!(reply, Ok(Reply::Word("OK".to_owned())));
+    assert!((1..200).contains(&lab.number(&reader, "GET d")));
+}
+
 /// The attempt that runs ahead finds no lease, and writes nothing. Its reply must not come from that future.
 #[test]
 fn a_script_that_runs_ahead_tells_of_no_expiry_before_its_time() {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::thread::JoinHandle;
+use std::thread::{JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
 use nokv_db::Options;
@@ -26,6 +26,9 @@ struct GateState {
     /// Workers wait at calls of these kinds, except for the next `passes` calls.
     closed_for: &'static [Op],
     passes: usize,
+    /// Only this thread waits, if there is one.
+    only: Option<ThreadId>,
+    last_held: Option<ThreadId>,
     held: usize,
     worker_reads: usize,
     connection_reads: usize,
@@ -49,7 +52,13 @@ impl Gate {
             return;
         }
         state.worker_reads += usize::from(op == Op::Read);
+        if state.only.is_some_and(|only| only != thread.id()) {
+            return;
+        }
         state.held += 1;
+        if state.closed_for.contains(&op) {
+            state.last_held = Some(thread.id());
+        }
         self.changed.notify_all();
         let must_wait = |state: &mut GateState| state.closed_for.contains(&op) && state.passes == 0;
         state = self.changed.wait_while(state, must_wait).expect("no panic");
@@ -189,7 +198,13 @@ impl Server {
     /// From now on workers wait at these calls.
     pub fn close(&self, ops: &'static [Op]) {
         let mut state = self.gate.state();
-        (state.closed_for, state.passes, state.connection_reads) = (ops, 0, 0);
+        (state.closed_for, state.passes, state.connection_reads, state.only) = (ops, 0, 0, None);
+    }
+
+    /// Keeps holding the worker that was held last, and lets all that come later pass.
+    pub fn hold_no_others(&self) {
+        let mut state = self.gate.state();
+        state.only = state.last_held;
     }
 
     /// Sends a command on a new connection, and holds its worker at its first read.

@@ -73,6 +73,7 @@ impl Case {
             server.store(&["SET hot 1"]);
             server.pass(reads);
         }
+        server.hold_no_others();
 
         while now_ms(&server) < expired_ms {
             std::thread::yield_now();

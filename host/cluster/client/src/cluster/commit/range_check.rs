@@ -73,6 +73,14 @@ struct Cursor {
     reader: Reader,
     pairs: VecDeque<Pair>,
     rest: Option<Span>,
+    /// The transaction has judged expiry by this later time, or 0.
+    ahead_ms: u64,
+}
+
+/// Returns whether a transaction that runs ahead to `ahead_ms` has seen `pair` as expired. It may be deleted
+/// while that transaction waits for its time.
+fn has_expired_by(pair: &Pair, ahead_ms: u64) -> bool {
+    pair.value.as_ref().is_some_and(|value| (1..=ahead_ms).contains(&value.expires_at))
 }
 
 impl Cursor {
@@ -82,7 +90,8 @@ impl Cursor {
             && let Some(span) = self.rest.take()
         {
             let page = cluster.scan_page(&mut self.reader, &span, 0).await?;
-            self.pairs.extend(page.pairs.into_iter().filter(|pair| check.includes(pair)));
+            let matters = |pair: &Pair| check.includes(pair) && !has_expired_by(pair, self.ahead_ms);
+            self.pairs.extend(page.pairs.into_iter().filter(matters));
             self.rest = page.rest;
         }
         Ok(())
@@ -107,7 +116,7 @@ impl<N: Net> Cluster<N> {
             .conditions
             .ranges
             .iter()
-            .map(|check| cluster.compare(check, pending.start, commit))
+            .map(|check| cluster.compare(check, pending, commit))
             .collect();
         let ranges = async { run_all(checks).await.into_iter().collect::<Result<()>>() };
         try_join(ranges, cluster.read_checked_keys(pending, commit)).await.map(drop)
@@ -124,12 +133,13 @@ impl<N: Net> Cluster<N> {
 
     /// Scans the range at `check.read_at` and at `commit`, and fails with a conflict at the first key that
     /// differs.
-    async fn compare(&self, check: &RangeCheck, start: u64, commit: u64) -> Result<()> {
+    async fn compare(&self, check: &RangeCheck, pending: &PendingWrite, commit: u64) -> Result<()> {
         let span = Span { reverse: false, keys_only: true, with_expired: true, ..check.span.clone() };
         let cursor = |at| Cursor {
-            reader: Reader::validating(at, start),
+            reader: Reader::validating(at, pending.start),
             pairs: VecDeque::new(),
             rest: Some(span.clone()),
+            ahead_ms: pending.conditions.earliest_ms,
         };
         let mut old = cursor(check.read_at);
         let mut new = cursor(commit);
