@@ -153,6 +153,7 @@ scenarios! {
     locks_of_an_expired_transaction_are_rolled_back_by_region
     a_client_knows_the_status_of_its_own_commits
     locks_of_different_transactions_are_checked_concurrently
+    a_writer_yields_to_an_older_transaction_whose_primary_key_it_holds
     concurrent_commits_share_timestamps_and_send_two_requests_per_region
     a_failed_commit_rolls_back_all_regions_at_once
 }

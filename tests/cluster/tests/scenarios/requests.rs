@@ -1,6 +1,6 @@
 //! Scenarios that count the requests of two-phase commit and of lock resolution.
 
-use nokv_client::{Cluster, Span};
+use nokv_client::{Cluster, ClusterError, Span};
 
 use super::tap::{Tap, count, key, left_and_right, same};
 use super::*;
@@ -81,6 +81,27 @@ pub fn locks_of_an_expired_transaction_are_rolled_back_by_region() -> Outcome {
     lab.must(&cluster, async |c| c.write(mutations).await)?;
     let sent = cluster.net().take_sent();
     same("checks and rollbacks", (count(&sent, is_check), count(&sent, is_resolution)), (1, 4))
+}
+
+/// The older transaction has locked its second key, and finds its primary key locked by the younger one.
+pub fn a_writer_yields_to_an_older_transaction_whose_primary_key_it_holds() -> Outcome {
+    let mut lab = Lab::with(left_and_right());
+    let (start, leader) = (lab.times(2), lab.leader(regions::RIGHT));
+    let second = rows(1).remove(0);
+    let mutations = vec![put(second.clone(), "older")];
+    let prewrite = Prewrite { start, primary: key("a"), mutations, ttl_ms: 60_000 };
+    lab.ask(leader, regions::RIGHT, Command::Prewrite(prewrite));
+
+    let cluster = lab.tapped();
+    let begun_ms = lab.0.world.time();
+    let outcome = lab.must(&cluster, async |c| {
+        let mut txn = c.begin().await?;
+        txn.put(key("a"), "younger".into());
+        txn.put(second, "younger".into());
+        Ok(txn.commit().await)
+    })?;
+    let has_yielded = matches!(outcome, Err(ClusterError::Locked { start: holder, .. }) if holder == start);
+    same("yielded, and within a second", (has_yielded, lab.0.world.time() - begun_ms < 1000), (true, true))
 }
 
 pub fn a_client_knows_the_status_of_its_own_commits() -> Outcome {

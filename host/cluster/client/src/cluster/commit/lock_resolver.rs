@@ -15,7 +15,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{CheckTxn, Lock, Scan};
+use nokv_proto::v1::{CheckTxn, Lock, Scan, TxnStatus};
 
 use super::finished::Resolution;
 use crate::backoff::Backoff;
@@ -117,7 +117,7 @@ impl<N: Net> Cluster<N> {
 
         let at = reader.at;
         let steps = blockers.into_iter().map(|blocker| async move {
-            let resolution = self.status_of(&blocker, now, at, backoff).await?;
+            let resolution = self.status_of(&blocker, now, Some(at), backoff).await?;
             match resolution {
                 Some(resolution) if resolution.commit.is_some_and(|commit| commit <= at) => {
                     return self.finish_locks(&resolution, blocker.keys, backoff).await.map(|()| None);
@@ -168,7 +168,7 @@ impl<N: Net> Cluster<N> {
         let are_known = blockers.iter().all(|blocker| blocker.known.is_some());
         let now = if are_known { 0 } else { self.get_timestamps(1, 0, backoff).await? };
         let steps = blockers.into_iter().map(|blocker| async move {
-            match self.status_of(&blocker, now, 0, backoff).await? {
+            match self.status_of(&blocker, now, None, backoff).await? {
                 Some(resolution) => {
                     self.finish_locks(&resolution, blocker.keys, backoff).await.map(|()| None)
                 }
@@ -189,19 +189,27 @@ impl<N: Net> Cluster<N> {
         locks.chunk_by(|a, b| (a.start, &a.primary) == (b.start, &b.primary)).map(blocker).collect()
     }
 
-    /// Returns the final status of a blocking transaction; `None` if it is in progress. See [`StatusQuery`].
+    /// Returns the final status of a blocking transaction; `None` if it is in progress. A reader gives the
+    /// `push` of a [`StatusQuery`], and waits until there is a primary lock to push. A writer must not wait for
+    /// that lock, because its own may be in the way.
     async fn status_of(
         &self,
         Blocker { lock, known, .. }: &Blocker,
         now: u64,
-        push: u64,
+        push: Option<u64>,
         backoff: &Backoff,
     ) -> Result<Option<Resolution>> {
         if known.is_some() {
             return Ok(known.clone());
         }
-        let query = StatusQuery { now, push, ttl_ms: lock.ttl_ms };
-        let commit = match self.check_txn(&lock.primary, lock.start, query, &mut backoff.clone()).await? {
+
+        let query = StatusQuery { now, push: push.unwrap_or(0), ttl_ms: lock.ttl_ms };
+        let backoff = &mut backoff.clone();
+        let status = match push {
+            Some(_) => self.check_txn(&lock.primary, lock.start, query, backoff).await?,
+            None => self.check_txn_once(&lock.primary, lock.start, &query, backoff).await?,
+        };
+        let commit = match status {
             Status::Committed(commit) => Some(commit),
             Status::RolledBack(_) => None,
             Status::AliveMs(_) | Status::NotLockedYet(_) => return Ok(None),
@@ -217,33 +225,38 @@ impl<N: Net> Cluster<N> {
         &self,
         primary: &Bytes,
         start: u64,
-        query: StatusQuery,
+        mut query: StatusQuery,
         backoff: &mut Backoff,
     ) -> Result<Status> {
-        let StatusQuery { mut now, push, ttl_ms } = query;
         loop {
-            let command = Command::CheckTxn(CheckTxn { primary: primary.clone(), start, now, push, ttl_ms });
-
-            let status = match self.send(primary, &command, backoff).await? {
-                Ok(Answer::TxnStatus(status)) => status.status,
-                Ok(_) => None,
-                // The transaction's status record was garbage-collected, which happens only after all its
-                // locks are resolved. No lock is left to roll back, so it is safe to report a rollback.
-                Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
-                Err(refused) => return Err(refused.into_error()),
-            };
-
-            match status {
-                Some(Status::NotLockedYet(_)) => {
-                    // The primary's prewrite may still be on its way. Ask again with a newer timestamp, so
-                    // that the transaction can expire.
-                    let locked = ClusterError::Locked { key: primary.clone(), start };
-                    backoff.wait(&self.inner.net, 0, locked).await?;
-                    now = self.get_timestamps(1, 0, backoff).await?;
-                }
-                Some(status) => return Ok(status),
-                None => return Err(protocol("a leader", "expected a transaction status")),
+            let status = self.check_txn_once(primary, start, &query, backoff).await?;
+            if !matches!(status, Status::NotLockedYet(_)) {
+                return Ok(status);
             }
+
+            // The primary's prewrite may still be on its way. Ask again with a newer timestamp, so that the
+            // transaction can expire.
+            backoff.wait(&self.inner.net, 0, ClusterError::Locked { key: primary.clone(), start }).await?;
+            query.now = self.get_timestamps(1, 0, backoff).await?;
+        }
+    }
+
+    /// Like [`Cluster::check_txn`], but does not wait for a primary key that is not locked yet.
+    async fn check_txn_once(
+        &self,
+        primary: &Bytes,
+        start: u64,
+        &StatusQuery { now, push, ttl_ms }: &StatusQuery,
+        backoff: &mut Backoff,
+    ) -> Result<Status> {
+        let command = Command::CheckTxn(CheckTxn { primary: primary.clone(), start, now, push, ttl_ms });
+        match self.send(primary, &command, backoff).await? {
+            Ok(Answer::TxnStatus(TxnStatus { status: Some(status) })) => Ok(status),
+            Ok(_) => Err(protocol("a leader", "expected a transaction status")),
+            // The transaction's status record was garbage-collected, which happens only after all its locks
+            // are resolved. No lock is left to roll back, so it is safe to report a rollback.
+            Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Ok(Status::RolledBack(true)),
+            Err(refused) => Err(refused.into_error()),
         }
     }
 

@@ -112,12 +112,8 @@ impl<N: Net> Cluster<N> {
         }
         let net = &self.inner.net;
         let cluster = self.until(net.now_ms().saturating_add(backoff.left_ms(net)));
-        let checks: Vec<_> = pending
-            .conditions
-            .ranges
-            .iter()
-            .map(|check| cluster.compare(check, pending, commit))
-            .collect();
+        let checks: Vec<_> =
+            pending.conditions.ranges.iter().map(|check| cluster.compare(check, pending, commit)).collect();
         let ranges = async { run_all(checks).await.into_iter().collect::<Result<()>>() };
         try_join(ranges, cluster.read_checked_keys(pending, commit)).await.map(drop)
     }
