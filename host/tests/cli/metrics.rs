@@ -127,7 +127,9 @@ fn a_full_disk_fails_health_but_not_readiness_until_space_returns() {
     let server = serve(&db, "127.0.0.1:0").expect("a server");
     let codes = || ["/health", "/ready", "/live"].map(|path| get(server.local_addr(), path).status);
     fs.set_capacity(fs.used());
-    (0..1000u32).try_for_each(|n| db.set(n.to_be_bytes(), [1; 100_000])).expect_err("the disk is full");
+    // Values that compress would all fit into the space that the database has reserved.
+    let value = nokv_testkit::Rng::new(1).bytes(100_000);
+    (0..1000u32).try_for_each(|n| db.set(n.to_be_bytes(), &value)).expect_err("the disk is full");
     let body: Json = serde_json::from_str(&get(server.local_addr(), "/health").body).expect("JSON");
     assert_eq!(
         (&body["writable"], &body["conditions"][0]["name"]),

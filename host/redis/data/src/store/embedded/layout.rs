@@ -114,6 +114,7 @@ impl ColumnFamilies {
         &self,
         batch: &mut WriteBatch,
         changes: &Changes,
+        is_short_of_space: bool,
         set_expiry: &mut dyn FnMut(&mut WriteBatch, KeyRef<'_>, u64) -> Result<()>,
     ) -> Result<()> {
         let (mut low, mut high) = (Vec::new(), Vec::new());
@@ -124,7 +125,10 @@ impl ColumnFamilies {
             match (&range.upper, &end) {
                 (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
                 (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
-                (None, None) => batch.del_range(place.cf, lower..)?,
+                // The commit shortens this range, for which it may read the disk.
+                (None, None) if is_short_of_space => batch.del_range(place.cf, lower..)?,
+                // This bound is longer than any Redis key, so it sorts after all of them.
+                (None, None) => batch.delete_range(place.cf, lower, [0xff; redis::NAME_BYTES_MAX + 1])?,
             }
         }
 

@@ -295,10 +295,13 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             let reuse = reuse.get_or_insert_with(|| self.db.engine().reuse_values());
             self.read(|mode| reuse.set_expiry(batch, mode, key, expires_at))
         };
-        self.places.fill(&mut batch, changes, &mut set_expiry).map_err(|error| match error {
-            Error::Conflict => CommitError::Conflict,
-            error => CommitError::Store(error),
-        })?;
+        let is_short_of_space = self.db.engine().is_short_of_space();
+        self.places.fill(&mut batch, changes, is_short_of_space, &mut set_expiry).map_err(
+            |error| match error {
+                Error::Conflict => CommitError::Conflict,
+                error => CommitError::Store(error),
+            },
+        )?;
         batch.use_reserve(changes.uses_reserve());
         let marking = self.mark_format(changes, &mut batch).map_err(CommitError::Store)?;
 

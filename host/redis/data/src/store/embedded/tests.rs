@@ -183,21 +183,33 @@ fn a_random_key_of_a_table_needs_no_disk_once_its_block_is_cached() {
 }
 
 #[test]
-fn clearing_the_first_space_logs_few_bytes_and_misses_no_key() {
-    let (backend, _fs) = open();
-    let logged_bytes = || backend.db.engine().written_bytes();
-    let mut clear = Changes::default();
-    clear.delete_range(Table::Keys(0), &[], None);
-
+fn clearing_the_first_space_on_a_full_disk_logs_few_bytes_and_misses_no_key() {
     for key in [&b"short"[..], &[0xff; 100]] {
-        let mut changes = Changes::default();
-        changes.put(Table::Keys(0), key, Put { value: b"value".to_vec(), kind: 0, expires_at: 0 });
-        backend.commit(&changes, &Conditions::NONE).unwrap();
+        let fs = MemFs::new();
+        let options = Options { background_threads: false, keep_expired: true, ..Options::new("db") };
+        let backend = Embedded::new(open_db(fs.clone(), options).unwrap()).unwrap().without_mark();
+        let put = |key: &[u8], value| {
+            let mut changes = Changes::default();
+            changes.put(Table::Keys(0), key, Put { value, kind: 0, expires_at: 0 });
+            backend.commit(&changes, &Conditions::NONE)
+        };
+        put(key, b"value".to_vec()).unwrap();
 
-        let before = logged_bytes();
+        fs.set_capacity(fs.used());
+        let mut rng = nokv_testkit::Rng::new(1);
+        assert!((0..10_000u32).any(|n| put(&n.to_be_bytes(), rng.bytes(10_000)).is_err()));
+        assert!(backend.db.engine().is_short_of_space());
+        // The long bound is needed for the key of 0xff bytes, so there must be room for it.
+        if key[0] == 0xff {
+            fs.set_capacity(u64::MAX);
+        }
+
+        let mut clear = Changes::default();
+        clear.delete_range(Table::Keys(0), &[], None);
+        let before = backend.db.engine().written_bytes();
         backend.commit(&clear, &Conditions::NONE).unwrap();
         assert!(backend.get(Table::Keys(0), key).unwrap().is_none());
         // More would not fit the reserve of a small database.
-        assert!(key[0] == 0xff || logged_bytes() - before < 256);
+        assert!(key[0] == 0xff || backend.db.engine().written_bytes() - before < 256);
     }
 }
