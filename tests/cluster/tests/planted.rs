@@ -22,6 +22,7 @@ const RUNS: u64 = 40;
 /// The scenario that is there for a bug; the others are for simulation runs.
 const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
     Some(match bug {
+        Bug::LateCommitsPassTheFence => cases::a_delayed_write_or_commit_is_refused_for_good,
         Bug::StoresServeBehindTheFence => cases::a_store_serves_nobody_who_knows_a_newer_fence,
         Bug::TimeWithoutRound => cases::an_old_leader_hands_out_no_timestamps,
         Bug::NobodyPasses => cases::an_acknowledged_write_is_found_at_the_next_timestamp,
@@ -110,10 +111,7 @@ fn found(bug: Bug) -> Option<String> {
         Bug::LeadersIgnoreFailedLinks | Bug::HeartbeatsQueueBehindEntries | Bug::HangingReadsGoUnseen => {
             Plan::run_with_lasting_faults
         }
-        Bug::LateWritesPassTheFence
-        | Bug::LateCommitsPassTheFence
-        | Bug::PartialDataIsRead
-        | Bug::GetsAreUnordered => Plan::run_with_loads,
+        Bug::LateWritesPassTheFence | Bug::PartialDataIsRead | Bug::GetsAreUnordered => Plan::run_with_loads,
         _ => Plan::run,
     };
     let swarm = std::env::var("NOKV_SWARM").ok().map(|count| count.parse().expect("a number"));
