@@ -98,7 +98,9 @@ fn a_late_script_does_not_commit_on_a_key_that_it_has_read_scanned_or_counted() 
     for sight in SIGHTS.into_iter().chain(["redis.call('RANDOMKEY')", "redis.call('SCAN', 0)[2][1]"]) {
         assert_eq!(late_script(sight, false, 0), Ok(()));
     }
-    for sight in &SIGHTS[..2] {
+    // The last two are write commands that only test whether the hash exists.
+    let tests = ["not redis.call('SET', KEYS[1], 1, 'NX')", "redis.call('EXPIRE', KEYS[1], 100) == 1"];
+    for sight in SIGHTS[..2].iter().chain(&tests) {
         assert_eq!(late_script(sight, true, 0), Ok(()));
     }
     for others in [0, 300] {

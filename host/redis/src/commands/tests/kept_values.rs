@@ -1,10 +1,11 @@
 //! Writes that leave all or most of a large string in place.
 
+use nokv_db::Options;
 use nokv_vfs_mem::MemFs;
 
 use super::stale_rows::{optimized, rows};
 use crate::store::backend::Table;
-use crate::testing::Bench;
+use crate::testing::{Bench, database_with, keyspace_with};
 
 #[test]
 fn commands_after_an_expire_in_the_same_transaction_see_the_value() {
@@ -51,7 +52,13 @@ fn commands_after_an_expire_in_the_same_transaction_see_the_value() {
 
 #[test]
 fn a_dense_hyperloglog_in_chunks_equals_a_whole_one() {
-    let (mut chunked, mut whole) = (optimized(&MemFs::new()), Bench::new());
+    // `PFCOUNT` stores its count only if no writer has to wait, which would depend on a background thread.
+    let options = || Options { background_threads: false, ..Options::new("db") };
+    let [mut chunked, mut whole] = [true, false].map(|is_packing| {
+        let mut keys = keyspace_with(database_with(&MemFs::new(), options()));
+        keys.set_packing(is_packing);
+        Bench::on(keys)
+    });
     let mut both = |command: &str| {
         let reply = chunked.run(command);
         assert!(!reply.starts_with('-') && reply == whole.run(command), "{command}");

@@ -28,6 +28,8 @@ const STEP_FIELDS_MAX: usize = 1024;
 /// Maximum bytes of field names per step. A transaction starts no further step once its changes are this
 /// large.
 const STEP_BYTES: usize = 64 << 10;
+/// An expiry this far ahead can be a deadline without failing a commit, which saves the search for a later one.
+const DISTANT_MS: u64 = 10_000;
 
 impl Keyspace {
     /// Returns whether a hash may have expired fields that are still stored.
@@ -186,6 +188,19 @@ impl Keyspace {
             && !self.fields_by_time(of, self.txn.now() + 1..=u64::MAX)?.advance()?)
     }
 
+    /// Notes the time at which a hash ends, if all its fields expire.
+    fn see_last_field(&mut self, of: &Collection<'_>) -> Answer<()> {
+        if of.head.field_expiries().is_none_or(|expiries| expiries.count < of.head.count) {
+            return Ok(());
+        }
+        let lower = of.element(&by_time(self.txn.now() + 1, &[]));
+        let mut latest = self.txn.scan(Table::Scores, &lower, Some(&of.element(RESUME)), true)?;
+        if latest.advance()? {
+            self.txn.see(split_by_time(part_of(latest.key()))?.0);
+        }
+        Ok(())
+    }
+
     /// Applies field expiry to a lookup result. A write command deletes expired fields first.
     pub(super) fn without_expired_fields(
         &mut self,
@@ -198,8 +213,10 @@ impl Keyspace {
         };
         let now = self.now();
         // The head gives only the first expiry. Behind one that has passed, the next may come at any moment.
-        if !self.reads_each_expiry() {
+        if !self.reads_each_expiry() || first > now.saturating_add(DISTANT_MS) {
             self.txn.see(first.max(now + 1));
+        } else {
+            self.see_last_field(&self.collection_of(db, key, &found)?)?;
         }
         if first > now {
             return Ok(Some(found));
