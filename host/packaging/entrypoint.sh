@@ -16,7 +16,7 @@ unset NOKV_PASSWORD
 [[ -z $password || -z $file ]] || fail "set only one of NOKV_PASSWORD and NOKV_PASSWORD_FILE"
 
 if [ $# = 0 ]; then
-  set -- redis --workdir /var/lib/nokv --addr 0.0.0.0:6380
+  set -- redis --workdir /var/lib/nokv --addr 0.0.0.0:6380 --save ""
   if [[ -z $password && -z $file ]]; then
     # A new database tolerates only hidden files in its directory.
     file=/var/lib/nokv/.password

@@ -11,9 +11,8 @@ use crate::sys::{self, Open, from_io};
 
 /// The file system of the operating system.
 ///
-/// On Unix, it creates files and directories for their owner alone. To share a database or a log, widen the
-/// modes of its whole directory while it is closed, as with `chmod -R g+rX`. New files there then get the same
-/// rights, within the umask.
+/// On Unix, a new top directory is for its owner alone. What is created inside an existing directory gets the
+/// access of that directory's group, within the umask, and its owner if root creates it.
 #[derive(Debug, Clone, Copy)]
 pub struct StdFs {
     maps: bool,

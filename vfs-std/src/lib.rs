@@ -11,6 +11,8 @@
 mod btrfs;
 #[doc(hidden)]
 pub mod bulk;
+#[doc(hidden)]
+pub mod create;
 #[cfg(target_os = "linux")]
 mod exclusive;
 mod file;
@@ -19,8 +21,6 @@ mod lock;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod map;
 mod nowait;
-#[doc(hidden)]
-pub mod owner_only;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod read_map;
 mod root;

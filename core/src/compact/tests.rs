@@ -562,6 +562,18 @@ fn busy_with(version: &Tree, level: u8, ids: &[u64]) -> BusySet {
     busy
 }
 
+/// Tables 3 and 4 come from one ingest. An output with the seq of 3 would be read before 4, with keys of 2.
+#[test]
+fn a_merge_in_an_ingest_set_does_not_separate_tables_that_share_seqs() {
+    let version = tree("L6 ingest: 4:a..c@30#20000 3:x..z@30 2:a..z@20 1:a..z@10\n L6: 9:a..z@1#20000");
+    let choice = pick(&version, &busy_with(&version, 6, &[9]), &CALM, &small());
+    assert_eq!(show(&choice), "merge 2 1 -> L6 ingest (IngestMerge)");
+
+    let (busy, options) = (BusySet::new(), small());
+    let joined = Picker::new(&version, &busy, &options).join_tiny(10_000).unwrap();
+    assert_eq!(show(&joined), "merge 2 1 -> L6 ingest (Dead)");
+}
+
 #[test]
 fn merging_an_ingest_set_leaves_out_tables_that_overtook_one_of_level_0() {
     let version = tree("L0: 5:a..c@25\n L6 ingest: 4:x..z@40 3:x..z@30 2:a..z@20 1:a..z@10\n L6: 9:a..z@1");

@@ -2,6 +2,7 @@
 //!
 //! Used by `store` and [`crate::Store`]. The engine calls [`probe`] before it opens or creates a database.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
@@ -21,7 +22,7 @@ const SLOT_PIECE_BYTES: usize = 2048;
 const FRESH_MANIFEST_BYTES_MAX: u64 = 4096;
 
 /// Is there a database in `dir`? `false` means that one may be made there: `dir` is missing or empty, or
-/// holds only what an unfinished [`super::Manifest::create`] leaves. Empty directories, lock files (`LOCK`,
+/// holds only what an unfinished [`super::Manifest::create`] leaves. Directories without files, lock files (`LOCK`,
 /// `*.lock`), hidden names, `*.tmp` and dumps for the Redis server (`*.rdb`) do not count. Writes nothing.
 ///
 /// # Errors
@@ -86,6 +87,40 @@ pub(crate) fn refuse_other_files<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     Ok(())
 }
 
+/// Fails unless a copy of a database may be made in `dir`, which is where [`probe`] allows a new one.
+///
+/// # Errors
+/// [`Error::InvalidArgument`] names the entry that is in the way.
+pub fn require_empty<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+    let entries = match fs.list(dir) {
+        Err(error) if error.kind == IoErrorKind::NotFound => return Ok(()),
+        listed => listed.at("list", dir)?,
+    };
+    let refuse = |what: String| Err(Error::InvalidArgument(format!("{dir} is not empty: it holds {what}")));
+    if entries.iter().any(|entry| entry.name == NAME || SLOTS.contains(&&*entry.name)) {
+        return refuse(format!("a database, with the file {NAME}"));
+    }
+    for entry in &entries {
+        if !may_be_in_a_new_database(fs, dir, entry)? {
+            return refuse(entry.name.escape_debug().collect());
+        }
+    }
+    Ok(())
+}
+
+fn has_no_file<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
+    let mut unlisted = vec![String::from(dir)];
+    while let Some(dir) = unlisted.pop() {
+        for entry in fs.list(&dir).at("list", &dir)? {
+            if !entry.is_dir {
+                return Ok(false);
+            }
+            unlisted.push(join(&dir, &entry.name));
+        }
+    }
+    Ok(true)
+}
+
 fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Result<bool> {
     let name = entry.name.as_str();
     let path = join(dir, &entry.name);
@@ -93,7 +128,7 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
         return Ok(true);
     }
     if entry.is_dir {
-        return Ok(fs.list(&path).at("list", &path)?.is_empty());
+        return has_no_file(fs, &path);
     }
 
     let is_ignored = [".lock", ".tmp", ".rdb"].iter().any(|end| name.ends_with(end));

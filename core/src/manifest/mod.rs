@@ -72,8 +72,8 @@ pub(crate) mod testfs;
 #[cfg(test)]
 mod tests;
 
-pub use current_file::probe;
 pub(crate) use current_file::refuse_other_files;
+pub use current_file::{probe, require_empty};
 pub use nokv_formats::current::{CleanClose, HeadEnd};
 pub use nokv_formats::manifest::{Edit, RaftPointer, RegionEpoch, RegionMeta, RegionPeer, RegionState};
 pub(crate) use salvage::find_state;

@@ -438,7 +438,11 @@ impl<V: Vfs> Manifest<V> {
     /// Rewrites the file if most of it is history, besides the `history_bytes` that are not worth a rewrite.
     pub(crate) fn shrink(&mut self, history_bytes: u64) -> Result<()> {
         self.check_alive()?;
-        if self.len > history_bytes && self.len > history_bytes + 2 * self.encode_state().len() as u64 {
+        // A torn file is kept, so a rewrite would free nothing.
+        if !self.torn
+            && self.len > history_bytes
+            && self.len > history_bytes + 2 * self.encode_state().len() as u64
+        {
             self.write_whole()?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Administrative methods of [`Db`]: sync, flush, compaction, checkpoints, integrity checks
 //! and close.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use nokv_core::engine::{CheckReport, GcReport, Lane, OpenReport, ReadMode, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
@@ -9,6 +9,19 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::{Db, background};
+
+/// Turns `a/b/../c` into `a/c`.
+fn without_parent_steps(path: &str) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in Path::new(path).components() {
+        if part == Component::ParentDir && plain.file_name().is_some() {
+            plain.pop();
+        } else {
+            plain.push(part);
+        }
+    }
+    plain
+}
 
 /// # Sync, copy and maintain
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -86,7 +99,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     fn checkpoint_into(&self, target: &str) -> Result<Seq> {
         let _entered = self.enter()?;
-        if Path::new(target).starts_with(self.inner.engine.dir()) {
+        if without_parent_steps(target).starts_with(without_parent_steps(self.inner.engine.dir())) {
             return Err(Error::InvalidArgument(format!("{target} is inside the database's own directory")));
         }
         self.require_finished()?;

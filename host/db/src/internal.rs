@@ -1,7 +1,7 @@
 //! Internal items for the other packages of NoKV. They are not part of the API: any release may change them.
 
 pub use nokv_vfs_std::bulk::BulkFile;
-pub use nokv_vfs_std::owner_only;
+pub use nokv_vfs_std::create;
 
 pub use crate::hot::ClientKeys;
 pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};

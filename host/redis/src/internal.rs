@@ -8,7 +8,7 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::replication::unconfirmed::Directory;
-pub use crate::server::access::ports::{Demand, Native, NativePort, Ports, open_port};
+pub use crate::server::access::ports::{Demand, Native, NativePort, Ports, open_port, require_usable_ports};
 pub use crate::server::attempt::{Attempt, Pace, Ran, Response};
 pub use crate::server::dispatch::{CONTENDED, Flight, Job, Mode, Scheduler, TRIES, Task, Ticket};
 pub use crate::server::net::bind_error::is_unix_socket_error;

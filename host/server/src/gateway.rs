@@ -21,11 +21,12 @@ use nokv_node::{Node, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits;
 use nokv_redis::acl::Acl;
-use nokv_redis::internal::open_port;
+use nokv_redis::internal::{NativePort, open_port, require_usable_ports};
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
 
 use crate::backup::continuous;
+use crate::directory::is_database;
 use crate::listener::Listener;
 use crate::memory::{self, Budget, Parts, Shares};
 use crate::native_port::{Owner, Port};
@@ -109,10 +110,10 @@ impl LocalGateway {
         Ok(Self { listener: Listener::bind(config, &shares)?, native })
     }
 
-    /// Returns the server, and closes the nodes' ports if it has a password. The caller has locked the
+    /// Returns the server, and closes the ports of `nodes` if it has a password. The caller has locked the
     /// directory.
-    pub fn server(mut self) -> Result<Bound> {
-        self.native.set_owner(Owner::LocalCluster);
+    pub fn server(mut self, nodes: Vec<String>) -> Result<Bound> {
+        self.native.set_owner(Owner::LocalCluster, nodes);
         self.listener.close(Arc::new(self.native)).map_err(weaker_port)?;
         self.listener.server(None).map_err(|error| Error::new(error.to_string(), self.listener.address(), ""))
     }
@@ -187,10 +188,16 @@ impl Gateway {
         shares: &Shares,
         memory: RaftMemory,
     ) -> Result<Self> {
+        let native = (!node.insecure || node.tokens.is_some()).then(|| Arc::new(Port::of_node(node)));
+        // Any other node may find passwords in its cluster.
+        if node.join.is_empty() && !is_database(&node.database.work_dir) {
+            require_usable_ports(&config, native.as_ref().map(|native| native.configured()))
+                .map_err(weaker_port)?;
+        }
+
         let mut listener = Listener::bind(config, shares)?;
         let address = if node.address.is_empty() { node.listen.to_string() } else { node.address.clone() };
         listener.choose_host(Some(&address), &node.join.join(","));
-        let native = (!node.insecure || node.tokens.is_some()).then(|| Arc::new(Port::of_node(node)));
         if let Some(native) = &native {
             listener.close(native.clone()).map_err(weaker_port)?;
         }
@@ -207,7 +214,7 @@ impl Gateway {
     /// Closes the port of a node that has just opened its directory.
     pub(crate) fn attach(&mut self, node: &Node) -> std::result::Result<(), String> {
         let Some(native) = &self.native else { return Ok(()) };
-        native.set_owner(Owner::Node(node.db().clone()));
+        native.set_owner(Owner::Node(node.db().clone()), vec![self_address(node.address())]);
         self.listener.close(native.clone())
     }
 

@@ -71,6 +71,12 @@ impl Listener {
         nokv_redis::internal::Ports::beside(native, &self.config).map(drop)
     }
 
+    /// Whether the operator has not said `--insecure`.
+    #[cfg(feature = "cluster")]
+    pub(crate) const fn is_protected(&self) -> bool {
+        self.config.is_protected
+    }
+
     pub const fn tcp_address(&self) -> Option<SocketAddr> {
         self.address
     }

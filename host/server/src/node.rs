@@ -97,6 +97,7 @@ impl Plan {
                 started => break started?,
             }
         };
+        node.diagnostics().set_insecure(options.insecure);
 
         #[cfg(feature = "redis")]
         let mut gateway = self.gateway;

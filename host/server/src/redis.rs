@@ -20,7 +20,7 @@ use nokv_db::origin::Origin;
 use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
-use nokv_redis::internal::{Connector, Directory};
+use nokv_redis::internal::{Connector, Directory, require_usable_ports};
 use nokv_redis::store::backend::Backend;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
@@ -114,17 +114,8 @@ impl Plan {
             shares.size_engine(&mut options);
         }
 
-        // The nodes are other processes, whose ports this one cannot close.
-        #[cfg(feature = "cluster")]
-        if is_gateway
-            && *nokv_net::Credentials::of_process().files() == Default::default()
-            && config.is_protected
-            && nokv_redis::acl::Acl::new(&config).is_ok_and(|acl| acl.has_passwords())
-        {
-            let next = "start them, and this gateway, with TLS or with the same --token-file";
-            tracing::warn!(
-                "this gateway has a password, but no credentials for its nodes, which may admit anyone: {next}"
-            );
+        if !is_gateway {
+            require_usable_ports(&config, None).map_err(|why| Error::new(why, "", ""))?;
         }
 
         let master = config.replicated.master.clone();
@@ -207,6 +198,13 @@ impl Server {
     /// Joins the sockets and the open store, and starts the backup. A gateway has no `db`.
     pub fn new(listening: Listening, db: Option<Db>, caches: Option<Arc<TableShared>>) -> Result<Self> {
         let Listening { mut listener, storage, master, backup, backup_bytes, .. } = listening;
+        #[cfg(feature = "cluster")]
+        if db.is_none()
+            && listener.is_protected()
+            && let Some(nodes) = crate::native_port::OpenNodes::find(&storage.to_string_lossy())?
+        {
+            listener.close(Arc::new(nodes)).map_err(|why| Error::new(why, storage.to_string_lossy(), ""))?;
+        }
         let mut bound = listener.server(caches).map_err(|error| Error::new(error.to_string(), "", ""))?;
         let origin = db.as_ref().map(|db| admit(db, master, &mut bound)).transpose()?;
         let backup = match (backup, db.as_ref().zip(origin)) {

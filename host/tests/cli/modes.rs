@@ -25,6 +25,10 @@ fn run(dir: &Path, args: &str) {
 
 /// Serves `dir/db`, writes a key, and makes a dump and the checkpoint `dir/copy`.
 fn serve_and_copy(dir: &Path) {
+    serve_and_copy_to(dir, "copy");
+}
+
+fn serve_and_copy_to(dir: &Path, checkpoint: &str) {
     let mut server =
         TestProcess::spawn(&mut nokv(dir, "redis --workdir db --addr 127.0.0.1:0 --logfile log"));
     let greeting = server.read_line();
@@ -36,7 +40,7 @@ fn serve_and_copy(dir: &Path) {
         client.read_line(&mut reply).unwrap();
         assert_eq!(reply, "+OK\r\n");
     }
-    run(dir, &format!("checkpoint --redis-addr {address} copy"));
+    run(dir, &format!("checkpoint --redis-addr {address} {checkpoint}"));
 }
 
 fn mode(path: &Path) -> u32 {
@@ -51,24 +55,23 @@ fn create_open_dir(path: &Path) {
 #[track_caller]
 fn assert_entries_are_private(dir: &Path) {
     assert!(dir.join("CURRENT").exists());
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        assert_eq!(mode(&path), if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
-    }
+    assert_eq!(modes_below(dir), [[0o700].into(), [0o600].into()], "{}", dir.display());
 }
 
 #[test]
 fn a_server_creates_its_directory_dump_and_checkpoint_for_the_owner_only() {
     let dir = tempfile::tempdir().unwrap();
+    chmod(dir.path(), "755 .");
     serve_and_copy(dir.path());
     for path in ["db", "copy"].map(|name| dir.path().join(name)) {
         assert_eq!(mode(&path), 0o700);
         assert_entries_are_private(&path);
     }
-    assert_eq!(["db/dump.rdb", "log"].map(|name| mode(&dir.path().join(name))), [0o600; 2]);
+    assert_eq!(["db/dump.rdb", "log"].map(|name| mode(&dir.path().join(name))), [0o600, 0o640]);
 }
 
 #[test]
-fn an_existing_empty_directory_keeps_its_mode_and_gets_private_content() {
+fn an_existing_empty_directory_keeps_its_mode_and_shares_its_content_with_its_group() {
     let dir = tempfile::tempdir().unwrap();
     let paths = ["db", "copy"].map(|name| dir.path().join(name));
     for path in &paths {
@@ -77,7 +80,7 @@ fn an_existing_empty_directory_keeps_its_mode_and_gets_private_content() {
     serve_and_copy(dir.path());
     for path in &paths {
         assert_eq!(mode(path), 0o755);
-        assert_entries_are_private(path);
+        assert_eq!(modes_below(path), [[0o755, 0o750].into(), [0o640].into()], "{}", path.display());
     }
 }
 
@@ -133,23 +136,25 @@ fn the_library_creates_a_database_and_a_checkpoint_for_the_owner_only() {
 }
 
 #[test]
-fn a_shared_database_stays_so_and_its_checkpoints_are_private() {
-    for (rights, directories, files) in [("g+rX", 0o750, 0o640), ("a+rX", 0o755, 0o644)] {
-        let dir = tempfile::tempdir().unwrap();
-        run(dir.path(), "set --workdir db hello world");
-        chmod(dir.path(), &format!("-R {rights} db"));
-        run(dir.path(), &format!("set --workdir db large {}", "x".repeat(100_000)));
-        run(dir.path(), "compact --workdir db");
-        run(dir.path(), "checkpoint --workdir db offline");
-        assert_eq!(modes_below(&dir.path().join("db")), [[directories].into(), [files].into()]);
+fn a_group_reads_the_dumps_logs_and_checkpoints_in_the_directories_that_are_shared_with_it() {
+    let shared = [[0o750].into(), [0o640].into()];
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), &format!("set --workdir db large {}", "x".repeat(100_000)));
+    run(dir.path(), "checkpoint --workdir db private");
+    assert_entries_are_private(&dir.path().join("private"));
 
-        serve_and_copy(dir.path());
-        assert_eq!(modes_below(&dir.path().join("db/tables")), [[directories].into(), [files].into()]);
-        for path in ["offline", "copy"].map(|name| dir.path().join(name)) {
-            assert_eq!(mode(&path), 0o700);
-            assert_entries_are_private(&path);
-        }
+    chmod(dir.path(), "-R g+rX db");
+    chmod(dir.path(), "750 .");
+    serve_and_copy(dir.path());
+    for name in ["db", "copy"] {
+        assert_eq!(modes_below(&dir.path().join(name)), shared, "{name}");
     }
+    assert_eq!(mode(&dir.path().join("log")), 0o640);
+
+    // Its tables are links to files that the group could not read.
+    run(dir.path(), "set --workdir private hello world");
+    run(dir.path(), "checkpoint --workdir private of-private");
+    assert_eq!(modes_below(&dir.path().join("of-private")), shared);
 }
 
 #[test]
@@ -158,6 +163,7 @@ fn what_root_creates_in_another_users_database_is_that_users() {
 
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), "set --workdir db hello world");
+    fs::create_dir(dir.path().join("db/.copies")).unwrap();
     let entries = || {
         let mut paths = vec![dir.path().join("db")];
         let mut next = 0;
@@ -177,6 +183,10 @@ fn what_root_creates_in_another_users_database_is_that_users() {
     run(dir.path(), &format!("set --workdir db large {}", "x".repeat(100_000)));
     for command in ["compact", "backup backup", "checkpoint copy"] {
         run(dir.path(), &format!("{command} --workdir db"));
+    }
+    serve_and_copy_to(dir.path(), "served");
+    for command in ["take-over --workdir db", "restore backup --workdir db/.copies/restored"] {
+        run(dir.path(), command);
     }
     let foreign = entries().into_iter().filter(|path| path.metadata().unwrap().uid() != owner);
     assert_eq!(Vec::from_iter(foreign), [""; 0].map(std::path::PathBuf::from));

@@ -314,3 +314,64 @@ fn a_database_that_no_server_has_opened_is_exported_as_a_dump() {
     let (is_done, dump) = run(dir.path(), "export --workdir db --format rdb");
     assert!(is_done && dump.starts_with("REDIS") && dump.contains("Ada"), "{dump}");
 }
+
+#[test]
+fn an_import_refuses_one_part_of_append_only_files() {
+    let dir =
+        with_files(&[("d/base", DUMP), ("d/incr", INCR), ("d/a.manifest", MANIFEST), ("d/other", DUMP)]);
+    for part in ["base", "incr"] {
+        let (is_done, said) = run(dir.path(), &format!("import --workdir db d/{part}"));
+        assert!(!is_done && said.contains("only a part of the data"), "{said}");
+    }
+    assert!(run(dir.path(), "import --workdir db d/other").0);
+    fs::write(dir.path().join("d/incr"), "").expect("a file");
+    assert!(run(dir.path(), "import --workdir db d/base").0);
+}
+
+#[test]
+fn a_clean_stop_writes_a_dump_if_the_server_has_save_points_or_began_from_one() {
+    for (has_dump, settings, expected) in [
+        (true, "", Some("3")),
+        (true, " --save ''", Some("1")),
+        (true, " --config packaged.conf", Some("1")),
+        (false, " --save 3600 1", Some("2")),
+        (false, "", None),
+    ] {
+        let dump = if has_dump { "d/dump.rdb" } else { "elsewhere.rdb" };
+        let dir = with_files(&[(dump, DUMP), ("packaged.conf", PACKAGED.as_bytes())]);
+        for _ in 0..2 {
+            Server::start(dir.path(), &format!("redis --dir d --port 0{settings}")).ask("INCR k");
+        }
+        let is_imported = run(dir.path(), "import --workdir copy d/dump.rdb").0;
+        let value = is_imported.then(|| run(dir.path(), "get --workdir copy k").1);
+        assert_eq!(value.as_deref().map(str::trim), expected, "{has_dump} {settings}");
+    }
+}
+
+#[test]
+fn every_target_may_be_a_fresh_volume_and_a_refusal_names_the_entry() {
+    let mut commands = vec!["checkpoint --workdir db db/../TO"];
+    let dir = with_files(&[]);
+    assert!(run(dir.path(), "set --workdir db k v").0);
+    if cfg!(feature = "cluster") {
+        assert!(run(dir.path(), "backup --workdir db backup").0);
+        commands.push("restore backup --workdir TO");
+    }
+
+    for (number, command) in commands.into_iter().enumerate() {
+        let name = format!("volume-{number}");
+        let volume = dir.path().join(&name);
+        fs::create_dir_all(volume.join("lost+found")).expect("a directory");
+        for file in [".password", "notes.txt"] {
+            fs::write(volume.join(file), "text").expect("a file");
+        }
+        let (is_done, said) = run(dir.path(), &command.replace("TO", &name));
+        assert!(!is_done && said.contains("notes.txt"), "{command}: {said}");
+        assert_eq!(fs::read_dir(&volume).expect("a directory").count(), 3, "{command}");
+
+        fs::remove_file(volume.join("notes.txt")).expect("a file");
+        let (is_done, said) = run(dir.path(), &command.replace("TO", &name));
+        assert!(is_done, "{command}: {said}");
+        assert_eq!(run(dir.path(), &format!("get k --workdir {name}")).1, "v\n");
+    }
+}

@@ -59,11 +59,11 @@ fn bgrewriteaof_leaves_no_deleted_value_in_the_files_of_a_server() {
 }
 
 #[test]
-fn bgrewriteaof_fails_while_a_dump_or_a_file_of_a_repair_remains() {
+fn bgrewriteaof_renews_the_servers_dump_and_fails_while_another_or_a_file_of_a_repair_remains() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = Server::start("--workdir", &dir.path().display().to_string());
     let mut redis = server.connect();
-    assert_eq!(redis.pipeline("SET a 1\nSAVE\nDEL a"), ["+OK", "+OK", ":1"]);
+    assert_eq!(redis.pipeline("SET a cJiHgFeDcBaYxWvU\nSAVE\nDEL a"), ["+OK", "+OK", ":1"]);
     let mut erases = || {
         redis.ask("BGREWRITEAOF");
         wait_until("the erasure ends", || {
@@ -71,7 +71,8 @@ fn bgrewriteaof_fails_while_a_dump_or_a_file_of_a_repair_remains() {
         });
         redis.ask("INFO persistence").contains("aof_last_bgrewrite_status:ok")
     };
-    assert!(!erases());
+    assert!(erases());
+    assert_eq!(files_with(dir.path(), &["cJiHgFeDcBaYxWvU".to_owned()]), []);
     let (renamed, damaged) = (dir.path().join("snap.db.tmp"), dir.path().join("wal/00001.wal.damaged"));
     std::fs::rename(dir.path().join("dump.rdb"), &renamed).expect("the dump");
     assert!(!erases());

@@ -476,7 +476,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             bytes = bytes.saturating_add(meta.file_bytes);
             bytes <= self.opts.input_bytes && !self.busy.holds(meta.id) && meta.props.seq_max < level0
         });
-        let inputs: Vec<_> = within.map(|meta| (level_set, *meta)).collect();
+        let mut inputs: Vec<_> = within.map(|meta| (level_set, *meta)).collect();
+        let end = set.iter().rposition(|meta| !self.busy.holds(meta.id))? + 1;
+        while !inputs.is_empty() && !may_start_run(&set, end - inputs.len()) {
+            inputs.pop();
+        }
         // Rewriting a single table would not reduce the number that a read probes.
         if inputs.len() < 2 {
             return None;
@@ -510,6 +514,12 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         }
         Some(merge(Vec::from([(level_set, meta)]), level_set, reason))
     }
+}
+
+/// Whether `set[start]` may be the newest input of a merge within an ingest set. The output takes its place, so
+/// it must not share seqs with a table before it: that one could hide keys of the older inputs.
+fn may_start_run(set: &[&TableMeta], start: usize) -> bool {
+    set[..start].iter().all(|newer| newer.props.seq_min > set[start].props.seq_max)
 }
 
 fn merge(mut inputs: Vec<(LevelSet, &TableMeta)>, to: LevelSet, reason: Reason) -> Choice {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{Seq, TableMeta};
 
-use super::{LAST, Picker, key_span, merge};
+use super::{LAST, Picker, key_span, may_start_run, merge};
 use crate::compact::choice::{Choice, LevelSet, Reason};
 use crate::compact::cuts::is_too_wide;
 use crate::level::TableInfo;
@@ -69,7 +69,7 @@ impl<T: TableInfo> Picker<'_, T> {
         let mut best: Vec<(LevelSet, &TableMeta)> = Vec::new();
         for level_set in (0..=LAST).flat_map(|level| [false, true].map(|ingest| LevelSet { level, ingest })) {
             let set = self.set(level_set);
-            for start in 0..set.len() {
+            for start in (0..set.len()).filter(|start| !level_set.ingest || may_start_run(&set, *start)) {
                 let run = self.joinable_prefix(level_set, &set[start..], bytes_max);
                 if run.len() > best.len() {
                     best = run.iter().map(|meta| (level_set, *meta)).collect();

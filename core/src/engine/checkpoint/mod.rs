@@ -16,9 +16,10 @@ use alloc::vec::Vec;
 use nokv_formats::Seq;
 
 use crate::engine::checkpoint::pinned::{PinnedFiles, write_manifest};
-use crate::engine::{Engine, REPAIRED_FILE, TABLE_DIR, create_marker, list_or_empty, sync_parents};
+use crate::engine::{Engine, REPAIRED_FILE, TABLE_DIR, create_marker, open_dir, sync_parents};
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
+use crate::manifest::require_empty;
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
 use crate::write_back::WriteBack;
 
@@ -38,13 +39,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         let _alone = self.checkpointing.lock();
         super::open::refuse_flash_store(self.fs(), target)?;
-        if !is_unused(self.fs(), target, &[TABLE_DIR, "vlog"])? {
-            return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
-        }
+        require_empty(self.fs(), target)?;
         let pinned = self.pin_files()?;
+        let (fs, _anchor) = &open_dir(self.fs(), target, true)?;
         let tables = join(target, TABLE_DIR);
-        self.fs().create_dir_all(&tables).at("create directory", &tables)?;
-        let (fs, _anchor) = &self.fs().anchor(target).at(IoOp::Open.name(), target)?;
+        fs.create_dir_all(&tables).at("create directory", &tables)?;
         let mut created = Vec::new();
         // ORDER: every file is durable before CURRENT references it.
         let made = self.copy_files(fs, &pinned, target, &mut created).and_then(|()| {
@@ -146,18 +145,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             polled => polled,
         }
     }
-}
-
-/// Whether `dir` has at most the empty directories that a failed checkpoint leaves. Empty `names` allow any
-/// name.
-fn is_unused<V: Vfs>(fs: &V, dir: &str, names: &[&str]) -> Result<bool> {
-    for entry in list_or_empty(fs, dir)? {
-        let is_known = entry.is_dir && (names.is_empty() || names.contains(&&*entry.name));
-        if !is_known || !is_unused(fs, &join(dir, &entry.name), &[])? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 /// Copies the first `bytes` bytes of a file into a new one and syncs it.

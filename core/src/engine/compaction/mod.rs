@@ -146,7 +146,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             is_due.then_some((Choice::Idle, Task::ReviewSpace(stamp)))
         };
         let join = || Some((picker.join_tiny(self.joined_bytes_max()?)?, Task::Compact));
-        self.pick_reclaim(&view.tables, &picker, &pressure).or_else(join).or_else(review)
+        let reclaim = self.pick_reclaim(&view.tables, &picker, &pressure);
+        // A join that has run out of space would be picked again and again.
+        if self.health.is_out_of_space() {
+            reclaim.or_else(review).or_else(join)
+        } else {
+            reclaim.or_else(join).or_else(review)
+        }
     }
 
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use nokv_formats::key::key_hash;
-use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
+use nokv_formats::{EntryRef, KeyRef, Kind, Seq, TableMeta, ValuePtr, Version};
 
 use super::sample::{TABLE_BLOCKS, TableSource, UNCACHED, VERSIONS_MAX, entry_bytes, strata};
 use crate::compact::run::Relocate;
@@ -182,7 +182,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn pick_table_to_shrink(&self, hidden: &Hidden<'_, V, I>) -> Result<Option<Input>> {
         let room = self.measure_space().held_bytes / 8 * 7;
-        let sources = Vec::from_iter(hidden.view.tables.sources().filter(|source| hidden.may_be_in(source)));
+        let tables = &hidden.view.tables;
+        // In level 0, only tables that are still as they were ingested may share a seq.
+        let has_sibling = |meta: &TableMeta| {
+            let mut others = tables.levels()[0].tables.iter().map(|table| table.meta());
+            meta.global_seq.is_some()
+                && others.any(|other| other.id != meta.id && other.global_seq == meta.global_seq)
+        };
+        let may_shrink = |source: &TableSource<'_, V>| {
+            hidden.may_be_in(source) && !(source.level == 0 && has_sibling(source.table.meta()))
+        };
+        let sources = Vec::from_iter(tables.sources().filter(may_shrink));
         let mut best = None;
         let mut best_percent = self.gain_percent().max(1) - 1;
         for source in strata(0..sources.len(), TABLES).map(|(n, _)| &sources[n]) {

@@ -263,7 +263,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         // The new file has less than half of the old one's size.
         if install.manifest.len_bytes() <= self.space.plan().held_bytes {
-            self.retry_with_reserve(|| install.manifest.shrink(MANIFEST_HISTORY_BYTES))?;
+            match self.retry_with_reserve(|| install.manifest.shrink(MANIFEST_HISTORY_BYTES)) {
+                // The old file still holds, and the review's next step needs no space.
+                Err(error) if error.is_no_space() && install.manifest.dead().is_none() => {}
+                shrunk => shrunk?,
+            }
         }
         self.space.manifest_bytes.store(install.manifest.len_bytes(), Ordering::Relaxed);
         drop(install);

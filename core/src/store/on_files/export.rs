@@ -1,7 +1,5 @@
 //! Writes the keys of a store as the files of a new database.
 
-use alloc::format;
-
 use nokv_formats::Seq;
 use nokv_formats::manifest::Edit;
 use nokv_formats::walfs::Position;
@@ -11,8 +9,9 @@ use super::limits::Limits;
 use super::log::Log;
 use super::manifest::{DB_ID, Manifest};
 use super::work::{Output, write};
-use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, open_dir, sync_parents, take_lock};
-use crate::error::{Error, IoContext, Result};
+use crate::engine::{TABLE_DIR, WAL_DIR, open_dir, sync_parents, take_lock};
+use crate::error::{IoContext, Result};
+use crate::manifest::require_empty;
 use crate::raw_store::Pair;
 use crate::store;
 use crate::store::internal::Pairs;
@@ -56,12 +55,4 @@ pub fn write_database<V: Vfs>(fs: &V, dir: &str, limits: store::Limits, pairs: &
     let log = Log::at(&files, DB_ID, Position::NIL).create_next(&files)?;
     edits.extend([Edit::WalFloor { segment: log.segment() }, Edit::FlushedSeq { seq: Seq(1) }]);
     manifest.commit(&files, &edits)
-}
-
-fn require_empty(fs: &impl Vfs, dir: &str) -> Result<()> {
-    if list_or_empty(fs, dir)?.iter().all(|entry| entry.name == "LOCK") {
-        Ok(())
-    } else {
-        Err(Error::InvalidArgument(format!("{dir} is not empty; export into a new directory")))
-    }
 }

@@ -1,20 +1,15 @@
-//! Exports a key range of a cluster into a new embedded database.
-//!
-//! | step | state after a crash following this step |
-//! |---|---|
-//! | a. build, flush and close the database in `DIR.nokv-export` | `DIR` has no data; the next export starts over |
-//! | b. rename it to `DIR` | the export is complete |
+//! Exports a key range of a cluster into a new embedded database, by the steps of
+//! [`nokv_backup_embedded::staging`].
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::path::Path;
 
+use nokv_backup_embedded::staging::{Staging, check_target};
 use nokv_client::space::Space;
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
 use nokv_client::{Client, ClockOffset, Pair, Span};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
 use nokv_core::formats::redis::{self, FAMILY_SYSTEM, SYSTEM_SPACES};
-use nokv_core::vfs::{IoError, IoErrorKind, sync_parent};
 use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 use nokv_redis_cluster::rows::is_optimized;
 
@@ -23,7 +18,7 @@ use super::restore::check_not_restoring;
 use super::role::{check_not_syncing, is_role};
 use super::separate::{has_fence, rows_of, separated};
 use super::shift_expiry::shift_expiry;
-use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan};
+use super::{BATCH_BYTES, BackupError, Progress, Result, pin, scan};
 
 /// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns
 /// the snapshot's timestamp.
@@ -32,7 +27,7 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, s
 /// keep their ids; those with id 3 or higher are named `family-N`.
 ///
 /// # Errors
-/// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during
+/// Returns [`BackupError::Unfit`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during
 /// a restore, [`BackupError::Syncing`] during a full sync, [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be
 /// written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
@@ -46,24 +41,30 @@ pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) 
 /// # Errors
 /// The same as for [`export`]. A timestamp below the GC safe point gives [`BackupError::Cluster`].
 pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<()> {
-    let dir: PathBuf = std::path::absolute(dir).map_err(|e| failed("find", dir, &e))?.components().collect();
-    if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
-        return Err(BackupError::Occupied(dir.display().to_string()));
-    }
+    let files = StdFs::new();
+    let occupied = |error| match error {
+        Error::InvalidArgument(what) => BackupError::Unfit(what),
+        error => error.into(),
+    };
+    let dir = dir.to_str().ok_or_else(|| BackupError::Unfit(format!("{} is not UTF-8", dir.display())))?;
+    check_target(&files, dir).map_err(occupied)?;
 
     let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
     check_not_syncing(client, at)?;
 
-    let files = StdFs::new();
-    let partial = format!("{}.nokv-export", dir.display());
-    create_dir(&files, &partial)?;
-    // Taking the lock fails if another export to this directory is still running.
-    let stale = lock(&files, &partial)?;
-    fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
-    drop(stale);
+    let target = Staging::lock(&files, dir).map_err(occupied)?;
+    target.begin()?;
+    // The first error is the one to report.
+    write_database(client, at, span, &target.path(), progress).inspect_err(|_| _ = target.discard())?;
+    target.publish()?;
+    // Only empty directories are left there, and they do no harm.
+    let _ = std::fs::remove_dir_all(target.path());
+    Ok(())
+}
 
-    let db = Db::open(Options::new(&partial))?;
+fn write_database(client: &Client, at: u64, span: &Span, dir: &str, progress: Progress<'_>) -> Result<()> {
+    let db = Db::open(Options::new(dir))?;
     let offset = client.cluster().clock_offset();
     let mut copy = Export {
         client,
@@ -83,16 +84,7 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     }
 
     db.flush()?;
-    db.close()?;
-    // ORDER: the database is durable before it is renamed to its final path.
-    fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
-    sync_parent(&files, &dir.to_string_lossy())?;
-    Ok(())
-}
-
-fn failed(action: &'static str, path: &Path, error: &io::Error) -> Error {
-    let error = IoError { kind: IoErrorKind::Other, code: error.raw_os_error().unwrap_or_default() };
-    Error::io(action, path.to_string_lossy(), error)
+    Ok(db.close()?)
 }
 
 fn all_of(space: Space) -> Span {

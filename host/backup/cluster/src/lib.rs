@@ -99,7 +99,7 @@ pub enum BackupError {
     /// The destination directory at this path is not empty.
     #[error("{0} is not empty")]
     Occupied(String),
-    /// The directory cannot be promoted to a cluster or recovered, for the given reason.
+    /// The directory cannot be promoted to a cluster, recovered or exported into, for the given reason.
     #[error("{0}")]
     Unfit(String),
     /// The directory has neither a backup at this timestamp nor all changes since an earlier backup.

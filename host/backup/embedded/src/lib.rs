@@ -28,6 +28,7 @@ mod hosts;
 pub mod plan;
 mod prune;
 mod restore;
+pub mod staging;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -35,7 +36,7 @@ mod writer;
 pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
-    restore::{RestoreError, Restored, STAGING_DIR},
+    restore::{RestoreError, Restored},
     writer::{
         Claim, Destination, Outcome, Policy, SingleBase, Standing, Timeline, UNMOUNTED, Wait, Writer,
         is_taken, of_another_database, take_checkpoint, take_single_base,

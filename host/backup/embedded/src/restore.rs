@@ -1,14 +1,6 @@
-//! Restores one moment into a directory. It works in place, so the directory may be a mount point.
-//!
-//! | step | state after a crash following this step |
-//! |---|---|
-//! | a. create a marker; sync the directory | no command opens it or creates a database in it; the next run starts over |
-//! | b. in a subdirectory, download the base, open it, apply the changes, close it, and mark it as restored | as after a |
-//! | c. move all files but `CURRENT` up | as after a |
-//! | d. move `CURRENT` up | the database is complete |
-//! | e. remove the marker | as after d |
+//! Restores one moment into a directory, by the steps of [`crate::staging`]. In the subdirectory it downloads the
+//! base, opens it, applies the changes, closes it, and marks it as restored.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nokv_core::engine::{ReadMode, write_manifest};
@@ -20,13 +12,11 @@ use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
 
 use crate::Progress;
 use crate::catalog::Catalog;
-use crate::files::{create_dir, is_damage, list, lock, read_ahead, remove, sync_dir};
+use crate::files::{is_damage, read_ahead};
 use crate::format::{Archive, Base, ChangesName, Families};
 use crate::plan::{Part, Route, RouteError};
+use crate::staging::{Staging, create_parents};
 
-/// The subdirectory of step b. A restore leaves it without files.
-pub const STAGING_DIR: &str = ".restoring";
-const MARKER: &str = "RESTORING-backup";
 const BATCH_BYTES: usize = 16 << 10;
 
 /// The result of a restore.
@@ -61,76 +51,6 @@ type Attempt<T> = std::result::Result<T, RouteError<Error>>;
 
 fn of_part(part: Part) -> impl Fn(Error) -> RouteError<Error> {
     move |error| RouteError { damaged: is_damage(&error).then_some(part), error }
-}
-
-/// The relative paths of the files in and below `root/dir`.
-fn files_below(fs: &impl Vfs, root: &str, dir: &str) -> Result<Vec<String>> {
-    let mut files = Vec::new();
-    for entry in list(fs, &join(root, dir))?.into_iter().filter(|entry| entry.name != "lost+found") {
-        let path = join(dir, &entry.name);
-        files.extend(if entry.is_dir { files_below(fs, root, &path)? } else { vec![path] });
-    }
-    Ok(files)
-}
-
-/// Creates the directories of `paths` below `root`, and returns them.
-fn create_parents<'p>(
-    fs: &impl Vfs,
-    root: &str,
-    paths: impl Iterator<Item = &'p String>,
-) -> Result<BTreeSet<String>> {
-    let dirs = BTreeSet::from_iter(paths.filter_map(|path| Some(join(root, path.rsplit_once('/')?.0))));
-    dirs.iter().try_for_each(|dir| create_dir(fs, dir)).map(|()| dirs)
-}
-
-/// Fails unless `dir` is empty or holds an unfinished restore.
-fn check_target(fs: &impl Vfs, dir: &str) -> std::result::Result<(), RestoreError> {
-    let names = Vec::from_iter(list(fs, dir)?.into_iter().map(|entry| entry.name));
-    let what = match () {
-        () if names.iter().any(|name| name.starts_with("CURRENT")) => "holds a database",
-        () if names.iter().any(|name| name == MARKER) => return Ok(()),
-        () if names.iter().all(|name| name == "LOCK" || name == "lost+found") => return Ok(()),
-        () => "is not empty",
-    };
-    Err(RestoreError::Occupied(format!("{dir} {what}; restore into a new directory")))
-}
-
-/// Step a. It also removes the files of an earlier attempt.
-fn prepare_target(fs: &impl Vfs, dir: &str) -> Result<()> {
-    let marker = join(dir, MARKER);
-    let files = files_below(fs, dir, "")?;
-    if !files.iter().any(|path| path == MARKER) {
-        fs.create(&marker).map_err(|e| Error::io("create", &marker, e))?;
-    }
-    let is_own = |path: &&String| {
-        [STAGING_DIR, "MANIFEST-", "tables/", "vlog/", "wal/"].iter().any(|own| path.starts_with(own))
-    };
-    for path in files.iter().filter(is_own) {
-        remove(fs, &join(dir, path))?;
-    }
-    // ORDER: the marker is durable before any file that it explains.
-    sync_dir(fs, dir)?;
-    create_dir(fs, &join(dir, STAGING_DIR))
-}
-
-/// Steps c to e.
-fn publish(fs: &impl Vfs, dir: &str) -> Result<()> {
-    let staging = join(dir, STAGING_DIR);
-    remove(fs, &join(&staging, "LOCK"))?;
-    let (last, first): (Vec<_>, Vec<_>) =
-        files_below(fs, &staging, "")?.into_iter().partition(|path| path.starts_with("CURRENT"));
-    // ORDER: every file is durable in its place before `CURRENT` makes them a database.
-    for paths in [first, last] {
-        let dirs = create_parents(fs, dir, paths.iter())?;
-        for path in paths {
-            fs.rename(&join(&staging, &path), &join(dir, &path))
-                .map_err(|e| Error::io("rename", join(&staging, &path), e))?;
-        }
-        for dir in dirs.iter().map(String::as_str).chain([dir]) {
-            sync_dir(fs, dir)?;
-        }
-    }
-    remove(fs, &join(dir, MARKER))
 }
 
 /// Ids are never reused, so the families of a later state follow from creating and dropping in order.
@@ -208,12 +128,13 @@ impl<D: Vfs> Archive<D> {
             return Ok(None);
         }
 
-        // Also check before locking, to leave no lock file among other people's files.
-        check_target(fs, dir)?;
-        create_dir(fs, dir)?;
-        let _lock = lock(fs, dir)?;
-        let staging = join(dir, STAGING_DIR);
-        check_target(fs, dir)?;
+        let target = Staging::lock(fs, dir).map_err(|error| match error {
+            Error::InvalidArgument(what) => {
+                RestoreError::Occupied(format!("{what}; restore into a new directory"))
+            }
+            error => error.into(),
+        })?;
+        let staging = target.path();
 
         let options = Options {
             work_dir: staging.clone().into(),
@@ -228,7 +149,7 @@ impl<D: Vfs> Archive<D> {
             let name = catalog.bases[route.base];
             let part = Part::Base(route.base);
             let (base, manifest) = self.read_whole_base(name).map_err(of_part(part))?;
-            prepare_target(fs, dir)?;
+            target.begin()?;
 
             let total = catalog.changes[route.changes.clone()]
                 .iter()
@@ -250,10 +171,11 @@ impl<D: Vfs> Archive<D> {
             drop(db);
 
             mark_restored(fs, &staging)?;
-            publish(fs, dir)?;
+            target.publish()?;
             Ok(Restored { host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
-        })?;
-        Ok(restored)
+        });
+        // The first error is the one to report.
+        Ok(restored.inspect_err(|_| _ = target.discard())?)
     }
 
     fn download<V: Vfs>(

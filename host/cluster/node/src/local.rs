@@ -14,6 +14,7 @@
 //! 3. A lock on the file `LOCK` prevents two clusters from running in one directory.
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -23,6 +24,7 @@ use std::{fs, io};
 use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_net::internal::ShutdownOnDrop;
 use nokv_vfs_std::StdFs;
+use nokv_vfs_std::create::{self, Readers};
 use serde_json::{Value as Json, json};
 
 /// A node that exits within this time after its start is restarted only after a backoff.
@@ -181,7 +183,7 @@ impl Local {
         metrics: bool,
         memory: Option<u64>,
     ) -> io::Result<Self> {
-        create_private_dir(dir)?;
+        create::dirs(dir, Readers::Group)?;
         let dir = std::path::absolute(dir)?;
         let lock =
             StdFs::new().lock(&dir.join("LOCK").to_string_lossy()).map_err(|error| match error.kind {
@@ -240,8 +242,8 @@ impl Local {
     fn spawn(&mut self, at: usize) -> io::Result<()> {
         let others: Vec<NodeSpec> = self.nodes().cloned().collect();
         let Some(node) = self.nodes.get_mut(at) else { return Ok(()) };
-        create_private_dir(&node.spec.dir)?;
-        let log = nokv_vfs_std::owner_only::file().create(true).append(true).open(node.spec.log())?;
+        create::dirs(&node.spec.dir, Readers::Group)?;
+        let log = create::open(&node.spec.log(), fs::File::options().append(true), Readers::Group)?;
 
         let mut command = Command::new(&self.program);
         command.args(&self.config).arg("serve").arg("--workdir").arg(&node.spec.dir);
@@ -344,7 +346,7 @@ impl Local {
         let pd: Vec<&str> = self.nodes().map(|spec| spec.addr.as_str()).collect();
         let file = json!({"pd": pd, "redis": self.redis, "nodes": nodes});
         let new = self.dir.join(format!("{FILE}.new"));
-        fs::write(&new, format!("{file:#}\n"))?;
+        create::fresh_file(&new, Readers::Group)?.write_all(format!("{file:#}\n").as_bytes())?;
         fs::rename(new, self.dir.join(FILE))
     }
 
@@ -389,11 +391,6 @@ fn describe(node: &Process) -> Json {
         entry["metrics"] = addr.as_str().into();
     }
     entry
-}
-
-/// Creates a directory and its parents for their owner only. An existing one keeps its mode.
-fn create_private_dir(dir: &Path) -> io::Result<()> {
-    nokv_vfs_std::owner_only::dir().recursive(true).create(dir)
 }
 
 #[cfg(test)]

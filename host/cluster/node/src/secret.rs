@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use nokv_db::Db;
 use nokv_raftstore::group::control;
 use nokv_raftstore::rows;
+use nokv_vfs_std::create::{Readers, fresh_file};
 
 use crate::{local, tokens};
 
@@ -40,8 +41,7 @@ fn write(file: &Path, secret: &str) -> io::Result<()> {
     let file = std::path::absolute(file)?;
     // The nodes of a local cluster write the same file.
     let temporary = file.with_extension(format!("{}.tmp", std::process::id()));
-    let mut new =
-        nokv_vfs_std::owner_only::file().write(true).create(true).truncate(true).open(&temporary)?;
+    let mut new = fresh_file(&temporary, Readers::Owner)?;
     writeln!(new, "{secret}")?;
     new.sync_all()?;
     fs::rename(&temporary, &file)?;

@@ -354,8 +354,8 @@ impl<'c> Reader<'c> {
         }
         let mut value = values.join(" ");
         if name == "save" {
-            // The first `save` line replaces the default; later ones append.
-            if std::mem::replace(&mut self.config.has_save, true) && !value.is_empty() {
+            // A line adds to the earlier ones, unless it is empty.
+            if !self.config.save.is_empty() && !value.is_empty() {
                 value = format!("{} {value}", setting.get(self.config));
             }
             if value.len() > SAVE_BYTES_MAX {

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::Path;
 
-use nokv_db::internal::owner_only;
+use nokv_db::internal::create::{Readers, new_file};
 
 use crate::rdb::save::sync_dir;
 
@@ -19,7 +19,7 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     let mut beside = file.clone().into_os_string();
     beside.push(format!(".{:016x}.new", RandomState::new().hash_one(0)));
 
-    let mut new = owner_only::file().write(true).create_new(true).open(&beside)?;
+    let mut new = new_file(beside.as_ref(), Readers::Owner)?;
 
     let mut install = || {
         new.write_all(text)?;

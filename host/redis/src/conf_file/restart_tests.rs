@@ -17,7 +17,7 @@ const CHOICES: [(&str, [&str; 3]); 10] = [
     ("maxmemory-policy", ["noeviction", "allkeys-lru", "allkeys-lrm"]),
     ("replicaof", ["no one", "a 1", "b 2"]),
     ("requirepass", ["", "one", "two"]),
-    ("save", ["3600 1 300 100 60 10000", "60 1", "9 9"]),
+    ("save", ["", "60 1", "9 9"]),
     ("timeout", ["0", "1", "2"]),
 ];
 

@@ -238,7 +238,7 @@ fn settings_without_effect_are_accepted_and_reported() {
     assert_eq!(again.save, [(900, 1), (300, 10), (60, 5)]);
     assert_eq!(read("save \"\"", &mut again), Ok(()));
     assert_eq!(again.save, []);
-    assert_eq!(Config::default().save.len(), 3);
+    assert_eq!(Config::default().save.len(), 0);
 
     let utf16 = "\u{feff}timeout 9\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     assert_eq!(read(&utf16, &mut config), Ok(()));

@@ -205,10 +205,8 @@ declare_settings! {
         /// With an explicit `yes`, a new database loads the append-only files of Redis in `dir`. Writes always
         /// go to the WAL regardless.
         pub appendonly: bool = true => live("appendonly", YesNo);
-        /// Save points as (seconds, changes). They trigger no snapshots, but say when a dump is outdated.
-        pub save: Vec<(i64, i64)> = vec![(3600, 1), (300, 100), (60, 10_000)] => live("save", SavePoints);
-        /// `save` was set explicitly, in a file or an argument.
-        pub has_save: bool = false;
+        /// A dump is written when one of these pairs of seconds and changes has been reached, and at a clean stop.
+        pub save: Vec<(i64, i64)> = Vec::new() => live("save", SavePoints);
 
         /// Maximum connections.
         pub clients_max: usize = 10_000 => live("maxclients", Integer(1, u32::MAX as i64));
@@ -310,6 +308,11 @@ impl Config {
     /// Returns whether `MIGRATE` uses TLS. Redis decides that by `tls-cluster` alone.
     pub(crate) fn has_outgoing_tls(&self) -> bool {
         self.tls.for_replication || self.tls.for_cluster
+    }
+
+    /// Returns whether the server needs a plaintext TCP listener.
+    pub(crate) const fn has_plain_port(&self, has_tls: bool) -> bool {
+        self.port != 0 || (!has_tls && (self.unix_socket.is_none() || self.takes_free_port))
     }
 
     /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial

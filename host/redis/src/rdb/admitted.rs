@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nokv_core::vfs::Vfs;
+use nokv_db::StdFs;
+
 use crate::store::backend::Backend;
 
 /// A writer that asks the backend for disk space before each write, so it belongs behind a buffer.
@@ -13,6 +16,8 @@ pub(crate) struct Admitted<'a, W> {
     pub out: W,
     /// The number of further bytes that are written without asking for space.
     pub exempt_bytes: u64,
+    /// After [`Admitted::yield_to_writers`], the bytes that were written.
+    yielding_bytes: Option<u64>,
     backend: Arc<dyn Backend>,
     dir: PathBuf,
     stop: &'a AtomicBool,
@@ -20,7 +25,14 @@ pub(crate) struct Admitted<'a, W> {
 
 impl<'a, W> Admitted<'a, W> {
     pub fn new(out: W, backend: &Arc<dyn Backend>, dir: &Path, stop: &'a AtomicBool) -> Self {
-        Self { out, exempt_bytes: 0, backend: backend.clone(), dir: dir.to_owned(), stop }
+        Self {
+            out,
+            exempt_bytes: 0,
+            yielding_bytes: None,
+            backend: backend.clone(),
+            dir: dir.to_owned(),
+            stop,
+        }
     }
 
     /// Frees disk space for a whole dump in advance. Once its scans have begun, they keep garbage from being
@@ -33,6 +45,11 @@ impl<'a, W> Admitted<'a, W> {
         }
     }
 
+    /// Makes it fail before writers would have to wait for space: it leaves them half as much as it takes.
+    pub const fn yield_to_writers(&mut self) {
+        self.yielding_bytes = Some(0);
+    }
+
     pub fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
         self.backend.admit_copy(&self.dir, bytes, &|| self.stop.load(Ordering::Relaxed))
     }
@@ -40,6 +57,17 @@ impl<'a, W> Admitted<'a, W> {
 
 impl<W: Write> Write for Admitted<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(written) = &mut self.yielding_bytes {
+            *written += bytes.len() as u64;
+            // A cluster's backend knows nothing of this disk.
+            let free = StdFs::new().free_space(&self.dir.to_string_lossy()).unwrap_or(u64::MAX);
+            if self.backend.spare_bytes().min(free) < *written / 2 + bytes.len() as u64 {
+                return Err(io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "the database needs the rest of the disk",
+                ));
+            }
+        }
         self.exempt_bytes = self.exempt_bytes.saturating_sub(bytes.len() as u64);
         if self.exempt_bytes == 0 {
             self.admit(bytes.len() as u64).map_err(io::Error::other)?;

@@ -1,11 +1,15 @@
 //! Remembers the files of Redis that a database has read or written, so that a start can tell any other.
 //!
 //! ```text
-//! started     := form u8 = 1, flags u8, { origin u8, fingerprint }     the value of that system row
+//! started     := form u8 = 1, flags u8, entry*                         the value of that system row
 //!                up to release 0.8.0: [ fingerprint ] of the last dump
-//! flags       1: the database has followed a master; 2: its dump lacks later writes;
-//!             4: a release that did not record append-only files has run last
-//! origin      0: read; 1: written
+//! flags       1: the database has followed a master; 2: retired;
+//!             4: a release that did not record append-only files has run last;
+//!             8: it began from the dump in its directory; 16: Valkey wrote that; 32: a load has skipped keys
+//! entry       := 0, fingerprint                                        a file that was read
+//!              | 1, fingerprint                                        up to 0.9.0: a dump that was written
+//!              | 2, fingerprint, name, modified_ns u64                 the server's own dump
+//! name        := the first 8 bytes of the SHA-256 of the file's name
 //! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)
 //! ```
 //! A dump starts with its time and ends with its checksum, and an append-only file only grows.
@@ -14,11 +18,12 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::UNIX_EPOCH;
 
 use nokv_core::formats::redis::SYSTEM_STARTED;
 use sha2::{Digest, Sha256};
 
-use super::start::{committed, is_own_dump};
+use super::start::committed;
 use crate::aof;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, Table};
@@ -27,9 +32,15 @@ use crate::store::txn::Txn;
 const END_BYTES: u64 = 4096;
 const FORM: u8 = 1;
 const HAS_FOLLOWED: u8 = 1;
-const IS_DUMP_BEHIND: u8 = 2;
 const IS_INCOMPLETE: u8 = 4;
+const BEGAN_FROM_DUMP: u8 = 8;
+const BEGAN_FROM_VALKEY: u8 = 16;
+const HAS_SKIPPED: u8 = 32;
+const OWN_DUMP: u8 = 2;
 const FILES_MAX: usize = 1024;
+/// One for each value that `dbfilename` has had.
+const OWN_DUMPS_MAX: usize = 64;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Orders the updates of the connection thread, a save and a load.
 static UPDATING: Mutex<()> = Mutex::new(());
@@ -55,24 +66,56 @@ pub fn fingerprint_of(mut file: &File) -> io::Result<Fingerprint> {
     Ok(Sha256::digest(bytes).into())
 }
 
+/// A dump as it lies in the server's directory. Its time tells it from an equal copy that somebody has put back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) struct Dump {
+    file: Fingerprint,
+    name: [u8; 8],
+    modified_ns: u64,
+}
+
+fn name_of(path: &Path) -> [u8; 8] {
+    let hash = Sha256::digest(path.file_name().unwrap_or_default().as_encoded_bytes());
+    std::array::from_fn(|at| hash[at])
+}
+
+impl Dump {
+    /// Looks at `path`. Returns `None` if no data is there.
+    pub(crate) fn at(path: &Path) -> Answer<Option<Self>> {
+        with_data([path.to_owned()])?.first().map(|path| Self::of(path, path)).transpose()
+    }
+
+    /// Looks at `file`, which is to be renamed to `path`.
+    pub(crate) fn of(file: &Path, path: &Path) -> Answer<Self> {
+        let modified = file.metadata().and_then(|about| about.modified());
+        let modified = modified.map_err(|error| aof::unreadable(file, &error))?;
+        let modified_ns = modified.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+        Ok(Self { file: fingerprint(file)?, name: name_of(path), modified_ns })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
     /// The database has loaded the file, or a newer one beside it.
     Read = 0,
     Written = 1,
 }
 
 /// The decoded row.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Known {
     /// Oldest first.
     files: Vec<(Origin, Fingerprint)>,
+    /// The dumps that a save may replace.
+    own: Vec<Dump>,
     /// A master's data has replaced the database's, so that master's files are superseded.
     pub has_followed: bool,
-    /// There were writes after the last dump that was read or written.
-    pub is_dump_behind: bool,
     /// No server has started since a release that did not record append-only files.
     pub is_incomplete: bool,
+    pub began_from_dump: bool,
+    pub began_from_valkey: bool,
+    /// A file that was read may have keys that the database lacks.
+    pub has_skipped: bool,
 }
 
 impl Known {
@@ -82,35 +125,60 @@ impl Known {
     }
 
     fn decode(bytes: &[u8]) -> Answer<Self> {
-        const DAMAGED: Fail = Fail::of("ERR storage: the record of loaded files is damaged");
         if let (last @ ([] | [_]), []) = bytes.as_chunks::<32>() {
             let files = last.iter().map(|file| (Origin::Written, *file)).collect();
-            return Ok(Self { files, has_followed: true, is_dump_behind: true, is_incomplete: true });
+            return Ok(Self { files, has_followed: true, is_incomplete: true, ..Self::default() });
+        }
+        Self::parse(bytes).ok_or(Fail::of("ERR storage: the record of loaded files is damaged"))
+    }
+
+    fn parse(mut rest: &[u8]) -> Option<Self> {
+        fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+            rest.split_off(..N)?.try_into().ok()
         }
 
-        let [FORM, flags, rest @ ..] = bytes else { return Err(DAMAGED) };
-        let (entries, []) = rest.as_chunks::<33>() else { return Err(DAMAGED) };
-        let file = |[origin, file @ ..]: &[u8; 33]| match origin {
-            0 => Ok((Origin::Read, *file)),
-            1 => Ok((Origin::Written, *file)),
-            _ => Err(DAMAGED),
-        };
-        Ok(Self {
-            files: entries.iter().map(file).collect::<Answer<_>>()?,
+        let rest = &mut rest;
+        let [FORM, flags] = take(rest)? else { return None };
+        let mut known = Self {
             has_followed: flags & HAS_FOLLOWED != 0,
-            is_dump_behind: flags & IS_DUMP_BEHIND != 0,
             is_incomplete: flags & IS_INCOMPLETE != 0,
-        })
+            began_from_dump: flags & BEGAN_FROM_DUMP != 0,
+            began_from_valkey: flags & BEGAN_FROM_VALKEY != 0,
+            has_skipped: flags & HAS_SKIPPED != 0,
+            ..Self::default()
+        };
+        while let Some([kind]) = take(rest) {
+            let file = take(rest)?;
+            match kind {
+                0 => known.files.push((Origin::Read, file)),
+                1 => known.files.push((Origin::Written, file)),
+                OWN_DUMP => {
+                    known.own.push(Dump {
+                        file,
+                        name: take(rest)?,
+                        modified_ns: u64::from_be_bytes(take(rest)?),
+                    });
+                }
+                _ => return None,
+            }
+        }
+        Some(known)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let flags = u8::from(self.has_followed) * HAS_FOLLOWED
-            + u8::from(self.is_dump_behind) * IS_DUMP_BEHIND
-            + u8::from(self.is_incomplete) * IS_INCOMPLETE;
+            + u8::from(self.is_incomplete) * IS_INCOMPLETE
+            + u8::from(self.began_from_dump) * BEGAN_FROM_DUMP
+            + u8::from(self.began_from_valkey) * BEGAN_FROM_VALKEY
+            + u8::from(self.has_skipped) * HAS_SKIPPED;
         let mut bytes = vec![FORM, flags];
         for (origin, file) in &self.files {
             bytes.push(*origin as u8);
             bytes.extend(file);
+        }
+        for Dump { file, name, modified_ns } in &self.own {
+            bytes.push(OWN_DUMP);
+            bytes.extend(file.iter().chain(name).chain(&modified_ns.to_be_bytes()));
         }
         bytes
     }
@@ -131,22 +199,48 @@ impl Known {
         self.files.iter().any(|(_, known)| known == file)
     }
 
-    /// Returns whether the database has written the dump at `path`, whose fingerprint is `file`.
-    pub(crate) fn has_written(&self, path: &Path, file: &Fingerprint) -> bool {
-        // Earlier releases recorded a loaded dump as they did their own.
-        self.files.contains(&(Origin::Written, *file)) && is_own_dump(path)
+    /// Returns whether `dump` has been lying there, and was not put there to be loaded. The files in a copy of
+    /// the directory may have other times, and an archive may have kept only the seconds.
+    pub(crate) fn expects(&self, dump: &Dump, is_copy: bool) -> bool {
+        let has_time_of = |own: &Dump| {
+            [own.modified_ns, own.modified_ns / NANOS_PER_SECOND * NANOS_PER_SECOND]
+                .contains(&dump.modified_ns)
+        };
+        self.has(&dump.file)
+            || self.own.iter().any(|own| own.file == dump.file && (is_copy || has_time_of(own)))
     }
 
-    pub(crate) fn add(&mut self, origin: Origin, files: &[Fingerprint]) {
-        files.iter().for_each(|file| self.forget(file));
-        for file in files {
-            if self.files.len() >= FILES_MAX {
-                // Dumps that a job has moved away pile up. Files that were read may lie there for good.
-                let oldest = self.files.iter().position(|(origin, _)| *origin == Origin::Written);
-                self.files.remove(oldest.unwrap_or(0));
-            }
-            self.files.push((origin, *file));
+    /// Returns whether the database has had all data of `dump`.
+    pub(crate) fn may_replace(&self, dump: &Dump) -> bool {
+        self.own.iter().any(|own| own.file == dump.file)
+            || self.files.contains(&(Origin::Written, dump.file))
+            || (self.has(&dump.file) && !self.has_skipped)
+    }
+
+    /// Records a dump that is about to get its name.
+    pub(crate) fn add_own(&mut self, dump: Dump) {
+        self.own.push(dump);
+        self.own.drain(..self.own.len().saturating_sub(OWN_DUMPS_MAX));
+    }
+
+    /// Records that the server's own dump at `path` is `dump`, or that it has none there. Whoever puts an earlier
+    /// one back wants it loaded, so those are forgotten.
+    pub(crate) fn set_own(&mut self, path: &Path, dump: Option<Dump>) {
+        if let Some(dump) = dump
+            && self.own.iter().all(|own| own.file != dump.file)
+        {
+            self.forget(&dump.file);
         }
+        self.files.retain(|(origin, _)| *origin == Origin::Read);
+        let name = name_of(path);
+        self.own.retain(|own| own.name != name);
+        dump.into_iter().for_each(|dump| self.add_own(dump));
+    }
+
+    pub(crate) fn add_read(&mut self, files: &[Fingerprint]) {
+        files.iter().for_each(|file| self.forget(file));
+        self.files.extend(files.iter().map(|file| (Origin::Read, *file)));
+        self.files.drain(..self.files.len().saturating_sub(FILES_MAX));
     }
 
     /// Forgets one file. Another may have the same bytes, as a dump and the base of append-only files can.
@@ -209,14 +303,14 @@ impl Imported {
         self.0.as_flattened()
     }
 
-    /// Records that the database has read the files.
+    /// Records that the database has read the files. `has_skipped` says that it has left out keys.
     ///
     /// # Errors
     /// A storage error.
-    pub fn record(&self, backend: &Arc<dyn Backend>) -> Answer<()> {
+    pub fn record(&self, backend: &Arc<dyn Backend>, has_skipped: bool) -> Answer<()> {
         Known::update(backend, |known| {
-            known.add(Origin::Read, &self.0);
-            known.is_dump_behind = true;
+            known.add_read(&self.0);
+            known.has_skipped |= has_skipped;
         })
     }
 }
@@ -233,21 +327,16 @@ mod tests {
         let old = Known::decode(&[1; 32]).expect("a row");
         assert_eq!(Known::decode(&old.encode()).ok(), Some(old), "an import keeps the flags");
 
-        let mut known = Known { is_dump_behind: true, ..Known::default() };
-        known.add(Origin::Written, &[[7; 32]]);
-        let golden = [&[1, 2, 1][..], &[7; 32]].concat();
+        let of_0_9 = [&[1, 2, 1][..], &[7; 32]].concat();
+        let dump = Dump { file: [7; 32], name: name_of(Path::new("dump.rdb")), modified_ns: 5 };
+        let mut known = Known::decode(&of_0_9).expect("a row");
+        assert!(known.expects(&dump, false) && known.may_replace(&dump));
+
+        known.began_from_dump = true;
+        known.set_own(Path::new("dir/dump.rdb"), Some(dump));
+        let golden = [&[1, 8, 2][..], &[7; 32], &dump.name, &5_u64.to_be_bytes()].concat();
         assert_eq!(known.encode(), golden);
         assert_eq!(Known::decode(&golden).ok(), Some(known));
-        assert!(Known::decode(&golden[..34]).is_err());
-    }
-
-    #[test]
-    fn many_dumps_do_not_displace_a_file_that_was_read() {
-        let mut known = Known::default();
-        known.add(Origin::Read, &[[0; 32]]);
-        let dumps = Vec::from_iter((0..2000_u32).map(|n| Sha256::digest(n.to_le_bytes()).into()));
-        known.add(Origin::Written, &dumps);
-        assert_eq!(known.files.len(), FILES_MAX);
-        assert!(known.has(&[0; 32]) && known.has(&dumps[1999]));
+        assert!(Known::decode(&golden[..34]).is_err() && Known::decode(&golden[..50]).is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! `SAVE` and `BGSAVE`: a background thread writes `dump.rdb` from a snapshot, without blocking other
-//! clients.
+//! `SAVE`, `BGSAVE` and the save points: a background thread writes `dump.rdb` from a snapshot, without blocking
+//! other clients.
 //!
 //! The dump is written and synced as `dump.rdb.tmp`, which the next save overwrites after a crash. Then
 //! `install` gives it its name.
@@ -13,16 +13,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
 use nokv_db::internal::BulkFile;
+use nokv_db::internal::create::{Readers, fresh_file};
 
 use super::admitted::Admitted;
 use super::dump::{Source, Written, not_written, write};
-use super::install::install;
-use super::outdated::Watched;
+use super::install::{install, require_replaceable};
+use super::own::OwnDump;
+use super::points::{self, Since};
 use crate::commands::Call;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
@@ -37,11 +39,18 @@ use crate::store::keyspace::Keyspace;
 const BUFFER_BYTES: usize = 256 << 10;
 const RUNNING: Fail = Fail::of("ERR Background save already in progress");
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Request,
+    SavePoint,
+}
+
 /// A save in progress.
 struct Running {
     thread: JoinHandle<()>,
-    /// The statistics and the finished file.
-    result: Receiver<Answer<(Written, Watched)>>,
+    result: Receiver<Answer<Written>>,
+    path: PathBuf,
+    cause: Cause,
     stop: Arc<AtomicBool>,
     since: Instant,
     /// The seq of the last write in the snapshot.
@@ -58,8 +67,15 @@ pub struct Saver {
     waiting: Vec<u64>,
     /// A save is scheduled.
     is_wanted: bool,
-    /// The dump that is to be renamed once it is outdated.
-    pub(super) watched: Option<Watched>,
+    pub(super) own: Option<OwnDump>,
+    /// The dump may lack writes that `changes` does not count: those before a start, or of other gateways.
+    pub(crate) may_lack_writes: bool,
+    /// When the last successful save ended, or else when the server first looked.
+    saved_at: Option<Instant>,
+    /// When the last save ended, and how long it took.
+    tried: Option<(Instant, Duration)>,
+    /// See [`Server::stale_dump`].
+    pub(crate) stale: Option<String>,
     /// The error of the last save, if it failed.
     pub failure: Option<String>,
     /// When the last successful save ended, in Unix seconds; 0 if none.
@@ -92,6 +108,37 @@ impl Saver {
         self.is_wanted = true;
     }
 
+    /// Like [`Saver::schedule`], but does not wait for a save that nobody has asked for.
+    pub(crate) fn schedule_at_once(&mut self) {
+        if self.running.as_ref().is_some_and(|running| running.cause == Cause::SavePoint) {
+            self.stop();
+        }
+        self.schedule();
+    }
+
+    /// Returns whether the directory has a dump of this server, or is about to get one.
+    pub(crate) fn has_dump(&self) -> bool {
+        self.is_busy() || self.own.as_ref().is_some_and(OwnDump::is_present)
+    }
+
+    /// Returns whether the dump has all writes.
+    pub(crate) fn is_current(&self) -> bool {
+        self.changes == 0 && !self.may_lack_writes && self.own.as_ref().is_some_and(OwnDump::is_present)
+    }
+
+    fn is_due(&mut self, save_points: &[(i64, i64)]) -> bool {
+        let success = self.saved_at.get_or_insert_with(Instant::now).elapsed();
+        let (attempt, took) = self.tried.map_or((success, Duration::ZERO), |(at, took)| (at.elapsed(), took));
+        let since = Since { changes: self.changes.max(self.may_lack_writes.into()), success, attempt };
+        points::is_due(save_points, since, took, self.failure.is_some())
+    }
+
+    #[cfg(test)]
+    pub(super) fn pretend_to_rest(&mut self) {
+        self.saved_at = Some(Instant::now() - Duration::from_secs(1));
+        self.tried = None;
+    }
+
     /// Cancels any running or scheduled save and joins its thread.
     pub fn stop(&mut self) {
         self.is_wanted = false;
@@ -103,37 +150,44 @@ impl Saver {
     }
 }
 
-/// Writes `source` to `path` atomically, through a temporary file that is named `path` plus `suffix`.
-fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> Answer<(Written, Watched)> {
+/// Writes `source` to `path` atomically, through the file `temporary`.
+fn write_via(
+    source: &Source,
+    path: &Path,
+    temporary: &Path,
+    cause: Cause,
+    stop: &AtomicBool,
+) -> Answer<Written> {
+    require_replaceable(&*source.backend, path)?;
     let failed = |error: std::io::Error| not_written(&error);
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    let temporary = PathBuf::from(name);
-    let written = create_private(&temporary).map_err(failed).and_then(|file| {
+    let written = create_file(temporary).map_err(failed).and_then(|file| {
         let dir = path.parent().unwrap_or(Path::new(""));
-        let admitted = Admitted::new(BulkFile::new(file), &source.backend, dir, stop);
-        admitted.prepare().map_err(failed)?;
+        let mut admitted = Admitted::new(BulkFile::new(file), &source.backend, dir, stop);
+        match cause {
+            Cause::Request => admitted.prepare().map_err(failed)?,
+            Cause::SavePoint => admitted.yield_to_writers(),
+        }
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, admitted);
         let written = write(source, &mut out, stop)?;
         // ORDER: sync the contents before the rename.
         out.get_ref().out.file.sync_all().map_err(failed)?;
-        let file = install(&source.backend, &temporary, path)?;
-        Ok((written, Watched::just_written(path.to_owned(), file, source.backend.is_shared())))
+        install(&source.backend, temporary, path).map(|()| written)
     });
     if written.is_err() {
-        // If removal fails, the next save overwrites the file.
-        let _ = std::fs::remove_file(&temporary);
+        // If removal fails, the next save replaces the file.
+        let _ = std::fs::remove_file(temporary);
     }
     written
 }
 
-/// Creates an empty file that only its owner can read.
-pub(crate) fn create_private(path: &Path) -> std::io::Result<File> {
-    // A file left by a crash would keep its mode. If it cannot be removed, it is overwritten.
-    if path.is_file() {
-        let _ = std::fs::remove_file(path);
-    }
-    nokv_db::internal::owner_only::file().read(true).write(true).create(true).truncate(true).open(path)
+/// The file that a standalone server writes before it becomes the dump `path`.
+pub(crate) fn temporary_of(path: &Path) -> PathBuf {
+    path.with_added_extension("tmp")
+}
+
+/// Creates an empty file for data, in place of one that a crash has left.
+pub(crate) fn create_file(path: &Path) -> std::io::Result<File> {
+    fresh_file(path, Readers::Group)
 }
 
 /// Syncs a directory as the engine does, including on file systems without directory fsync.
@@ -150,7 +204,7 @@ pub fn sync_dir(dir: Option<&Path>) -> std::io::Result<()> {
 }
 
 /// Starts the save thread. Returns false if `dir` is unset or the store has no views.
-fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
+fn start(keys: &mut Keyspace, state: &mut State, cause: Cause) -> Answer<bool> {
     let dir = state.dir().map_err(|error| not_written(&error))?;
     if dir.as_os_str().is_empty() {
         return Ok(false);
@@ -162,7 +216,8 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
 
     // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
     // server.
-    let suffix = if keys.is_shared() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
+    let temporary =
+        temporary_of(&if keys.is_shared() { path.with_added_extension(&state.run_id) } else { path.clone() });
 
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let seq = backend.seq();
@@ -171,9 +226,12 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let (sender, result) = channel();
     let done = state.jobs.done.clone();
 
+    let target = path.clone();
     let run = move || {
-        let written =
-            backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &stop_flag));
+        let written = backend
+            .sync()
+            .map_err(Fail::from)
+            .and_then(|_| write_via(&source, &target, &temporary, cause, &stop_flag));
         // Release the snapshot and the backend before reporting completion.
         drop((source, backend));
         let _ = sender.send(written);
@@ -186,7 +244,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
         .map_err(|error| not_written(&error))?;
     let changes = state.persistence.saver.changes;
     state.persistence.saver.running =
-        Some(Running { thread, result, stop, since: Instant::now(), seq, changes });
+        Some(Running { thread, result, path, cause, stop, since: Instant::now(), seq, changes });
     Ok(true)
 }
 
@@ -198,7 +256,7 @@ pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
     if call.state.persistence.saver.is_busy() {
         return Err(RUNNING);
     }
-    if !start(call.keys, call.state)? {
+    if !start(call.keys, call.state, Cause::Request)? {
         call.keys.txn().backend().sync()?;
         sync(call);
         return Ok(Reply::Ok);
@@ -229,7 +287,7 @@ pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
     if call.in_exec {
         // Start after the commit, so that the dump includes the transaction's writes.
         call.state.persistence.saver.is_wanted = true;
-    } else if !start(call.keys, call.state)? {
+    } else if !start(call.keys, call.state, Cause::Request)? {
         sync(call);
     }
     Ok(Reply::Status("Background saving started".into()))
@@ -242,9 +300,42 @@ pub fn sync(call: &Call<'_>) {
     }
 }
 
+impl State {
+    /// Returns whether the server writes dumps by itself.
+    pub(crate) fn has_save_points(&self) -> bool {
+        !self.config.save.is_empty() && !self.config.dir.as_os_str().is_empty()
+    }
+}
+
 impl Server {
-    /// Completes a finished save, replies to its clients, and starts a scheduled one.
+    /// Completes a finished save, replies to its clients, and starts one that is scheduled or due.
     pub fn look_at_saver(&mut self) {
+        self.complete_save();
+
+        // A dump of a half-loaded database must not replace the last good one.
+        let has_points = self.state.has_save_points() && !self.state.is_stopping();
+        let saver = &mut self.state.persistence.saver;
+        if saver.running.is_some() || self.state.persistence.loading.is_some() {
+            return;
+        }
+        let cause = if std::mem::take(&mut saver.is_wanted) {
+            Cause::Request
+        } else if has_points && saver.is_due(&self.state.config.save) {
+            Cause::SavePoint
+        } else {
+            return;
+        };
+
+        saver.tried = Some((Instant::now(), Duration::ZERO));
+        self.begin();
+        let started = start(&mut self.keys, &mut self.state, cause).and_then(|_| self.commit_deletions());
+        if let Err(fail) = started {
+            tracing::error!(error = self.state.access.loggable(&fail.line()), "no dump was written");
+            self.state.persistence.saver.failure = Some(fail.line().into_owned());
+        }
+    }
+
+    fn complete_save(&mut self) {
         let result = self.state.persistence.saver.running.as_ref().map(|running| running.result.try_recv());
         let logged = match &result {
             Some(Ok(Err(fail))) => Some(self.state.access.loggable(&fail.line()).to_owned()),
@@ -258,10 +349,13 @@ impl Server {
             let seq = running.seq;
             let result = result.unwrap_or(Err(Fail::of("ERR the dump ended early")));
             saver.seconds = Some(seconds);
+            saver.tried = Some((Instant::now(), running.since.elapsed()));
             saver.failure = result.as_ref().err().map(|fail| fail.line().into_owned());
             match &result {
-                Ok((written, _)) => {
+                Ok(written) => {
                     saver.at_unix = now_ms() / 1000;
+                    saver.saved_at = Some(Instant::now());
+                    saver.may_lack_writes = self.keys.is_shared();
                     saver.seq = seq;
                     saver.changes -= running.changes;
                     saver.saves += 1;
@@ -280,20 +374,9 @@ impl Server {
                     self.state.stop_waiting(&client, Unblock::With(reply));
                 }
             }
-            if let Ok((_, watched)) = result {
-                self.state.persistence.saver.watched = Some(watched);
-                self.note_overridden_dump();
-            }
-        }
-
-        // A dump of a half-loaded database must not replace the last good one.
-        let may_start =
-            self.state.persistence.saver.running.is_none() && self.state.persistence.loading.is_none();
-        if may_start && std::mem::take(&mut self.state.persistence.saver.is_wanted) {
-            self.begin();
-            let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());
-            if let Err(fail) = started {
-                self.state.persistence.saver.failure = Some(fail.line().into_owned());
+            if result.is_ok() && !self.keys.is_shared() {
+                self.state.persistence.saver.own = Some(OwnDump::new(running.path));
+                self.state.persistence.saver.stale = self.stale_dump();
             }
         }
     }

@@ -15,7 +15,7 @@ use super::temporary::{DUMP, Temporary};
 use crate::fail::Answer;
 use crate::rdb::admitted::Admitted;
 use crate::rdb::dump::{Source, not_written, write};
-use crate::rdb::save::create_private;
+use crate::rdb::save::create_file;
 
 const QUEUED_PIECES: usize = 2;
 
@@ -74,7 +74,7 @@ fn write_with_length(source: Source, dir: &Path, out: &mut Pieces, stop: &Atomic
 /// Creates a file that the system frees when it is closed.
 pub fn unnamed_file(dir: &Path) -> io::Result<File> {
     let name = Temporary::new(dir, DUMP);
-    let file = create_private(name.path())?;
+    let file = create_file(name.path())?;
     name.remove().map(|()| file)
 }
 

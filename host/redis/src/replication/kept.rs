@@ -17,7 +17,7 @@ use nokv_core::formats::redis::Followed;
 
 use super::backlog::CHUNK_BYTES;
 use super::retention::UNKNOWN_REPLICAS;
-use crate::rdb::save::create_private;
+use crate::rdb::save::create_file;
 use crate::server::state::Shared;
 use crate::server::state::State;
 
@@ -44,7 +44,7 @@ async fn write(shared: &Shared, path: &Path, start: u64) -> io::Result<()> {
         return Err(io::ErrorKind::StorageFull.into());
     }
 
-    let mut out = BufWriter::new(create_private(path)?);
+    let mut out = BufWriter::new(create_file(path)?);
     out.write_all(&[id.as_bytes(), &start.to_le_bytes(), &end.to_le_bytes()].concat())?;
     let mut checksum = 0;
     let mut offset = start;

@@ -25,10 +25,10 @@ use crate::config::{Config, LOADED};
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
 use crate::rdb::file::{Record, check_supported, check_with, rest_of};
-use crate::rdb::known::{Known, Origin};
+use crate::rdb::known::Known;
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
-use crate::rdb::start::{check_file, fill_at, fill_from_aof, give_up, open};
+use crate::rdb::start::{about, check_file, fill_at, fill_from_aof, give_up, open};
 use crate::rdb::unread::Found;
 use crate::scripts::libraries::Libraries;
 use crate::server::clock::now_ms;
@@ -265,7 +265,7 @@ impl Server {
         self.begin();
         self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
         self.commit_deletions()?;
-        self.watch_dump()?;
+        self.adopt_dump()?;
         // ORDER: report an excess before eviction can start.
         self.state.report_with_size(self.keys.size());
         self.state.persistence.loading = None;
@@ -300,31 +300,35 @@ async fn fill_server(
         )
     };
 
+    let is_own_dump = name == config.dump_file && dir == shared.server.borrow().state.config.dir;
+
     let work = move || -> Answer<_> {
         // The load also supersedes the files beside the one that it reads.
         let mut known = None;
         if name == SYNC_FILE {
-            Known::update(&backend, |known| {
-                known.has_followed = true;
-                known.is_dump_behind = true;
-            })?;
+            Known::update(&backend, |known| known.has_followed = true)?;
         } else {
-            known.insert(Known::default()).add(Origin::Read, &Found::in_dir(&dir, &config)?.fingerprints()?);
+            let known = known.insert(Known::default());
+            known.add_read(&Found::in_dir(&dir, &config)?.fingerprints()?);
+            known.began_from_dump = is_own_dump;
+            known.began_from_valkey = is_own_dump && about(&dir.join(&name), b"valkey-ver").is_some();
         }
-        let record_files = |keys: &mut Keyspace| {
-            if let Some(known) = &known {
+        let record_files = |keys: &mut Keyspace, has_skipped: bool| {
+            if let Some(mut known) = known.clone() {
+                known.has_skipped = has_skipped;
                 keys.txn().set(Table::System, SYSTEM_STARTED, known.encode());
             }
         };
 
         if aof::is_name(&name) {
             let limits = aof::Limits { request_bytes, ..aof::Limits::default() };
-            return fill_from_aof(backend, &config, limits, &name, now_ms(), &progress, record_files);
+            let note = |keys: &mut Keyspace| record_files(keys, config.skips_unsupported);
+            return fill_from_aof(backend, &config, limits, &name, now_ms(), &progress, note);
         }
         let place_in = |db| position.as_ref().and_then(|(id, offset)| place(id, *offset, db));
         // Only the dump itself says which database the stream has selected.
         let note = |keys: &mut Keyspace, loaded: &Loaded| {
-            record_files(keys);
+            record_files(keys, loaded.unknown > 0);
             if let Some(place) = place_in(loaded.stream_db) {
                 keys.txn().set(Table::System, SYSTEM_MASTER, place);
             }
@@ -341,6 +345,7 @@ async fn fill_server(
         tokio::task::spawn_blocking(work).await.map_err(|error| Fail::text(error.to_string()))??;
 
     shared.server.borrow_mut().finish_loading(keys)?;
+    shared.server.borrow_mut().state.persistence.saver.may_lack_writes = !is_own_dump;
     if aof::is_name(&file) {
         // The counts cover only the dump at their start.
         tracing::info!(target: LOADED, "{file} is loaded");

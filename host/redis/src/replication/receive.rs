@@ -26,7 +26,7 @@ use super::load::{check_and_measure, fill_from};
 use super::room::Growth;
 use super::temporary::{DUMP, Temporary};
 use crate::rdb::admitted::Admitted;
-use crate::rdb::save::create_private;
+use crate::rdb::save::create_file;
 use crate::rdb::start::open;
 use crate::server::state::Shared;
 
@@ -50,7 +50,7 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
 
     let backend = shared.server.borrow().keys.txn_ref().backend().clone();
     let arriving = Temporary::new(&dir, DUMP);
-    let file = create_private(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
+    let file = create_file(arriving.path()).map_err(|error| not_stored(&dir, &error))?;
     let mut out = Admitted::new(BulkFile::new(file), &backend, &dir, &NEVER_STOPPED);
     // On a full disk, only a smaller copy frees space, so it may take what the database has left free.
     if shared.server.borrow().state.replication.resync.expects_smaller_copy {

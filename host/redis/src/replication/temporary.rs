@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::follow::SYNC_FILE;
 use super::new_id;
+use crate::config::Config;
+use crate::rdb::save::temporary_of;
 use crate::rdb::start::is_compressed;
 
 const PREFIX: &str = "replica-";
@@ -44,9 +46,10 @@ impl Drop for Temporary {
 }
 
 /// Deletes what a crash has left in `dir`, except the file that is still `to_load`.
-pub(crate) fn remove_leftovers(dir: &Path, to_load: Option<&str>) {
+pub(crate) fn remove_leftovers(config: &Config, to_load: Option<&str>) {
+    let unfinished_dump = temporary_of(Path::new(&config.dump_file));
     // Without a readable `dir`, the server works until it needs one, and reports that then.
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(&config.dir).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_leftover = match name.strip_prefix(SYNC_FILE) {
             // An uncompressed file of this name may be a user's.
@@ -55,7 +58,7 @@ pub(crate) fn remove_leftovers(dir: &Path, to_load: Option<&str>) {
             Some(suffix) => suffix == ".tmp",
             None => name.starts_with(PREFIX) && (name.ends_with(DUMP) || name.ends_with(BACKLOG)),
         };
-        if is_leftover {
+        if is_leftover || (entry.file_name() == unfinished_dump && entry.path().is_file()) {
             drop(Temporary(entry.path()));
         }
     }

@@ -36,7 +36,7 @@ use super::state::State;
 use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
-use crate::rdb::known::{Known, Origin};
+use crate::rdb::known::Known;
 use crate::rdb::{start, unread};
 use crate::replication::stored_role::StoredRole;
 use crate::replication::temporary::remove_leftovers;
@@ -75,11 +75,6 @@ fn is_cleaning(state: &State) -> bool {
 
 fn has_commands_in_flight(state: &State) -> bool {
     state.clients.by_id.values().any(|client| client.borrow().is_in_flight())
-}
-
-/// Returns whether the server needs a plaintext TCP listener.
-const fn has_plain(config: &Config, has_tls: bool) -> bool {
-    config.port != 0 || (!has_tls && (config.unix_socket.is_none() || config.takes_free_port))
 }
 
 /// A server that has bound its sockets but is not serving yet.
@@ -162,7 +157,7 @@ impl Bound {
             TlsClient::new(config).load()?;
         }
 
-        let has_plain = has_plain(config, tls.is_some());
+        let has_plain = config.has_plain_port(tls.is_some());
         let is_known = tls.is_some() && config.tls.clients == TlsClients::Yes;
         let hosts = listeners::hosts(config)?;
         let listens_on_tcp = has_plain || tls.is_some();
@@ -195,7 +190,7 @@ impl Bound {
     pub fn bind(config: Config) -> io::Result<Self> {
         let Checked { tls, hosts } = Self::checked(&config)?;
         let listen = |port: u16| listeners::listen(&hosts, port, config.backlog);
-        let has_plain = has_plain(&config, tls.is_some());
+        let has_plain = config.has_plain_port(tls.is_some());
         let listeners = if has_plain { listen(config.port)? } else { Vec::new() };
         let encrypted = if tls.is_some() { listen(config.tls.port)? } else { Vec::new() };
         let unix = UnixSocket::listen(&config)?;
@@ -237,7 +232,7 @@ impl Bound {
     /// # Errors
     /// They have data that the server would not read, or a storage error.
     pub fn check_files(&self, backend: &dyn Backend) -> Result<(), ServeError> {
-        Ok(unread::plan(backend, &self.config).map(drop)?)
+        Ok(unread::plan(backend, &self.config, !self.directory.owns_role).map(drop)?)
     }
 
     /// Serves `backend` until `stop` fires or is dropped, or a client sends `SHUTDOWN`. Blocks the calling
@@ -265,12 +260,12 @@ impl Bound {
             StoredRole::recall(&mut self.config, start::is_new(&*backend)?, self.directory.owns_role)?
         };
         let unread::Start { dir: load_dir, load: to_load, unrecorded } =
-            unread::plan(&*backend, &self.config)?;
+            unread::plan(&*backend, &self.config, !self.directory.owns_role)?;
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         // ORDER: an earlier write would count as that of another program, and end the replication position.
         if !backend.is_shared() && Known::of(&*backend)?.is_incomplete {
             Known::update(&backend, |known| {
-                known.add(Origin::Read, &unrecorded);
+                known.add_read(&unrecorded);
                 known.is_incomplete = false;
             })?;
         }
@@ -307,7 +302,7 @@ impl Bound {
 
         let configured_master = state.config.replicated.master.clone();
         if !backend.is_shared() {
-            remove_leftovers(&state.config.dir, to_load.as_deref());
+            remove_leftovers(&state.config, to_load.as_deref());
             state.replication.resync.retention.backend = Some(backend.clone());
             state.replication.resume_role(stored_role);
             state.recall_master(&mut keys)?;
@@ -320,7 +315,7 @@ impl Bound {
         let clock = Clock::of(&*backend);
         let mut server = Server { keys, state, clock };
         if to_load.is_none() {
-            server.watch_dump()?;
+            server.adopt_dump()?;
         }
 
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));

@@ -4,7 +4,7 @@
 //! a. pause writes
 //! b. wait until the replicas have them all      not with NOW; at most shutdown-timeout
 //!    and until a failover has ended              not with NOW; at most SWITCH_GRACE longer
-//! c. write a dump                               only with SAVE
+//! c. write a dump                               with SAVE, or with save points and without NOSAVE
 //! ```
 //! If c fails without `FORCE`, the command fails and the server goes on. After a signal it ends with an error
 //! instead: its data is durable without the dump.
@@ -65,11 +65,23 @@ impl State {
     /// Returns whether the server can stop without waiting for replicas or a dump. `has` says whether the
     /// request has an option. A script that does not end must not delay the stop.
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
-        let saves =
-            has("save") || (!has("nosave") && self.stopping.as_ref().is_some_and(|stopping| stopping.saves));
+        let saves = self.saves_at_stop(&has);
         let is_alone =
             self.replication.replicas().next().is_none() && self.replication.resync.failover.is_none();
         !saves && (has("now") || is_alone || self.slow_script().is_some())
+    }
+
+    fn saves_at_stop(&self, has: impl Fn(&'static str) -> bool) -> bool {
+        // A cluster outlives its gateways. Redis does not save during a load or a script either.
+        let is_due = || {
+            self.has_save_points()
+                && !self.is_gateway()
+                && self.persistence.loading.is_none()
+                && self.slow_script().is_none()
+                && (self.is_committing() || !self.persistence.saver.is_current())
+        };
+        has("save")
+            || (!has("nosave") && (self.stopping.as_ref().is_some_and(|stopping| stopping.saves) || is_due()))
     }
 
     /// Returns whether a shutdown has begun.
@@ -79,11 +91,12 @@ impl State {
 
     fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
         let seconds = self.config.shutdown_seconds;
+        let saves = self.saves_at_stop(&has);
         self.clients.pause_writes();
         let stopping = self.stopping.get_or_insert_default();
         stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
         stopping.switch_until = stopping.replicas_until.map(|until| until + SWITCH_GRACE);
-        stopping.saves = has("save") || (stopping.saves && !has("nosave"));
+        stopping.saves = saves;
         stopping.is_forced |= has("force");
         stopping
     }
@@ -136,7 +149,7 @@ impl State {
             Some("a load or a script is running".to_owned())
         } else {
             if !std::mem::replace(&mut stopping.is_save_scheduled, true) {
-                self.persistence.saver.schedule();
+                self.persistence.saver.schedule_at_once();
             }
             if self.persistence.saver.is_busy() {
                 return;

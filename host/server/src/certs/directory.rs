@@ -8,9 +8,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use nokv_db::internal::create::{self, Readers};
 use nokv_net::internal::x509::Certificate;
 use rcgen::KeyPair;
 
@@ -33,7 +33,7 @@ impl Directory {
     /// Creates the directory if it does not exist, and waits for its lock.
     pub fn open(path: &Path) -> Result<Self> {
         let open = || {
-            nokv_db::internal::owner_only::dir().recursive(true).create(path)?;
+            create::dirs(path, Readers::Owner)?;
             let handle = File::open(path)?;
             handle.lock()?;
             Ok(Self { path: path.to_owned(), handle })
@@ -104,7 +104,7 @@ impl Directory {
                 archive.push('\n');
             }
         }
-        if archive.len() == length { Ok(()) } else { self.write(&path, &archive, 0o644) }
+        if archive.len() == length { Ok(()) } else { self.write(&path, &archive, Readers::All) }
     }
 
     /// Returns the key in `NAME.key`; `None` if there is no such file.
@@ -122,23 +122,18 @@ impl Directory {
     pub fn create_key(&self, name: &str) -> Result<KeyPair> {
         let path = self.key_path(name);
         let key = KeyPair::generate().map_err(|error| failure(&path, &io::Error::other(error)))?;
-        self.write(&path, &key.serialize_pem(), 0o600)?;
+        self.write(&path, &key.serialize_pem(), Readers::Owner)?;
         Ok(key)
     }
 
     pub fn write_certificate(&self, name: &str, pem: &str) -> Result<()> {
-        self.write(&self.certificate_path(name), pem, 0o644)
+        self.write(&self.certificate_path(name), pem, Readers::All)
     }
 
-    fn write(&self, path: &Path, text: &str, mode: u32) -> Result<()> {
+    fn write(&self, path: &Path, text: &str, readers: Readers) -> Result<()> {
         let temporary = self.path.join(TEMPORARY);
         let write = || {
-            // A file that an interrupted run left behind may have other permissions.
-            match fs::remove_file(&temporary) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+            let mut file = create::fresh_file(&temporary, readers)?;
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&temporary, path)?;

@@ -185,7 +185,7 @@ impl Site {
         };
         self.prefer_aclfile();
         let conf = self.path("redis.conf").display().to_string();
-        self.servers.insert(at, Server::with_settings(flag, &store, &["--config", &conf]));
+        self.servers.insert(at, Server::with_settings(flag, &store, &["--config", &conf, "--insecure"]));
         self.changed_requirepass = None;
         for (name, account) in &mut self.accounts {
             let by_requirepass = (*name == "default").then(|| Line::with(self.requirepass));
@@ -416,12 +416,33 @@ fn a_command_at_a_gateway_with_newer_files_also_applies_at_one_with_older_files(
 fn a_restored_password_replaces_a_stored_default_user_without_one() {
     let (old, new, dir) =
         (World::for_redis(1), World::for_redis(1), tempfile::tempdir().expect("a directory"));
-    let gateways =
-        [&old, &new].map(|world| Server::with_settings("--pd-addr", &world.addresses.join(","), &[]));
+    let gateways = [&old, &new]
+        .map(|world| Server::with_settings("--pd-addr", &world.addresses.join(","), &["--insecure"]));
     assert_eq!(gateways[0].connect().ask("CONFIG SET requirepass p1"), "+OK");
     assert_eq!(gateways[1].connect().ask("ACL SETUSER default -keys"), "+OK");
     let backups = Backups::new(&dir.path().display().to_string());
     backups.take(&old.client, &mut |_| {}).expect("a backup");
     backups.restore(&new.client, None, &mut |_| {}).expect("a restore");
     assert!(gateways[1].connect().ask("GET k").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn a_saved_user_stays_at_gateways_with_other_files_until_those_are_edited() {
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
+    let files = ["a.acl", "b.acl"].map(|name| dir.path().join(name).display().to_string());
+    for file in &files {
+        std::fs::File::create(file)
+            .and_then(|file| file.set_modified(std::time::UNIX_EPOCH))
+            .expect("a file");
+    }
+    let start = |settings: &[&str]| Server::with_settings("--pd-addr", &world.addresses.join(","), settings);
+    let admits = |settings: &[&str]| start(settings).connect().ask("AUTH app p") == "+OK";
+    let saved = start(&["--aclfile", &files[0]]).connect().pipeline("ACL SETUSER app on >p\nACL SAVE");
+    assert_eq!(saved, ["+OK", "+OK"]);
+
+    assert!(admits(&["--aclfile", &files[0]]) && admits(&["--aclfile", &files[1]]) && admits(&[]));
+    std::fs::write(&files[0], "").expect("a file");
+    assert!(!admits(&["--aclfile", &files[0]]));
+    assert_eq!(start(&[]).connect().ask("ACL DELUSER app"), ":1");
+    assert!(!admits(&["--aclfile", &files[1]]) && !admits(&[]));
 }

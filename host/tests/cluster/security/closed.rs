@@ -51,7 +51,8 @@ impl Site {
     }
 
     fn expand(&self, line: &str) -> String {
-        self.addresses.iter().enumerate().fold(line.to_owned(), |line, (at, address)| {
+        let host = self.addresses[0].split(':').next().unwrap_or_default();
+        self.addresses.iter().enumerate().fold(line.replace("HOST", host), |line, (at, address)| {
             let port = address.rsplit(':').next().unwrap_or_default();
             line.replace(&format!("@{at}"), address).replace(&format!("#{at}"), port)
         })
@@ -194,12 +195,12 @@ const LAYOUTS: [Layout; 8] = [
         ports: 2,
         ..PLAIN
     },
-    // Certificates alone, with a port without TLS that was left open.
+    // Certificates alone.
     Layout {
-        servers: &["redis --workdir db --addr @1 --tls-port #0 REDIS_TLS --metrics-addr @9"],
+        servers: &["redis --workdir db --bind HOST --port 0 --tls-port #0 REDIS_TLS --metrics-addr @9"],
         login: "PING",
         has_tls: true,
-        ports: 3,
+        ports: 2,
         ..PLAIN
     },
     Layout {
@@ -444,4 +445,55 @@ fn the_gateway_of_a_node_with_tls_asks_for_a_password() {
     site.stop();
     site.start(&format!("{serve} --insecure"));
     assert_eq!(site.redis().ask("SET a 1"), "+OK");
+}
+
+#[test]
+fn a_port_that_would_refuse_everybody_stops_the_start() {
+    let site = Site::new("127.0.72.21");
+    for line in [
+        "redis --workdir db --addr @0 --tls-port #1 REDIS_TLS",
+        "serve --workdir db --addr @1 --token-file shared --redis-addr @0",
+    ] {
+        let refused = site.run(&with_tls(line)).expect_err("a closed port");
+        assert!(refused.contains(&site.expand("port #0 refuses all data")), "{refused}");
+        assert!(!site.path("db").exists());
+    }
+
+    site.write("n.toml", &site.expand("redis_addr = \"@0\"\n[redis]\nport = #2"));
+    let refused = site.run("serve --workdir db --addr @1 --config n.toml").expect_err("two ports");
+    assert!(refused.contains("line 1") && refused.contains("line 3"), "{refused}");
+}
+
+#[test]
+fn a_separate_gateway_takes_a_password_only_if_its_nodes_are_closed_or_meant_to_be_open() {
+    const GATEWAY: &str = "redis --cluster @1 --addr @0";
+    let mut site = Site::new("127.0.72.22");
+    site.start("serve --workdir n --addr @1");
+    site.run("cluster init --cluster @1").expect("a cluster");
+    let refused = site.run(&format!("{GATEWAY} --config redis.conf")).expect_err("an open node");
+    assert!(refused.contains("the same --token-file"), "{refused}");
+    site.start(GATEWAY);
+    assert!(site.redis().ask(SETS_PASSWORD).contains("the same --token-file"));
+
+    for (of_node, of_gateway) in [(" --insecure", ""), ("", " --insecure")] {
+        site.stop();
+        site.start(&format!("serve --workdir n --addr @1{of_node}"));
+        site.start(&format!("{GATEWAY} --config redis.conf{of_gateway}"));
+        assert_eq!(site.redis().pipeline("AUTH secret\nSET a 1"), ["+OK", "+OK"]);
+    }
+}
+
+#[test]
+fn a_password_does_not_end_a_running_backup() {
+    let mut site = Site::new("127.0.72.23");
+    site.start("serve --workdir n --addr @1 --redis-addr @0");
+    site.run("cluster init --cluster @1").expect("a cluster");
+    site.start("cluster backup backups --follow --cluster @1");
+    let client = nokv_client::Client::new(&site.addresses[1..2], Default::default()).expect("a client");
+    until("the backup reports", || client.wait(client.cluster().overview()).ok()?.backup_age_ms);
+
+    assert!(site.redis().ask(SETS_PASSWORD).contains("would end the running"));
+    assert!(!site.path("n/SECRET").exists());
+    site.processes.pop().expect("the backup").terminate();
+    assert_eq!(site.redis().ask(SETS_PASSWORD), "+OK");
 }

@@ -35,3 +35,34 @@ fn data_commands_do_not_use_the_backend() {
         assert!(!code.contains(".backend()"), "{}: use the keyspace or its rows", file.display());
     }
 }
+
+/// Otherwise a file would not follow its directory's owner and group.
+#[test]
+fn only_the_file_system_package_creates_files() {
+    let ways = [
+        "File::create",
+        "fs::write(",
+        "fs::copy(",
+        "fs::create_dir",
+        "fs::hard_link(",
+        "DirBuilder",
+        ".create(true)",
+        ".create_new(",
+        "OFlags::CREATE",
+        "mkdirat(",
+    ];
+    // The second writes to a file of the kernel.
+    let exempt = ["vfs-std/src/sys", "host/redis/src/server/memory/oom.rs"];
+    let is_test = |file: &Path| file.iter().any(|part| part.to_string_lossy().contains("test"));
+
+    let mut found = Vec::new();
+    for (file, code) in product_code() {
+        if is_test(&file) || exempt.iter().any(|path| file.starts_with(path)) {
+            continue;
+        }
+        let product = code.split("mod tests {").next().unwrap();
+        let used = ways.iter().filter(|way| product.contains(**way));
+        found.extend(used.map(|way| format!("{}: {way}", file.display())));
+    }
+    assert!(found.is_empty(), "use a `Vfs` or `nokv_vfs_std::create`: {found:#?}");
+}

@@ -10,6 +10,9 @@ use rustix::io::Errno;
 
 use super::{Name, from_errno};
 
+/// Opens a directory only to name its entries, which needs no right to read it.
+pub(super) const SEARCH: OFlags = OFlags::PATH;
+
 /// Syncs bytes and all metadata.
 pub(super) fn sync_all(file: &File) -> IoResult<()> {
     rustix::fs::fsync(file).map_err(from_errno)

@@ -11,6 +11,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Lock;
 
+mod entries;
 mod error;
 #[cfg(target_os = "linux")]
 mod linux;
@@ -18,6 +19,7 @@ mod names;
 #[cfg(not(target_os = "linux"))]
 mod portable;
 
+pub(crate) use entries::{create_dirs, create_file};
 pub(crate) use error::{from_errno, from_io};
 #[cfg(target_os = "linux")]
 use linux as kernel;

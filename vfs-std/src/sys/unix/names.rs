@@ -2,57 +2,31 @@
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
 use std::sync::Arc;
 
 use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, IoResult};
-use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::error::is_unsupported;
-use super::{from_errno, kernel};
+use super::{entries, from_errno, kernel};
+use crate::create::Readers;
 use crate::sys::{DiskSpace, Open};
 
 /// An open directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Dir {
     fd: Arc<OwnedFd>,
-    /// The rights that the group and others get to what is created below it.
-    shared: Mode,
-    /// Who gets what root creates below it, if it is another user's. Its owner could not open root's files.
-    heir: Option<(Uid, Gid)>,
 }
 
 impl Dir {
     pub(crate) fn open(name: &Name) -> IoResult<Self> {
-        let fd = open_dir(name)?;
-        let shared = shared_rights(&fd).map_err(from_errno)?;
-        let stat =
-            rustix::process::geteuid().is_root().then(|| fs::fstat(&fd)).transpose().map_err(from_errno)?;
-        let heir = stat.map(|stat| (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid)));
-        Ok(Self { fd: Arc::new(fd), shared, heir: heir.filter(|(owner, _)| !owner.is_root()) })
+        Ok(Self { fd: Arc::new(open_dir(name)?) })
     }
 
     pub(crate) fn join(&self, rest: &str) -> NameBuf {
         Name { dir: Some(self.clone()), ..Name::from(if rest.is_empty() { "." } else { rest }) }
     }
-}
-
-/// The rights of the group and of others that a directory has in common with the files that mark it as ours.
-/// Its own mode is not enough: an administrator may have created it, with the usual umask.
-fn shared_rights(dir: &OwnedFd) -> Result<Mode, Errno> {
-    let mut common: Option<Mode> = None;
-    for marker in ["LOCK", "CURRENT"] {
-        match retry_on_intr(|| fs::statat(dir, marker, AtFlags::SYMLINK_NOFOLLOW)) {
-            Ok(stat) if FileType::from_raw_mode(stat.st_mode).is_file() => {
-                common = Some(common.unwrap_or(Mode::all()) & Mode::from_raw_mode(stat.st_mode));
-            }
-            Ok(_) | Err(Errno::NOENT) => {}
-            Err(errno) => return Err(errno),
-        }
-    }
-    let Some(common) = common else { return Ok(Mode::empty()) };
-    Ok(common & Mode::from_raw_mode(fs::fstat(dir)?.st_mode) & Mode::from_raw_mode(0o066))
 }
 
 #[derive(Debug)]
@@ -71,51 +45,36 @@ impl From<&str> for Name {
 }
 
 impl Name {
-    fn shared(&self) -> Mode {
-        self.dir.as_ref().map_or(Mode::empty(), |dir| dir.shared)
-    }
-
-    fn heir(&self) -> Option<(Uid, Gid)> {
-        self.dir.as_ref()?.heir
-    }
-
     pub(super) fn dir(&self) -> BorrowedFd<'_> {
         self.dir.as_ref().map_or(fs::CWD, |dir| dir.fd.as_fd())
     }
 
     pub(super) fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
-        let mode = Mode::RUSR | Mode::WUSR | self.shared();
-        retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, mode))
+        retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, Mode::empty()))
             .map_err(from_errno)
     }
 
     fn stat(&self) -> Result<Stat, Errno> {
         retry_on_intr(|| fs::statat(self.dir(), &self.path, AtFlags::SYMLINK_NOFOLLOW))
     }
-
-    fn link(&self, to: &Self, flags: AtFlags) -> Result<(), Errno> {
-        fs::linkat(self.dir(), &self.path, to.dir(), &to.path, flags)
-    }
 }
 
 /// Opens a file. A symbolic link in the last part of the path is followed only for reading.
 pub(crate) fn open(name: &Name, mode: Open) -> IoResult<File> {
-    let flags = match mode {
-        Open::Read => return name.open(OFlags::RDONLY).map(File::from),
-        Open::Write => OFlags::RDWR,
-        Open::WriteOrCreate => OFlags::RDWR | OFlags::CREATE,
-        Open::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
-    };
-    let file = name.open(flags | OFlags::NOFOLLOW)?;
-    if let Some((owner, group)) = name.heir().filter(|_| flags.contains(OFlags::EXCL)) {
-        unless_forbidden(fs::fchown(&file, Some(owner), Some(group))).map_err(from_errno)?;
+    let existing = || name.open(OFlags::RDWR | OFlags::NOFOLLOW).map(File::from);
+    let new = || entries::new_file(name.dir(), name.path.as_ref(), Readers::Group).map_err(from_errno);
+    match mode {
+        Open::Read => name.open(OFlags::RDONLY).map(File::from),
+        Open::Write => existing(),
+        Open::Create => new(),
+        Open::WriteOrCreate => match existing() {
+            Err(error) if error.kind == IoErrorKind::NotFound => match new() {
+                Err(error) if error.kind == IoErrorKind::AlreadyExists => existing(),
+                created => created,
+            },
+            opened => opened,
+        },
     }
-    Ok(File::from(file))
-}
-
-/// Some file systems have fixed owners, and NFS may map root to another user.
-fn unless_forbidden(changed: Result<(), Errno>) -> Result<(), Errno> {
-    changed.or_else(|errno| if errno == Errno::PERM || is_unsupported(errno) { Ok(()) } else { Err(errno) })
 }
 
 fn open_dir(name: &Name) -> IoResult<OwnedFd> {
@@ -127,27 +86,7 @@ fn is_dir(stat: &Stat) -> bool {
 }
 
 pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
-    fn create(name: &Name, path: &Path, mode: Mode) -> Result<(), Errno> {
-        let dir = name.dir();
-        let give =
-            |(owner, group)| fs::chownat(dir, path, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW);
-        let make = || match fs::mkdirat(dir, path, mode) {
-            Ok(()) => unless_forbidden(name.heir().map_or(Ok(()), give)),
-            Err(_) if fs::statat(dir, path, AtFlags::empty()).is_ok_and(|stat| is_dir(&stat)) => Ok(()),
-            result => result,
-        };
-        match (make(), path.parent()) {
-            (Err(Errno::NOENT), Some(parent)) => {
-                create(name, parent, mode)?;
-                make()
-            }
-            (result, _) => result,
-        }
-    }
-    let mut mode = Mode::RWXU | name.shared();
-    mode.set(Mode::XGRP, mode.contains(Mode::RGRP));
-    mode.set(Mode::XOTH, mode.contains(Mode::ROTH));
-    create(name, Path::new(&name.path), mode).map_err(from_errno)
+    entries::new_dirs(name.dir(), name.path.as_ref(), Readers::Group, name.dir.is_some()).map_err(from_errno)
 }
 
 pub(crate) fn rename(from: &Name, to: &Name) -> IoResult<()> {
@@ -160,7 +99,7 @@ pub(crate) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<()> {
     if kernel::rename_noreplace(from, to)? {
         return Ok(());
     }
-    match from.link(to, AtFlags::empty()) {
+    match fs::linkat(from.dir(), &from.path, to.dir(), &to.path, AtFlags::empty()) {
         Ok(()) => unlink(from),
         Err(errno) if has_no_links(errno) => Err(IoError::new(IoErrorKind::Unsupported)),
         Err(errno) => Err(from_errno(errno)),
@@ -173,8 +112,7 @@ fn has_no_links(errno: Errno) -> bool {
 }
 
 pub(crate) fn link(from: &Name, to: &Name) -> IoResult<()> {
-    // A relative symbolic link would lead elsewhere from another directory.
-    from.link(to, AtFlags::SYMLINK_FOLLOW).map_err(from_errno)
+    entries::new_link((from.dir(), from.path.as_ref()), to.dir(), to.path.as_ref()).map_err(from_errno)
 }
 
 pub(crate) fn unlink(name: &Name) -> IoResult<()> {

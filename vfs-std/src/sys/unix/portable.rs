@@ -11,6 +11,8 @@ use rustix::io::retry_on_intr;
 
 use super::{Name, from_errno, from_io};
 
+pub(super) const SEARCH: rustix::fs::OFlags = rustix::fs::OFlags::RDONLY;
+
 pub(super) fn sync_all(file: &File) -> IoResult<()> {
     match file.sync_all().map_err(from_io) {
         // SMB has no `F_FULLFSYNC`, and passes `fsync` on to the server. Any other error may mean lost

@@ -24,6 +24,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 };
 
 use super::{DiskSpace, Lock, Open};
+use crate::create::Readers;
 
 mod api;
 mod error;
@@ -135,6 +136,14 @@ pub(crate) fn reserve(file: &File, offset: u64, len: u64) -> IoResult<bool> {
         file.set_len(offset + len).map_err(from_io)?;
     }
     Ok(true)
+}
+
+pub(crate) fn create_file(path: &Path, _: Readers) -> io::Result<File> {
+    Open::Create.options().open(path)
+}
+
+pub(crate) fn create_dirs(path: &Path, _: Readers) -> io::Result<()> {
+    fs::create_dir_all(path)
 }
 
 pub(crate) fn create_dir_all(path: &str) -> IoResult<()> {

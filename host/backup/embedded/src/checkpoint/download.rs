@@ -7,6 +7,7 @@
 //! | c. rename `CURRENT` into place | the database is complete, and the next run leaves it alone |
 //! | d. remove the marker | as after c |
 
+use nokv_core::manifest::require_empty;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
 use nokv_core::write_back::WriteBack;
 use nokv_db::internal::mark_restored;
@@ -48,19 +49,15 @@ fn find_manifest(fs: &impl Vfs, dir: &str) -> Result<Manifest> {
 
 /// Fails unless `dir` is empty, or holds the unfinished download that `marker` stands for.
 fn check_target(fs: &impl Vfs, dir: &str, marker: &str) -> Result<()> {
-    let mut names = names(fs, dir)?;
-    names.retain(|name| name != "LOCK" && name != "lost+found");
+    let names = names(fs, dir)?;
     let has = |start: &str| names.iter().any(|name| name.starts_with(start));
-    let what = if names.iter().any(|name| name == CURRENT) {
-        "holds a database; restore into a new directory"
-    } else if names.is_empty() || has(marker) {
+    if names.iter().any(|name| name == CURRENT) || !has(MARKER) {
+        return require_empty(fs, dir);
+    }
+    if has(marker) {
         return Ok(());
-    } else if has(MARKER) {
-        "holds a part of another checkpoint; empty it first"
-    } else {
-        "is not empty; restore into a new directory"
-    };
-    Err(Error::InvalidArgument(format!("{dir} {what}")))
+    }
+    Err(Error::InvalidArgument(format!("{dir} holds a part of another checkpoint; empty it first")))
 }
 
 /// `progress` receives the bytes done and their total. Returns the number of bytes that had to be fetched.

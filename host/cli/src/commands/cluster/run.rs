@@ -217,10 +217,10 @@ impl<B: Backend> Session<'_, B> {
         let configs: Vec<&Path> = self.config_paths.iter().map(AsRef::<Path>::as_ref).collect();
         let mut local = Local::start(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
             .map_err(system)?;
-        #[cfg(feature = "redis")]
-        let (at, bound) = (unstarted.listener.address(), unstarted.server()?);
-
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
+        #[cfg(feature = "redis")]
+        let (at, bound) = (unstarted.listener.address(), unstarted.server(addresses.clone())?);
+
         let client = Client::new(&addresses, ClusterOptions::default())
             .map_err(|error| Failure::new(error.to_string(), location(), ""))?;
         form(&client, &mut local, &mut signals, &location())?;

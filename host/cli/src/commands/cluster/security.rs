@@ -152,7 +152,10 @@ impl<B: Backend> Session<'_, B> {
 #[cfg(feature = "cluster")]
 fn append(path: &std::path::Path, line: &str) -> std::io::Result<()> {
     use std::io::Write;
-    let mut file = nokv_vfs_std::owner_only::file().read(true).append(true).create(true).open(path)?;
+
+    use nokv_vfs_std::create::{self, Readers};
+
+    let mut file = create::open(path, std::fs::File::options().read(true).append(true), Readers::Owner)?;
     let text = std::io::read_to_string(&file)?;
     tokens::parse(&text).map_err(std::io::Error::other)?;
     let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };

@@ -5,7 +5,7 @@
 //! stored from damaged files.
 
 use std::io::{BufWriter, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use nokv_server::memory::Budget;
 use super::args;
 use super::rdb::{NOTHING_STORED, Started, failed, now_ms};
 use super::rereadable::Rereadable;
-use crate::output::meter::{Meter, note};
+use crate::output::meter::Meter;
 use crate::output::progress::Unit;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
@@ -35,6 +35,32 @@ pub(super) fn is_directory(path: &Path) -> bool {
     let is_manifest = |path: &Path| path.is_file() && aof::is_manifest_or_directory(path);
     is_manifest(path)
         || std::fs::read_dir(path).into_iter().flatten().flatten().any(|entry| is_manifest(&entry.path()))
+}
+
+/// Fails if a manifest beside `file` lists it with further writes, which an import of `file` would lack.
+pub(super) fn refuse_part(file: &Path) -> Result<()> {
+    let folder = Path::new(".").join(file.parent().unwrap_or(Path::new("")));
+    if !is_directory(&folder) {
+        return Ok(());
+    }
+    let name = file.display().to_string();
+    let listed = aof::files_of(&folder).map_err(|fail| {
+        Failure::new(
+            fail.line().trim_start_matches("ERR "),
+            &name,
+            "to import this file alone, copy it elsewhere",
+        )
+    })?;
+
+    let (own, others): (Vec<_>, Vec<_>) =
+        listed.iter().partition(|part| part.file_name() == file.file_name());
+    let is_empty = |part: &&PathBuf| part.metadata().is_ok_and(|about| about.len() == 0);
+    if own.is_empty() || others.iter().all(is_empty) {
+        return Ok(());
+    }
+    let next =
+        format!("{NOTHING_STORED}; import its directory for all, or copy the file elsewhere for this part");
+    Err(Failure::new("the manifest beside this file lists it as only a part of the data", name, next))
 }
 
 impl<B: Backend> Session<'_, B> {
@@ -53,11 +79,6 @@ impl<B: Backend> Session<'_, B> {
         input: &Rereadable,
         started: &Started,
     ) -> Result<()> {
-        if args.file.parent().is_some_and(|folder| is_directory(&Path::new(".").join(folder))) {
-            note(
-                "a manifest is beside this file, which may be only a part of the data: import the directory for all",
-            );
-        }
         let open = || input.open().map(|source| source.reader).map_err(|failure| Fail::text(failure.what));
         self.import_replayed(dir, args, input.name.clone(), started, |replay| replay.file(&open, true))
     }
@@ -76,8 +97,7 @@ impl<B: Backend> Session<'_, B> {
             let what = format!("the temporary copy of the data cannot be written: {error}");
             Failure::new(what, &name, format!("{NOTHING_STORED}; set TMPDIR to a directory with more space"))
         };
-        let scratch =
-            tempfile::Builder::new().prefix("nokv-import-").tempdir().map_err(|error| no_space(&error))?;
+        let scratch = crate::store::db::private_temporary_dir().map_err(|error| no_space(&error))?;
         let mut options = Options { keep_expired: true, ..Options::new(scratch.path()) };
         nokv_server::memory::fit_to_cgroup(&mut options);
         let db = Db::open(options).map_err(|error| no_space(&error))?;

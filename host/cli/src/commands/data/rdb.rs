@@ -94,6 +94,7 @@ impl Started {
 impl<B: Backend> Session<'_, B> {
     /// Imports a dump, or an append-only file.
     pub(crate) fn import_of_redis(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
+        super::aof::refuse_part(&args.file)?;
         let mut started = Started::now(&args.file)?;
         let is_commands = source.head.is_commands();
         let input = Rereadable::of(source, &args.file)?;
@@ -267,7 +268,7 @@ fn store_keys(
 
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
 
-    let marked = if result.is_ok() { files.record(keys.txn().backend()) } else { Ok(()) };
+    let marked = if result.is_ok() { files.record(keys.txn().backend(), loaded.unknown > 0) } else { Ok(()) };
 
     keys.close();
     store.sync().map_err(refused)?;

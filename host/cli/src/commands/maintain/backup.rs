@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use nokv_backup_embedded::plan::Pruned;
-use nokv_backup_embedded::{Catalog, Policy, RestoreError, STAGING_DIR, SingleBase, take_single_base};
+use nokv_backup_embedded::staging::STAGING_DIR;
+use nokv_backup_embedded::{Catalog, Policy, RestoreError, SingleBase, take_single_base};
 use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, StdFs};
 use nokv_server::backup::{BackupTarget, require_outside};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use nokv_redis::SyncPolicy;
 use nokv_redis::conf_file::Directive;
-use nokv_redis::{SyncPolicy, TlsClients};
 use nokv_server::listener::Listener;
 use nokv_server::memory::Budget;
 use nokv_server::redis::{Plan, Server};
@@ -110,16 +110,6 @@ pub enum AuthClients {
     No,
 }
 
-impl From<AuthClients> for TlsClients {
-    fn from(clients: AuthClients) -> Self {
-        match clients {
-            AuthClients::Yes => Self::Yes,
-            AuthClients::Optional => Self::Optional,
-            AuthClients::No => Self::No,
-        }
-    }
-}
-
 impl From<Sync> for SyncPolicy {
     fn from(sync: Sync) -> Self {
         match sync {
@@ -160,16 +150,6 @@ impl RedisArgs {
         sources.add_flag("--sync", "appendfsync", self.sync.map(Into::into), |config| &mut config.sync);
         let is_protected = self.insecure.then_some(false);
         sources.add_flag("--insecure", "protected-mode", is_protected, |config| &mut config.is_protected);
-
-        sources.add_flag("--tls-port", "tls-port", self.tls_port, |config| &mut config.tls.port);
-        let cert = self.tls_cert_file.clone().map(Some);
-        sources.add_flag("--tls-cert-file", "tls-cert-file", cert, |config| &mut config.tls.cert);
-        let key = self.tls_key_file.clone().map(Some);
-        sources.add_flag("--tls-key-file", "tls-key-file", key, |config| &mut config.tls.key);
-        let ca_cert = self.tls_ca_cert_file.clone().map(Some);
-        sources.add_flag("--tls-ca-cert-file", "tls-ca-cert-file", ca_cert, |config| &mut config.tls.ca_cert);
-        let clients = self.tls_auth_clients.map(Into::into);
-        sources.add_flag("--tls-auth-clients", "tls-auth-clients", clients, |config| &mut config.tls.clients);
     }
 }
 

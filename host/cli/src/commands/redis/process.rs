@@ -1,7 +1,10 @@
 //! Process management for the Redis server: daemonizing, systemd notification and the pidfile.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
+
+use nokv_vfs_std::create::{self, Readers};
 
 use crate::store::{Failure, Result};
 
@@ -113,7 +116,8 @@ impl PidFile {
     /// Writes the pidfile. As in Redis, a failure is only logged.
     pub(super) fn write(path: Option<&Path>) -> Option<Self> {
         let path = path?;
-        match fs::write(path, format!("{}\n", std::process::id())) {
+        let file = create::open(path, fs::File::options().write(true).truncate(true), Readers::All);
+        match file.and_then(|mut file| writeln!(file, "{}", std::process::id())) {
             Ok(()) => Some(Self(path.to_owned())),
             Err(error) => {
                 tracing::warn!(file = %path.display(), %error, "cannot write the pidfile");

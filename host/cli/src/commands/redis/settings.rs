@@ -50,8 +50,8 @@ pub(crate) fn take(
     }
 
     own.extend(command.find_subcommand("redis").map(flags).unwrap_or_default());
-    // `--port` is declared as a flag only for the help. Treat it as a setting, which may be repeated.
-    own.retain(|(name, _)| name != "port");
+    // `--port` and the TLS settings are declared as flags for the help. Treat them as settings, by Redis's rules.
+    own.retain(|(name, _)| name != "port" && !name.starts_with("tls-"));
     own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
 
     let mut directives = Vec::new();
@@ -179,6 +179,7 @@ mod tests {
             ("nokv redis --save --port 1", "nokv redis [save|] [port|1]"),
             ("nokv redis --logfile --x --addr a:1", "nokv redis --addr a:1 [logfile|--x]"),
             ("nokv redis --user bob on ~a\" --insecure", "nokv redis --insecure [user|bob|on|~a\"]"),
+            ("nokv redis --tls-port 1 --tls-port 2", "nokv redis [tls-port|1] [tls-port|2]"),
             ("nokv redis --nosuch 1 --help", "nokv redis --nosuch 1 --help"),
             ("nokv scan --port 1", "nokv scan --port 1"),
             ("nokv get redis --port 1", "nokv get redis --port 1"),

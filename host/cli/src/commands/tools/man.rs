@@ -1,11 +1,12 @@
 //! `nokv man`: generates man pages from the argument parser.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
+use nokv_vfs_std::create::{self, Readers};
 
 use crate::args::help;
 
@@ -65,10 +66,10 @@ pub(crate) fn write_pages(dir: &Path) -> io::Result<usize> {
             }
             list.to_writer(&mut page)?;
         }
-        std::fs::write(dir.join(format!("{}.1", file_name(command))), page)?;
+        create::fresh_file(&dir.join(format!("{}.1", file_name(command))), Readers::All)?.write_all(&page)?;
         Ok(count)
     }
-    std::fs::create_dir_all(dir)?;
+    create::dirs(dir, Readers::All)?;
     write(dir, &built())
 }
 

@@ -42,7 +42,9 @@ impl<'a> MakeWriter<'a> for Destination {
 }
 
 fn open(file: &Path) -> io::Result<File> {
-    nokv_vfs_std::owner_only::file().append(true).create(true).open(file)
+    use nokv_vfs_std::create::{self, Readers};
+
+    create::open(file, File::options().append(true), Readers::Group)
 }
 
 /// Checks that the log file can be opened for appending.

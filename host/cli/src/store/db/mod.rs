@@ -103,6 +103,14 @@ pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Creates a temporary directory for a database, which only its owner can enter.
+pub(crate) fn private_temporary_dir() -> std::io::Result<tempfile::TempDir> {
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder.prefix("nokv-").tempdir()
+}
+
 /// Lets the copy in `dir` replace its original. In a local cluster, it does so for each node.
 pub(crate) fn take_over(dir: &Path) -> Result<()> {
     if contents(dir) == Contents::LocalCluster {

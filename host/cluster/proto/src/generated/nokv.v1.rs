@@ -1101,6 +1101,9 @@ pub struct Diagnostics {
     /// Certificates that the Redis gateway accepts also have full access to the store.
     #[prost(bool, tag = "180")]
     pub shares_ca: bool,
+    /// The store was started with `--insecure`.
+    #[prost(bool, tag = "181")]
+    pub is_insecure: bool,
     /// What is wrong in the store's process.
     #[prost(message, repeated, tag = "190")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,

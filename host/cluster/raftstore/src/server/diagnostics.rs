@@ -120,6 +120,7 @@ struct State {
     periods: [(Totals, Vec<BusyKey>); 2],
     certificates: Vec<v1::CertificateExpiry>,
     shares_ca: bool,
+    is_insecure: bool,
     conditions: Vec<v1::Condition>,
 }
 
@@ -150,6 +151,7 @@ impl Diagnostics {
             periods,
             certificates: Vec::new(),
             shares_ca: false,
+            is_insecure: false,
             conditions: Vec::new(),
         })))
     }
@@ -197,6 +199,7 @@ impl Diagnostics {
             periods: [(start, previous_keys), (_, keys)],
             certificates,
             shares_ca,
+            is_insecure,
             conditions,
         } = &*self.state();
 
@@ -229,6 +232,7 @@ impl Diagnostics {
             },
             certificates: certificates.clone(),
             shares_ca: *shares_ca,
+            is_insecure: *is_insecure,
             conditions: conditions.clone(),
         }
     }
@@ -245,6 +249,11 @@ impl Diagnostics {
     /// Sets whether certificates of the Redis port have full access to this store.
     pub fn set_shares_ca(&self, is_shared: bool) {
         self.state().shares_ca = is_shared;
+    }
+
+    /// Sets whether the operator has said that this store may admit anyone.
+    pub fn set_insecure(&self, is_insecure: bool) {
+        self.state().is_insecure = is_insecure;
     }
 
     /// Sets the conditions of the store's process.

@@ -68,7 +68,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     let durable = of.sync.as_ref().map(|sync| sync.durable()).unwrap_or_default();
     let failure = durable.failure.or_else(|| call.keys.txn().backend().failure());
     let status = |is_good: bool| if is_good { "ok" } else { "err" };
-    out.field("rdb_last_bgsave_status", status(of.saver.failure.is_none()));
+    out.field("rdb_last_bgsave_status", status(of.saver.failure.is_none() && of.saver.stale.is_none()));
     out.field("aof_last_bgrewrite_status", status(!of.eraser.has_failed));
     out.field("aof_last_write_status", status(failure.is_none()));
     if let Some(failure) = failure {

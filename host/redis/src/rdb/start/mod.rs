@@ -133,7 +133,7 @@ pub(super) fn is_own_dump(path: &Path) -> bool {
 }
 
 /// Returns one of the aux fields that a dump starts with.
-pub(super) fn about(path: &Path, field: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn about(path: &Path, field: &[u8]) -> Option<Vec<u8>> {
     let mut reader = FileReader::new(open(path).ok()?).ok()?;
     for _ in 0..ABOUT_FIELDS_MAX {
         let Ok(Some(Record::About(name, value))) = reader.next_record() else { break };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use nokv_core::formats::redis::SYSTEM_STARTED;
 
 use super::*;
-use crate::rdb::known::{Imported, Origin};
+use crate::rdb::known::Imported;
 use crate::testing::Bench;
 
 /// A dump of Redis that was taken at second 200.
@@ -39,7 +39,7 @@ impl Place {
         crate::conf_file::read(settings, &mut config).expect("settings");
         config.dir = self.dir.path().to_owned();
         config.overridden_dir = Some(config.dir.join("old"));
-        match plan(&*self.backend(), &config) {
+        match plan(&*self.backend(), &config, false) {
             Ok(start) => start.load.unwrap_or_default(),
             Err(fail) => fail.line().into_owned(),
         }
@@ -79,7 +79,7 @@ fn a_database_with_data_starts_only_beside_files_that_it_knows() {
         assert_eq!(place.bench.run("SET own 1"), "+OK");
         assert!(place.start("appendonly yes").contains("has not read"), "{name}");
         Imported::of(&place.dir.path().join(input))
-            .and_then(|files| files.record(&place.backend()))
+            .and_then(|files| files.record(&place.backend(), false))
             .expect("a record");
         assert_eq!(place.bench.run("FLUSHALL"), "+OK");
         assert_eq!(place.start("appendonly yes"), "", "{name}");
@@ -107,7 +107,7 @@ fn append_only_files_that_an_earlier_release_has_loaded_are_accepted() {
     assert_eq!(place.start("appendonly yes"), "");
     assert!(place.start("").contains("appendonly.aof has data"), "it has loaded the older dump");
 
-    Known::update(&backend, |known| known.add(Origin::Read, &[])).expect("a record");
+    Known::update(&backend, |known| known.add_read(&[])).expect("a record");
     assert_eq!(place.start("appendonly yes"), "", "an import before the first start changes nothing");
     Known::update(&backend, |known| known.is_incomplete = false).expect("a record");
     assert!(place.start("appendonly yes").contains("has not read"));

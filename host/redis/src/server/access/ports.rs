@@ -60,6 +60,14 @@ pub trait NativePort: Send + Sync {
     /// # Errors
     /// The port stays weaker. The message says what to do.
     fn meet(&self, demand: Demand) -> Result<(), String>;
+
+    /// Checks whether a command may raise its demand while the cluster runs.
+    ///
+    /// # Errors
+    /// That would cut off a client that must not end.
+    fn check_clients(&self, _demand: Demand) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// What a Redis client needs, whatever the users say.
@@ -86,6 +94,44 @@ fn demands(config: &Config, has_passwords: bool, native: Option<Native>) -> (Log
         _ => Demand::Nothing,
     };
     (login, demand)
+}
+
+pub(crate) const CLOSED_PORT_ADVICE: &str = "set requirepass, remove that port, or pass --insecure";
+
+/// Returns why a port lets nobody in, if one does: it asks for a password, and no user has one.
+fn closed_port(config: &Config, acl: &Acl, native: Option<Native>) -> Option<String> {
+    let (login, _) = demands(config, false, native);
+    let has_password = acl.all().any(|user| user.is_on && !user.passwords.is_empty());
+    if login == Login::Nothing || has_password || acl.at_start().is_none() {
+        return None;
+    }
+
+    let has_tls = config.tls.port != 0;
+    let closed = if config.has_plain_port(has_tls) {
+        format!("port {}", config.port)
+    } else if has_tls && (login == Login::Password || config.tls.clients != TlsClients::Yes) {
+        format!("tls-port {}", config.tls.port)
+    } else if config.unix_socket.is_some() && config.unix_socket_mode & 0o002 != 0 {
+        format!("unixsocket with unixsocketperm {:o}", config.unix_socket_mode)
+    } else {
+        return None;
+    };
+    let stricter = match native {
+        Some(Native::Token) => "the native port asks for tokens".to_owned(),
+        Some(Native::Secret) => "the native port asks for a secret".to_owned(),
+        Some(Native::Certificate) => "the native port asks for certificates".to_owned(),
+        Some(Native::Nothing) | None => format!("tls-port {} asks for certificates", config.tls.port),
+    };
+    Some(format!("{closed} refuses all data, because {stricter}, and no user has a password"))
+}
+
+/// Checks the ports of a server that has only the users of its settings. Any other may find more in its cluster.
+///
+/// # Errors
+/// A port would let nobody in, or the users are invalid.
+pub fn require_usable_ports(config: &Config, native: Option<Native>) -> Result<(), String> {
+    closed_port(config, &Acl::new(config)?, native)
+        .map_or(Ok(()), |why| Err(format!("{why}: {CLOSED_PORT_ADVICE}")))
 }
 
 /// The condition of a native port that stays weaker.
@@ -120,6 +166,10 @@ impl Ports {
 }
 
 impl State {
+    pub(crate) fn closed_port(&self) -> Option<String> {
+        closed_port(&self.config, &self.access.acl, self.access.ports.configured())
+    }
+
     /// Whether the port of `client` refuses users without a password, because another port is stricter.
     pub(crate) fn needs_password(&self, client: &Client) -> bool {
         // The permissions of its file guard a Unix socket.
@@ -155,7 +205,8 @@ impl State {
         // The command may still fail, so only the tick lowers the demand. If the port is weaker already, a
         // refusal would only keep an old password in force.
         if demand != Demand::Nothing && demand != self.access.ports.asked {
-            native.meet(demand).map_err(|why| Fail::text(format!("ERR {why}")))?;
+            let met = native.check_clients(demand).and_then(|()| native.meet(demand));
+            met.map_err(|why| Fail::text(format!("ERR {why}")))?;
             self.access.ports.asked = demand;
         }
         Ok(())
@@ -203,6 +254,32 @@ mod tests {
             let words = |line: &&str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
             let acl = Acl::new(&Config { users: lines.iter().map(words).collect(), ..Config::default() });
             assert_eq!(acl.unwrap().has_passwords(), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn a_port_that_nobody_could_use_is_named() {
+        for (settings, native, expected) in [
+            ("tls-port 2", None, Some("port 6380 refuses all data, because tls-port 2 asks")),
+            ("tls-port 2\nport 0", None, None),
+            ("tls-port 2\nrequirepass p", None, None),
+            ("tls-port 2\nuser app on >p", None, None),
+            ("tls-port 2\nprotected-mode no", None, None),
+            ("tls-port 2\ntls-auth-clients no", None, None),
+            ("tls-port 2\nport 0\nunixsocket s\nunixsocketperm 777", None, Some("unixsocket with")),
+            (
+                "tls-port 2\nport 0\ntls-auth-clients no",
+                Some(Native::Certificate),
+                Some("tls-port 2 refuses"),
+            ),
+            ("", Some(Native::Secret), Some("port 6380 refuses all data, because the native port")),
+            ("", Some(Native::Nothing), None),
+        ] {
+            let mut config = Config::default();
+            crate::conf_file::read(settings, &mut config).unwrap();
+            let refusal = require_usable_ports(&config, native).err();
+            assert_eq!(refusal.is_some(), expected.is_some(), "{settings}: {refusal:?}");
+            assert!(refusal.unwrap_or_default().starts_with(expected.unwrap_or_default()), "{settings}");
         }
     }
 

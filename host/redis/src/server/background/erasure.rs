@@ -1,4 +1,5 @@
 //! `BGREWRITEAOF`: a background thread removes deleted and overwritten data from the database's files.
+//! The server's own dump is written again first.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use nokv_db::internal::{dumps, remaining_copies};
 
 use crate::commands::Call;
 use crate::fail::{Answer, Fail};
+use crate::rdb::install::may_replace;
+use crate::rdb::save::temporary_of;
 use crate::resp::reply::Reply;
 use crate::server::state::Server;
 
@@ -65,7 +68,13 @@ pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
     crate::rdb::save::sync(call);
     let when =
         if call.in_exec || call.state.persistence.eraser.running.is_some() { "scheduled" } else { "started" };
-    call.state.persistence.eraser.is_wanted |= !call.keys.is_shared();
+    if !call.keys.is_shared() {
+        let persistence = &mut call.state.persistence;
+        persistence.eraser.is_wanted = true;
+        if persistence.saver.has_dump() {
+            persistence.saver.schedule_at_once();
+        }
+    }
     call.state.jobs.done.notify_one();
     Reply::Status(format!("Background append only file rewriting {when}").into())
 }
@@ -79,6 +88,7 @@ impl Server {
         }
         if eraser.running.is_none()
             && eraser.is_wanted
+            && !self.state.persistence.saver.is_busy()
             && !self.state.excludes_writers()
             && !self.are_writes_stopped()
             && std::mem::take(&mut self.state.persistence.eraser.is_wanted)
@@ -100,6 +110,9 @@ impl Server {
         let stopped = stop.clone();
         let backlog = self.state.replication.erase_backlog();
         let dir = self.state.config.dir.to_string_lossy().into_owned();
+        let saver = &self.state.persistence.saver;
+        let is_dump_renewed = saver.failure.is_none() || !saver.has_dump();
+        let dump = self.state.config.dir.join(&self.state.config.dump_file);
         let run = move || {
             if let Some(deleted) = backlog {
                 let deleted =
@@ -118,6 +131,11 @@ impl Server {
                 let is_new =
                     |dump: &String| !names.contains(&Path::new(dump).file_name().map(ToOwned::to_owned));
                 copies.extend(dumps(&StdFs::new(), &dir)?.into_iter().filter(is_new));
+            }
+            if is_dump_renewed && may_replace(&*backend, &dump)? {
+                // An unfinished one is of a save that began after the erasure.
+                let own = [temporary_of(&dump), dump];
+                copies.retain(|copy| own.iter().all(|own| own.file_name() != Path::new(copy).file_name()));
             }
             if copies.is_empty() {
                 Ok(())

@@ -7,6 +7,7 @@ use crate::commands::Command;
 use crate::fail::{Answer, Fail};
 use crate::replication::LinkState;
 use crate::replication::report::Outage;
+use crate::server::access::ports::CLOSED_PORT_ADVICE;
 use crate::server::state::Server;
 use crate::server::state::State;
 
@@ -112,6 +113,9 @@ impl State {
                 .failure
                 .is_some()
                 .then(|| warning("dump", "the last dump has failed", "see the log, then repeat BGSAVE")),
+            self.persistence.saver.stale.as_ref().map(|why| warning("dump", why, "move the old dump away")),
+            self.closed_port()
+                .map(|why| Condition::new("closed_port", Severity::Degraded, why, CLOSED_PORT_ADVICE)),
             self.persistence
                 .eraser
                 .has_failed

@@ -81,6 +81,8 @@ pub(super) fn resolve(
         return Ok(());
     }
 
+    require_one_port(entries)?;
+
     let mut config = Config { options_file: sources.shown_options_file.clone(), ..redis_defaults() };
     for layer in layers {
         let entries = entries.iter().filter(|entry| std::ptr::eq(entry.layer, *layer));
@@ -113,6 +115,35 @@ pub(super) fn resolve(
 
     choose_directory(entries, settings);
     override_sync_writes(entries, settings);
+    Ok(())
+}
+
+/// Fails if `redis_addr` and a key below `[redis]` of the same file give the gateway different ports.
+fn require_one_port(entries: &[Entry<'_>]) -> Result<()> {
+    let flag = |name: &str| {
+        entries.iter().find_map(|entry| match &entry.assignment.value {
+            Value::NodeFlag(values) if entry.assignment.name == name => Some((entry, values.last()?)),
+            _ => None,
+        })
+    };
+    let Some((of_flag, address)) = flag("redis-addr") else { return Ok(()) };
+    let Some(Ok(port @ 1..)) = address.rsplit_once(':').map(|(_, port)| port.parse::<u16>()) else {
+        return Ok(());
+    };
+    let has_tls = flag("redis-tls").is_some_and(|(_, value)| value == "true");
+
+    for entry in entries.iter().filter(|entry| std::ptr::eq(entry.layer, of_flag.layer)) {
+        let is_of_listener = entry.sets("port") || (has_tls && entry.sets("tls-port"));
+        let other = entry.words().first().and_then(|word| str::from_utf8(word).ok()?.parse::<u16>().ok());
+        if is_of_listener
+            && let Some(other @ 1..) = other
+            && other != port
+        {
+            let what =
+                format!("the gateway's port is {other} here, but {port} at {}", of_flag.assignment.place);
+            return Err(Error::new(what, &entry.assignment.place, "remove one of the two lines"));
+        }
+    }
     Ok(())
 }
 

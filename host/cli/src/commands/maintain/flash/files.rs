@@ -7,10 +7,12 @@ use std::path::Path;
 
 use nokv_core::Store;
 use nokv_core::formats::current;
+use nokv_core::manifest::require_empty;
 use nokv_core::vfs::{DirEntry, IoError, OpenMode, Vfs, VfsFile, join};
 use nokv_db::Error;
 use nokv_flash::{Image, MountError};
 use nokv_vfs_std::StdFs;
+use nokv_vfs_std::create::{Readers, new_file};
 
 use super::args::Source;
 use crate::store::{Failure, Result, db};
@@ -49,8 +51,7 @@ pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
         let next = "name a new file in a writable directory with enough space";
         Failure::new(format!("cannot write the image ({error})"), path.display().to_string(), next)
     };
-    let mut file =
-        nokv_vfs_std::owner_only::file().write(true).create_new(true).open(path).map_err(failure)?;
+    let mut file = new_file(path, Readers::Group).map_err(failure)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(|error| {
         // The error of the write is the one to report.
         let _ = fs::remove_file(path);
@@ -132,7 +133,7 @@ pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
 }
 
 pub(super) fn temporary_dir() -> Result<tempfile::TempDir> {
-    tempfile::tempdir().map_err(|error| {
+    db::private_temporary_dir().map_err(|error| {
         let place = std::env::temp_dir().display().to_string();
         Failure::new(format!("cannot create a temporary directory ({error})"), place, "check TMPDIR")
     })
@@ -147,9 +148,7 @@ fn copy(
     to: &str,
 ) -> Result<(usize, u64)> {
     let bytes = entries.iter().map(|(_, entry)| entry.size).sum();
-    if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) {
-        return Err(Failure::new("the directory is not empty", to, "name a new directory"));
-    }
+    require_empty(&StdFs::new(), to).map_err(|error| db::failure(to, &error))?;
 
     // ORDER: CURRENT comes last, so that an interrupted copy does not open.
     entries.sort_by_key(|(path, _)| path == current::NAME);

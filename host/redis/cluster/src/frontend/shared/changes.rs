@@ -13,6 +13,7 @@ use nokv_redis::acl::{DEFAULT, User};
 use nokv_redis::commands::Call;
 use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::server::clock::now_ms;
 use nokv_redis::server::state::State;
 use nokv_redis::settings::Setting;
 use nokv_redis::store::backend::{Table, Unchanged};
@@ -20,6 +21,9 @@ use nokv_redis::store::backend::{Table, Unchanged};
 use super::owners::{ALWAYS, Ownership};
 use super::rows::{self, Rows};
 use super::{GUARD, SharedState};
+
+/// The times of files come from a coarse clock. An edit after `ACL SAVE` must not look older than it.
+const FILE_CLOCK_LAG_MS: u64 = 20;
 
 /// Where the new definition of a user comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,6 +184,10 @@ impl SharedState {
             self.store_row(call, rows::created_key(name), new.is_some().then(|| now.to_be_bytes().to_vec()));
         }
 
+        if new.is_none() {
+            self.store_row(call, rows::saved_key(name), None);
+        }
+
         if name == DEFAULT && new.as_ref().is_some_and(|user| !rows::is_open(user)) {
             self.store_row(call, rows::PROTECTED.to_vec(), row.clone());
         }
@@ -262,9 +270,14 @@ impl SharedState {
             // Otherwise it comes from this gateway's own configuration, which other gateways must not get.
             let is_stored =
                 stored.get(&rows::user_key(&user.name)).is_some_and(|row| *row == rows::encode_user(user));
-            if is_stored && self.own.follows(stored, &user.name) {
-                self.change_user(call, &user.name, Some(User::clone(user)), Source::File);
+            if !is_stored || !self.own.follows(stored, &user.name) {
+                continue;
             }
+            if user.name != DEFAULT && !self.own.belongs_to_files(stored, &user.name) {
+                let saved_ms = now_ms().saturating_sub(FILE_CLOCK_LAG_MS);
+                self.store_row(call, rows::saved_key(&user.name), Some(saved_ms.to_be_bytes().to_vec()));
+            }
+            self.change_user(call, &user.name, Some(User::clone(user)), Source::File);
         }
     }
 }

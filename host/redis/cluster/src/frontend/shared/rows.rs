@@ -3,6 +3,7 @@
 //! ```text
 //! shared/user/NAME      (length:u32be word)*   the words of ACL LIST after the name; passwords are SHA-256 hashes
 //! shared/created/NAME   timestamp:u64be        tells a user from a deleted one of the same name
+//! shared/saved/NAME     unix_ms:u64be          when ACL SAVE wrote a user of the cluster to a file
 //! shared/setting/NAME   text                   as CONFIG GET shows it
 //! shared/owner/NAME     see `owners.rs`
 //! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
@@ -21,6 +22,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::UNIX_EPOCH;
 
 use nokv_redis::acl::user::{Hash, hash};
 use nokv_redis::acl::{DEFAULT, User};
@@ -40,6 +42,7 @@ pub(super) const PROTECTED: &[u8] = b"shared/protected";
 pub(super) const LOADED: &[u8] = b"shared/loaded";
 const USER: &[u8] = b"shared/user/";
 const CREATED: &[u8] = b"shared/created/";
+const SAVED: &[u8] = b"shared/saved/";
 const OWNER: &[u8] = b"shared/owner/";
 const SETTING: &[u8] = b"shared/setting/";
 const ADOPTED: &[u8] = b"shared/adopted/";
@@ -89,7 +92,10 @@ impl<'a> SharedRow<'a> {
             PROTECTED => Some(Self::User(DEFAULT.as_bytes())),
             _ if key == LOADED || key.starts_with(ADOPTED) => Some(Self::Adopted),
             _ if key.starts_with(SETTING) => Some(Self::Setting),
-            _ => [USER, CREATED, OWNER].iter().find_map(|prefix| key.strip_prefix(*prefix)).map(Self::User),
+            _ => [USER, CREATED, SAVED, OWNER]
+                .iter()
+                .find_map(|prefix| key.strip_prefix(*prefix))
+                .map(Self::User),
         }
     }
 }
@@ -110,6 +116,10 @@ pub(super) fn user_key(name: &str) -> Vec<u8> {
 
 pub(super) fn created_key(name: &str) -> Vec<u8> {
     [CREATED, name.as_bytes()].concat()
+}
+
+pub(super) fn saved_key(name: &str) -> Vec<u8> {
+    [SAVED, name.as_bytes()].concat()
 }
 
 pub(super) fn owner_key(name: &str) -> Vec<u8> {
@@ -184,6 +194,8 @@ pub(super) struct Own {
     pub(super) users: Vec<Rc<User>>,
     /// The timestamp at which the gateway first loaded the shared state, or 0 before that.
     pub(super) started: u64,
+    /// When the `aclfile` was last changed, in Unix milliseconds; 0 without one.
+    file_changed_ms: u64,
 }
 
 impl Own {
@@ -197,7 +209,14 @@ impl Own {
             .map(|setting| (setting_key(setting.name), setting.get(&config).into_bytes()))
             .chain(users.iter().map(|user| (user_key(&user.name), encode_user(user))))
             .collect();
-        Self { rows, config, users, started: 0 }
+        // A file whose time is unknown counts as edited, which grants nothing.
+        let file_changed_ms = config.acl_file.as_ref().map_or(0, |file| {
+            let changed = file.metadata().and_then(|about| about.modified()).ok();
+            changed
+                .and_then(|at| at.duration_since(UNIX_EPOCH).ok())
+                .map_or(u64::MAX, |at| at.as_millis() as u64)
+        });
+        Self { rows, config, users, started: 0, file_changed_ms }
     }
 
     /// The gateway's own value of a setting, unless the cluster has adopted it.
@@ -244,6 +263,12 @@ impl Own {
         self.user(name).is_some() || (name != DEFAULT && ownership(stored, name).visible_until != ALWAYS)
     }
 
+    /// Whether the gateway's files lack a user only because `ACL SAVE` wrote it to another file.
+    fn has_missed_save(&self, stored: &Rows, name: &str) -> bool {
+        let saved_ms = stored.get(&saved_key(name)).and_then(|row| row.first_chunk());
+        saved_ms.is_some_and(|saved_ms| self.file_changed_ms < u64::from_be_bytes(*saved_ms))
+    }
+
     fn effective_user(&self, stored: &Rows, name: &str) -> Option<User> {
         let owner = ownership(stored, name);
         let own = self.user(name).map(|(user, _)| user);
@@ -257,6 +282,7 @@ impl Own {
         match own {
             // Without its stored definition, the default user would need no password.
             None if name == DEFAULT || self.started <= owner.visible_until => in_cluster(),
+            None if self.has_missed_save(stored, name) => in_cluster(),
             None => None,
             Some(own) if self.follows(stored, name) => {
                 let is_off = !own.is_on && owner.honours_off(self.started);
