@@ -16,6 +16,9 @@ pub use crate::state::{RESTORED_FILE, State, mark_restored};
 pub use crate::stats::LatencyHistogram;
 pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, TransactionState};
 
+/// Holds the database of a Redis server whose `dir` has other files.
+pub const SERVER_SUBDIR: &str = "nokv";
+
 /// The release version, for packages outside the workspace.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub use crate::kept_copies::{EMBEDDED_DIR, PROMOTION_DIR, dumps, kept_copies, remaining_copies};

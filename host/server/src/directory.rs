@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
-
-/// Holds the database of a Redis server whose `dir` has other files.
-const SERVER_SUBDIR: &str = "nokv";
+use nokv_db::internal::SERVER_SUBDIR;
 
 /// What a directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

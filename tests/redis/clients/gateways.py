@@ -94,4 +94,4 @@ class World(contextlib.ExitStack):
         return self.run(r" at 127\.0\.0\.1:(\d+): redis-cli", "redis", "--addr", "127.0.0.1:0", *args)
 
     def gateway(self, *args):
-        return self.redis("--cluster", self.cluster, *args)
+        return self.redis("--cluster", self.cluster, "--insecure", *args)

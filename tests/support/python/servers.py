@@ -249,7 +249,7 @@ class Servers(contextlib.ExitStack):
         return admin(self.nokv, addresses, *words)
 
     def gateway(self, addresses: str, *options: object) -> RedisServer:
-        return self._serve("gateway", [self.nokv, "redis", "--cluster", addresses, *options])
+        return self._serve("gateway", [self.nokv, "redis", "--cluster", addresses, "--insecure", *options])
 
     def _new_folder(self, name: str) -> Path:
         return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))

@@ -23,6 +23,8 @@ use crate::store::keyspace::{Keyspace, in_order, in_redis_order, packed_elements
 
 /// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
+/// The aux field of a dump that a gateway has saved.
+pub(super) const ABOUT_GATEWAY: &[u8] = b"nokv-gateway";
 
 const STOPPED: Fail = Fail::of("ERR the dump was stopped");
 
@@ -35,6 +37,7 @@ pub struct Source {
     /// Expired keys are written too. Other replicas still have them, so a promoted replica must send their
     /// deletion.
     pub(crate) is_for_replica: bool,
+    pub(super) is_saved_by_gateway: bool,
     view: Box<dyn View>,
     pub(crate) backend: Arc<dyn Backend>,
     /// Unix time minus the time of the store's clock.
@@ -53,6 +56,7 @@ impl Source {
             stream_db: None,
             target: Target::default(),
             is_for_replica: false,
+            is_saved_by_gateway: false,
             view,
             backend: keys.txn().backend().clone(),
             clock_offset_ms: keys.txn().backend().clock_offset_ms(),
@@ -133,9 +137,11 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
     out.push(header.as_bytes())?;
 
     let seconds = (source.now / 1000).to_string();
-    for (name, value) in [("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &seconds)] {
+    let mut fields = vec![(&b"redis-ver"[..], REDIS_VERSION), (b"redis-bits", "64"), (b"ctime", &seconds)];
+    fields.extend(source.is_saved_by_gateway.then_some((ABOUT_GATEWAY, "1")));
+    for (name, value) in fields {
         let mut about = vec![OP_ABOUT];
-        push_string(&mut about, name.as_bytes());
+        push_string(&mut about, name);
         push_string(&mut about, value.as_bytes());
         out.push(&about)?;
     }

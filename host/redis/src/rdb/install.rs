@@ -6,15 +6,15 @@
 //! c. the old dump is forgotten
 //! ```
 //! So no crash leaves a dump at which the next start stops. Gateways share their directory and keep no
-//! record: they replace any dump of NoKV.
+//! record: on request they replace any dump of NoKV, and at a save point only one of a gateway.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use super::dump::not_written;
+use super::dump::{ABOUT_GATEWAY, not_written};
 use super::known::{Dump, Known};
 use super::save::sync_dir;
-use super::start::is_own_dump;
+use super::start::{about, is_own_dump};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::Backend;
 
@@ -25,10 +25,17 @@ pub(crate) fn may_replace(backend: &dyn Backend, path: &Path) -> Answer<bool> {
 }
 
 pub(super) fn require_replaceable(backend: &dyn Backend, path: &Path) -> Answer<()> {
-    if may_replace(backend, path)? {
-        return Ok(());
-    }
-    Err(Fail::text(format!("ERR {} has data that this server has not read: move it away", path.display())))
+    if may_replace(backend, path)? { Ok(()) } else { Err(unread(path)) }
+}
+
+/// Fails unless a gateway's save point may write to `path`. The `dir` of its settings may have been that of a
+/// standalone server.
+pub(super) fn require_of_gateway(path: &Path) -> Answer<()> {
+    if Dump::at(path)?.is_none() || about(path, ABOUT_GATEWAY).is_some() { Ok(()) } else { Err(unread(path)) }
+}
+
+fn unread(path: &Path) -> Fail {
+    Fail::text(format!("ERR {} has data that this server has not read: move it away", path.display()))
 }
 
 /// Renames the synced dump `temporary` to `path`.
@@ -45,7 +52,8 @@ fn install_in_steps(
 ) -> Answer<()> {
     let new = Dump::of(temporary, path)?;
     if !backend.is_shared() {
-        Known::update(backend, |known| known.add_own(new))?;
+        let old = Dump::at(path)?;
+        Known::update(backend, |known| known.add_own(new, old))?;
         // ORDER: the record is durable before the dump has its name.
         backend.sync()?;
     }
@@ -81,7 +89,7 @@ mod tests {
             assert_eq!(install_in_steps(&backend, &temporary, &path, &mut between).is_ok(), steps == 2);
 
             let config = Config { dir: dir.path().to_owned(), ..Config::default() };
-            assert_eq!(plan(&*backend, &config, false).expect("a start").load, None, "{steps}");
+            assert_eq!(plan(&*backend, &config).expect("a start").load, None, "{steps}");
             assert_eq!(std::fs::read(&path).expect("the dump"), if steps == 0 { b"old" } else { b"new" });
         }
     }

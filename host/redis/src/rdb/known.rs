@@ -8,8 +8,9 @@
 //!             8: it began from the dump in its directory; 16: Valkey wrote that; 32: a load has skipped keys
 //! entry       := 0, fingerprint                                        a file that was read
 //!              | 1, fingerprint                                        up to 0.9.0: a dump that was written
-//!              | 2, fingerprint, name, modified_ns u64                 the server's own dump
+//!              | 2, fingerprint, name, site, modified_ns u64           the server's own dump
 //! name        := the first 8 bytes of the SHA-256 of the file's name
+//! site        := the same of the stamp and the time of the database's file `ORIGIN`; zeros without one
 //! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)
 //! ```
 //! A dump starts with its time and ends with its checksum, and an append-only file only grows.
@@ -21,6 +22,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use nokv_core::formats::redis::SYSTEM_STARTED;
+use nokv_db::internal::SERVER_SUBDIR;
+use nokv_db::origin;
 use sha2::{Digest, Sha256};
 
 use super::start::committed;
@@ -40,7 +43,7 @@ const OWN_DUMP: u8 = 2;
 const FILES_MAX: usize = 1024;
 /// One for each value that `dbfilename` has had.
 const OWN_DUMPS_MAX: usize = 64;
-const NANOS_PER_SECOND: u64 = 1_000_000_000;
+const NO_SITE: [u8; 8] = [0; 8];
 
 /// Orders the updates of the connection thread, a save and a load.
 static UPDATING: Mutex<()> = Mutex::new(());
@@ -71,12 +74,28 @@ pub fn fingerprint_of(mut file: &File) -> io::Result<Fingerprint> {
 pub(crate) struct Dump {
     file: Fingerprint,
     name: [u8; 8],
+    /// It changes when the directory is copied, which may give all files new times.
+    site: [u8; 8],
     modified_ns: u64,
 }
 
-fn name_of(path: &Path) -> [u8; 8] {
-    let hash = Sha256::digest(path.file_name().unwrap_or_default().as_encoded_bytes());
+fn short_hash(bytes: &[u8]) -> [u8; 8] {
+    let hash = Sha256::digest(bytes);
     std::array::from_fn(|at| hash[at])
+}
+
+fn name_of(path: &Path) -> [u8; 8] {
+    short_hash(path.file_name().unwrap_or_default().as_encoded_bytes())
+}
+
+/// The database is beside the dump `path`, or in a subdirectory.
+fn site_of(path: &Path) -> [u8; 8] {
+    let site = |dir: &str| {
+        let file = path.with_file_name(dir).join(origin::FILE);
+        let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Some(short_hash(format!("{} {}", origin::stamp(&file)?, modified.as_nanos()).as_bytes()))
+    };
+    site(".").or_else(|| site(SERVER_SUBDIR)).unwrap_or(NO_SITE)
 }
 
 impl Dump {
@@ -90,7 +109,7 @@ impl Dump {
         let modified = file.metadata().and_then(|about| about.modified());
         let modified = modified.map_err(|error| aof::unreadable(file, &error))?;
         let modified_ns = modified.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
-        Ok(Self { file: fingerprint(file)?, name: name_of(path), modified_ns })
+        Ok(Self { file: fingerprint(file)?, name: name_of(path), site: site_of(path), modified_ns })
     }
 }
 
@@ -156,6 +175,7 @@ impl Known {
                     known.own.push(Dump {
                         file,
                         name: take(rest)?,
+                        site: take(rest)?,
                         modified_ns: u64::from_be_bytes(take(rest)?),
                     });
                 }
@@ -176,9 +196,9 @@ impl Known {
             bytes.push(*origin as u8);
             bytes.extend(file);
         }
-        for Dump { file, name, modified_ns } in &self.own {
+        for Dump { file, name, site, modified_ns } in &self.own {
             bytes.push(OWN_DUMP);
-            bytes.extend(file.iter().chain(name).chain(&modified_ns.to_be_bytes()));
+            bytes.extend(file.iter().chain(name).chain(site).chain(&modified_ns.to_be_bytes()));
         }
         bytes
     }
@@ -199,15 +219,11 @@ impl Known {
         self.files.iter().any(|(_, known)| known == file)
     }
 
-    /// Returns whether `dump` has been lying there, and was not put there to be loaded. The files in a copy of
-    /// the directory may have other times, and an archive may have kept only the seconds.
-    pub(crate) fn expects(&self, dump: &Dump, is_copy: bool) -> bool {
-        let has_time_of = |own: &Dump| {
-            [own.modified_ns, own.modified_ns / NANOS_PER_SECOND * NANOS_PER_SECOND]
-                .contains(&dump.modified_ns)
-        };
-        self.has(&dump.file)
-            || self.own.iter().any(|own| own.file == dump.file && (is_copy || has_time_of(own)))
+    /// Returns whether `dump` has been lying there, and was not put there to be loaded.
+    pub(crate) fn expects(&self, dump: &Dump) -> bool {
+        let has_new_time =
+            |own: &Dump| own.site == dump.site && own.site != NO_SITE && own.modified_ns != dump.modified_ns;
+        self.has(&dump.file) || self.own.iter().any(|own| own.file == dump.file && !has_new_time(own))
     }
 
     /// Returns whether the database has had all data of `dump`.
@@ -217,8 +233,9 @@ impl Known {
             || (self.has(&dump.file) && !self.has_skipped)
     }
 
-    /// Records a dump that is about to get its name.
-    pub(crate) fn add_own(&mut self, dump: Dump) {
+    /// Records a dump that is about to replace `old`. Those of earlier attempts are forgotten.
+    pub(crate) fn add_own(&mut self, dump: Dump, old: Option<Dump>) {
+        self.own.retain(|own| own.name != dump.name || old.is_some_and(|old| old.file == own.file));
         self.own.push(dump);
         self.own.drain(..self.own.len().saturating_sub(OWN_DUMPS_MAX));
     }
@@ -234,7 +251,7 @@ impl Known {
         self.files.retain(|(origin, _)| *origin == Origin::Read);
         let name = name_of(path);
         self.own.retain(|own| own.name != name);
-        dump.into_iter().for_each(|dump| self.add_own(dump));
+        dump.into_iter().for_each(|dump| self.add_own(dump, None));
     }
 
     pub(crate) fn add_read(&mut self, files: &[Fingerprint]) {
@@ -328,13 +345,13 @@ mod tests {
         assert_eq!(Known::decode(&old.encode()).ok(), Some(old), "an import keeps the flags");
 
         let of_0_9 = [&[1, 2, 1][..], &[7; 32]].concat();
-        let dump = Dump { file: [7; 32], name: name_of(Path::new("dump.rdb")), modified_ns: 5 };
+        let dump = Dump { file: [7; 32], name: name_of(Path::new("dump.rdb")), site: [9; 8], modified_ns: 5 };
         let mut known = Known::decode(&of_0_9).expect("a row");
-        assert!(known.expects(&dump, false) && known.may_replace(&dump));
+        assert!(known.expects(&dump) && known.may_replace(&dump));
 
         known.began_from_dump = true;
         known.set_own(Path::new("dir/dump.rdb"), Some(dump));
-        let golden = [&[1, 8, 2][..], &[7; 32], &dump.name, &5_u64.to_be_bytes()].concat();
+        let golden = [&[1, 8, 2][..], &[7; 32], &dump.name, &[9; 8], &5_u64.to_be_bytes()].concat();
         assert_eq!(known.encode(), golden);
         assert_eq!(Known::decode(&golden).ok(), Some(known));
         assert!(Known::decode(&golden[..34]).is_err() && Known::decode(&golden[..50]).is_err());

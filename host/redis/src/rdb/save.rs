@@ -22,7 +22,7 @@ use nokv_db::internal::create::{Readers, fresh_file};
 
 use super::admitted::Admitted;
 use super::dump::{Source, Written, not_written, write};
-use super::install::{install, require_replaceable};
+use super::install::{install, require_of_gateway, require_replaceable};
 use super::own::OwnDump;
 use super::points::{self, Since};
 use crate::commands::Call;
@@ -74,6 +74,8 @@ pub struct Saver {
     saved_at: Option<Instant>,
     /// When the last save ended, and how long it took.
     tried: Option<(Instant, Duration)>,
+    /// The failure of the dump that a signal has asked for, with which the server is to end.
+    pub(crate) failure_at_stop: Option<String>,
     /// See [`Server::stale_dump`].
     pub(crate) stale: Option<String>,
     /// The error of the last save, if it failed.
@@ -123,7 +125,7 @@ impl Saver {
 
     /// Returns whether the dump has all writes.
     pub(crate) fn is_current(&self) -> bool {
-        self.changes == 0 && !self.may_lack_writes && self.own.as_ref().is_some_and(OwnDump::is_present)
+        self.changes == 0 && !self.may_lack_writes && self.own.as_ref().is_none_or(OwnDump::is_present)
     }
 
     fn is_due(&mut self, save_points: &[(i64, i64)]) -> bool {
@@ -159,6 +161,9 @@ fn write_via(
     stop: &AtomicBool,
 ) -> Answer<Written> {
     require_replaceable(&*source.backend, path)?;
+    if cause == Cause::SavePoint && source.is_saved_by_gateway {
+        require_of_gateway(path)?;
+    }
     let failed = |error: std::io::Error| not_written(&error);
     let written = create_file(temporary).map_err(failed).and_then(|file| {
         let dir = path.parent().unwrap_or(Path::new(""));
@@ -213,6 +218,7 @@ fn start(keys: &mut Keyspace, state: &mut State, cause: Cause) -> Answer<bool> {
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
     source.target = state.config.rdb_target;
+    source.is_saved_by_gateway = keys.is_shared();
 
     // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
     // server.
@@ -357,7 +363,7 @@ impl Server {
                     saver.saved_at = Some(Instant::now());
                     saver.may_lack_writes = self.keys.is_shared();
                     saver.seq = seq;
-                    saver.changes -= running.changes;
+                    saver.changes = saver.changes.saturating_sub(running.changes);
                     saver.saves += 1;
                     saver.left_out = written.left_out;
                     tracing::info!(keys = written.keys, bytes = written.bytes, "a dump is written");

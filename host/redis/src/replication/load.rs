@@ -234,13 +234,15 @@ impl Server {
     }
 
     /// Abandons the load of `path`, which has failed with `error`, and serves an empty database.
-    fn give_up_load(&mut self, path: &Path, error: &str) {
+    pub(crate) fn give_up_load(&mut self, path: &Path, error: &str) {
         // The file goes first, because emptying the database may need its space. A start without it gives up
         // too.
         let is_copy = path.ends_with(SYNC_FILE);
         if is_copy {
             remove_copy(path);
         }
+        // No save point is to replace the last dump by an empty one.
+        self.state.persistence.saver.changes = 0;
         let emptied = give_up(self.keys.txn().backend().clone(), now_ms());
         match emptied.and_then(|keys| self.finish_loading(keys)) {
             Ok(()) => {
@@ -328,7 +330,7 @@ async fn fill_server(
         let place_in = |db| position.as_ref().and_then(|(id, offset)| place(id, *offset, db));
         // Only the dump itself says which database the stream has selected.
         let note = |keys: &mut Keyspace, loaded: &Loaded| {
-            record_files(keys, loaded.unknown > 0);
+            record_files(keys, config.skips_unsupported || loaded.modules > 0);
             if let Some(place) = place_in(loaded.stream_db) {
                 keys.txn().set(Table::System, SYSTEM_MASTER, place);
             }
@@ -345,7 +347,7 @@ async fn fill_server(
         tokio::task::spawn_blocking(work).await.map_err(|error| Fail::text(error.to_string()))??;
 
     shared.server.borrow_mut().finish_loading(keys)?;
-    shared.server.borrow_mut().state.persistence.saver.may_lack_writes = !is_own_dump;
+    shared.server.borrow_mut().state.persistence.saver.may_lack_writes &= !is_own_dump;
     if aof::is_name(&file) {
         // The counts cover only the dump at their start.
         tracing::info!(target: LOADED, "{file} is loaded");

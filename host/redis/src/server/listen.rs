@@ -232,7 +232,7 @@ impl Bound {
     /// # Errors
     /// They have data that the server would not read, or a storage error.
     pub fn check_files(&self, backend: &dyn Backend) -> Result<(), ServeError> {
-        Ok(unread::plan(backend, &self.config, !self.directory.owns_role).map(drop)?)
+        Ok(unread::plan(backend, &self.config).map(drop)?)
     }
 
     /// Serves `backend` until `stop` fires or is dropped, or a client sends `SHUTDOWN`. Blocks the calling
@@ -260,7 +260,7 @@ impl Bound {
             StoredRole::recall(&mut self.config, start::is_new(&*backend)?, self.directory.owns_role)?
         };
         let unread::Start { dir: load_dir, load: to_load, unrecorded } =
-            unread::plan(&*backend, &self.config, !self.directory.owns_role)?;
+            unread::plan(&*backend, &self.config)?;
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         // ORDER: an earlier write would count as that of another program, and end the replication position.
         if !backend.is_shared() && Known::of(&*backend)?.is_incomplete {
@@ -422,7 +422,13 @@ impl Bound {
             Some(_) if is_loading => {}
             Some(failure) => return Err(failure),
         }
-        Ok(())
+        server
+            .state
+            .persistence
+            .saver
+            .failure_at_stop
+            .take()
+            .map_or(Ok(()), |why| Err(ServeError::Store(why)))
     }
 }
 

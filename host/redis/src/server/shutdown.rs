@@ -164,7 +164,7 @@ impl State {
                 (true, _) => {}
                 // A failure during a load would mean that the load has ended.
                 (false, true) if self.persistence.loading.is_some() => {}
-                (false, true) => self.failure = Some(crate::ServeError::Store(error)),
+                (false, true) => self.persistence.saver.failure_at_stop = Some(error),
                 (false, false) => return self.cancel_shutdown(),
             }
         }

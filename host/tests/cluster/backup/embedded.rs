@@ -71,7 +71,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
 
     let (whole, part, region) = (world.path("whole"), world.path("part"), world.path("region"));
     interrupt(|progress| export(&world.client, &Span::default(), whole.as_ref(), progress));
-    assert!(!std::fs::exists(&whole).unwrap());
+    assert!(!crate::fixture::nokv(&["set", "k", "v", "--workdir", &whole]).status.success());
     world.json(&["export", &whole]);
     world.refuses(&["export", &whole], "is not empty");
     assert_eq!(

@@ -119,11 +119,7 @@ impl World {
     #[track_caller]
     fn refuses_records(&self, line: &str, words: &str) {
         let line = format!("{line} --cluster {}", self.address());
-        // On a loaded machine, the command may give up its check, and says so.
-        let output = until("a checked run", || {
-            let output = nokv(&Vec::from_iter(line.split(' ')));
-            (!String::from_utf8_lossy(&output.stderr).contains("without that check")).then_some(output)
-        });
+        let output = nokv(&Vec::from_iter(line.split(' ')));
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.code() == Some(2) && said.contains(words), "{line}: {said}");
     }

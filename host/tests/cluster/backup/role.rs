@@ -3,7 +3,7 @@
 use nokv::cluster::backup::{BackupError, Backups, export};
 use nokv::{Db, Options};
 use nokv_client::space::front::SYSTEM;
-use nokv_client::{Bytes, Span, put};
+use nokv_client::{Bytes, Mutation, Span, put};
 use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_MASTER};
 use nokv_redis_cluster::internal::ROLE_ROW;
 use nokv_vfs_mem::MemFs;
@@ -20,10 +20,17 @@ fn clients_and_gateways_agree_on_the_key_of_the_role() {
 }
 
 impl World {
+    /// Writes as the gateway does that follows the master.
+    fn load(&self, mutations: Vec<Mutation>) {
+        let loader = self.client.unfenced();
+        let version = loader.wait(loader.cluster().write(mutations)).unwrap();
+        loader.wait(loader.cluster().announce(version)).unwrap();
+    }
+
     /// Stores the rows of a cluster that follows `h:1`.
     fn follow_master(&self, is_partial: bool) {
         let role = vec![u8::from(is_partial), 0, 1, b'h'];
-        self.write(vec![put(system(ROLE_ROW), role), put(system(SYSTEM_MASTER), "position")]);
+        self.load(vec![put(system(ROLE_ROW), role), put(system(SYSTEM_MASTER), "position")]);
     }
 
     fn has_role(&self) -> bool {
@@ -39,7 +46,7 @@ fn backups_stored_changes_and_exports_give_no_role() {
     source.follow_master(false);
     let mut follower = backups.follow(&source.client, false, &mut |_| {}).unwrap();
     source.follow_master(false);
-    source.write(vec![put(key(1), "paid")]);
+    source.load(vec![put(key(1), "paid")]);
     follower.catch_up().unwrap();
 
     for number in [Some(1), None] {
@@ -62,7 +69,7 @@ fn a_moment_in_a_full_sync_is_not_copied_and_is_restored_only_on_request() {
     let backups = Backups::on(MemFs::new(), "b");
     let mut follower = backups.follow(&source.client, false, &mut |_| {}).unwrap();
     source.follow_master(true);
-    source.write(vec![put(key(1), "a part")]);
+    source.load(vec![put(key(1), "a part")]);
     follower.catch_up().unwrap();
 
     source.refuses_records("scan", "only a part");

@@ -441,8 +441,11 @@ fn a_saved_user_stays_at_gateways_with_other_files_until_those_are_edited() {
     assert_eq!(saved, ["+OK", "+OK"]);
 
     assert!(admits(&["--aclfile", &files[0]]) && admits(&["--aclfile", &files[1]]) && admits(&[]));
-    std::fs::write(&files[0], "").expect("a file");
-    assert!(!admits(&["--aclfile", &files[0]]));
-    assert_eq!(start(&[]).connect().ask("ACL DELUSER app"), ":1");
-    assert!(!admits(&["--aclfile", &files[1]]) && !admits(&[]));
+    std::fs::write(&files[1], "").expect("a file");
+    assert!(!admits(&["--aclfile", &files[1]]) && admits(&[]));
+
+    // Whoever deletes the line that was saved revokes the user, also by putting an old file back.
+    let old = std::fs::File::create(&files[0]).and_then(|file| file.set_modified(std::time::UNIX_EPOCH));
+    old.expect("a file");
+    assert!(!admits(&["--aclfile", &files[0]]) && !admits(&[]));
 }

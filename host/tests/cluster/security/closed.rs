@@ -432,9 +432,15 @@ fn users_and_a_shared_ca_never_hold_together() {
 #[test]
 fn the_gateway_of_a_node_with_tls_asks_for_a_password() {
     let mut site = Site::new("127.0.72.5");
-    let serve = format!("serve --workdir n --addr @1 {NODE_TLS} --redis-addr @0");
-    site.start(&serve);
+    let node = format!("serve --workdir n --addr @1 {NODE_TLS}");
+    site.start(&node);
     site.run(&format!("cluster init --cluster @1 {NODE_TLS}")).expect("a cluster");
+    site.stop();
+
+    // Its cluster may have a password, so it starts.
+    let serve = format!("{node} --redis-addr @0");
+    site.start(&serve);
+    wait_until("it warns", || site.log().contains("refuses all data"));
     let replies = site.redis().pipeline("PING\nAUTH default any\nRESET\nGET a");
     assert_eq!(replies[0], "+PONG");
     assert!(

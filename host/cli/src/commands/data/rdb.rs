@@ -268,7 +268,11 @@ fn store_keys(
 
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
 
-    let marked = if result.is_ok() { files.record(keys.txn().backend(), loaded.unknown > 0) } else { Ok(()) };
+    let marked = if result.is_ok() {
+        files.record(keys.txn().backend(), loaded.unknown + loaded.modules > 0)
+    } else {
+        Ok(())
+    };
 
     keys.close();
     store.sync().map_err(refused)?;

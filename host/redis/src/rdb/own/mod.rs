@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::known::{Dump, Known, fingerprint};
-use super::start::is_own_dump;
+use super::start::{has_no_keys, is_own_dump};
 use super::{Target, points};
 use crate::config::Config;
 use crate::fail::Answer;
@@ -48,7 +48,7 @@ impl Server {
     pub(crate) fn adopt_dump(&mut self) -> Answer<()> {
         let saver = &mut self.state.persistence.saver;
         saver.own = None;
-        saver.may_lack_writes = true;
+        saver.may_lack_writes = false;
         let config = &mut self.state.config;
         if config.dir.as_os_str().is_empty() {
             return Ok(());
@@ -67,6 +67,8 @@ impl Server {
         }
         let known = Known::of(&*backend)?;
         derive_settings(config, &known);
+        // An empty database may be new, or have given up a load. Only a write lets it replace a dump.
+        saver.may_lack_writes = config.save.is_empty() || !has_no_keys(&*backend)?;
 
         // A dump that cannot be read is not the server's own.
         let own = Dump::at(&path).unwrap_or_default().filter(|dump| known.may_replace(dump));

@@ -39,9 +39,9 @@ impl Place {
         self.settle()
     }
 
-    fn may_start(&mut self, is_copy: bool) -> bool {
+    fn may_start(&mut self) -> bool {
         let server = &mut self.bench.server;
-        plan(&**server.keys.txn().backend(), &server.state.config, is_copy).is_ok()
+        plan(&**server.keys.txn().backend(), &server.state.config).is_ok()
     }
 
     fn record_import(&mut self, path: &Path, has_skipped: bool) {
@@ -67,32 +67,42 @@ fn a_save_point_writes_a_dump_only_after_a_change() {
     // After a crash, the dump may lack the last writes.
     place.bench.server.adopt_dump().expect("a dump");
     assert_eq!(saves_after_a_second(&mut place), 2);
+
+    // A replica whose full sync does not fit is empty, and its dump is all that is left.
+    place.bench.run("SET k newer");
+    place.bench.server.give_up_load(Path::new("missing"), "no space");
+    assert_eq!((place.bench.run("DBSIZE"), saves_after_a_second(&mut place)), (":0".to_owned(), 2));
+    assert!(place.bench.server.state.persistence.saver.is_current());
 }
 
 #[test]
 fn a_dump_that_is_put_back_stops_the_start() {
     let mut place = Place::new("");
     let [dump, monday, tuesday] = ["dump.rdb", "monday", "tuesday"].map(|name| place.path(name));
+    fs::write(place.path("ORIGIN"), "original").expect("a file");
     for archived in [&monday, &tuesday] {
         place.bench.run("INCR day");
         assert_eq!(place.save(), None);
         fs::hard_link(&dump, archived).expect("a link");
     }
     place.bench.run("FLUSHALL");
-    assert!(place.may_start(false));
+    assert!(place.may_start());
 
     // A copy of the last dump has another time. So has each file in a copy of the directory.
     let file = fs::File::options().write(true).open(&dump).expect("a dump");
     let written_at = file.metadata().and_then(|about| about.modified()).expect("a time");
     file.set_modified(SystemTime::now() + Duration::from_secs(60)).expect("a time");
-    assert_eq!([place.may_start(false), place.may_start(true)], [false, true]);
+    assert!(!place.may_start());
+    fs::rename(place.path("ORIGIN"), place.path("original")).expect("a rename");
+    fs::copy(place.path("original"), place.path("ORIGIN")).expect("a copy");
+    assert!(place.may_start());
     file.set_modified(written_at).expect("a time");
 
     fs::remove_file(&dump).expect("a removal");
     place.bench.server.look_at_dump(true);
     for archived in [&monday, &tuesday] {
         fs::rename(archived, &dump).expect("a rename");
-        assert_eq!([place.may_start(false), place.may_start(true)], [false; 2]);
+        assert!(!place.may_start());
     }
 }
 
@@ -101,7 +111,7 @@ fn a_save_under_another_name_leaves_the_first_dump_known() {
     let mut place = Place::new("");
     for name in ["dump.rdb", "other.rdb", "dump.rdb"] {
         place.bench.server.state.config.dump_file = name.to_owned();
-        assert!(place.may_start(false), "{name}");
+        assert!(place.may_start(), "{name}");
         place.bench.run("INCR k");
         assert_eq!(place.save(), None, "{name}");
     }

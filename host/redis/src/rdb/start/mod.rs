@@ -152,6 +152,10 @@ pub fn is_new(backend: &dyn Backend) -> Answer<bool> {
     if backend.is_shared() || backend.get(Table::System, SYSTEM_STARTED)?.is_some() {
         return Ok(false);
     }
+    has_no_keys(backend)
+}
+
+pub(super) fn has_no_keys(backend: &dyn Backend) -> Answer<bool> {
     for space in 0..SPACES as u8 {
         if backend.scan_keys(Table::Keys(space), &[], None)?.advance()? {
             return Ok(false);

@@ -66,11 +66,11 @@ impl Found {
     }
 }
 
-/// Decides what the server loads. `is_copy` says that the directory is a copy, whose files may have new times.
+/// Decides what the server loads.
 ///
 /// # Errors
 /// It must not start beside the files that it has found, a file is unreadable, or a storage error.
-pub(crate) fn plan(backend: &dyn Backend, config: &Config, is_copy: bool) -> Answer<Start> {
+pub(crate) fn plan(backend: &dyn Backend, config: &Config) -> Answer<Start> {
     let interrupted = backend.get(Table::System, SYSTEM_LOAD)?.map(|row| row.value.into_vec());
     let is_resync = interrupted.as_deref() == Some(SYNC_FILE.as_bytes());
     if backend.is_shared() || config.dir.as_os_str().is_empty() || is_resync {
@@ -92,7 +92,7 @@ pub(crate) fn plan(backend: &dyn Backend, config: &Config, is_copy: bool) -> Ans
     if interrupted.is_none() && !is_new(backend)? {
         let mut unrecorded = Vec::new();
         for found in &places {
-            unrecorded.extend(require_known(found, &known, config, is_copy)?);
+            unrecorded.extend(require_known(found, &known, config)?);
         }
         return Ok(Start { dir: config.dir.clone(), load: None, unrecorded });
     }
@@ -160,14 +160,14 @@ fn resumed_load(backend: &dyn Backend, found: &Found, config: &Config) -> Answer
 }
 
 /// Refuses any file that the database does not know. Returns [`Start::unrecorded`].
-fn require_known(found: &Found, known: &Known, config: &Config, is_copy: bool) -> Answer<Vec<Fingerprint>> {
+fn require_known(found: &Found, known: &Known, config: &Config) -> Answer<Vec<Fingerprint>> {
     let has_had_logs =
         known.is_incomplete && (aof::is_enabled(config) || found.dump.is_none() || found.is_dump_newest());
     let mut unrecorded = Vec::new();
     for path in found.paths() {
         let file = fingerprint(path)?;
         let is_log = found.dump.as_ref() != Some(path);
-        if known.has(&file) || (!is_log && known.expects(&Dump::of(path, path)?, is_copy)) {
+        if known.has(&file) || (!is_log && known.expects(&Dump::of(path, path)?)) {
             continue;
         }
         if is_log && has_had_logs {

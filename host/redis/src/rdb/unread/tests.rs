@@ -39,7 +39,7 @@ impl Place {
         crate::conf_file::read(settings, &mut config).expect("settings");
         config.dir = self.dir.path().to_owned();
         config.overridden_dir = Some(config.dir.join("old"));
-        match plan(&*self.backend(), &config, false) {
+        match plan(&*self.backend(), &config) {
             Ok(start) => start.load.unwrap_or_default(),
             Err(fail) => fail.line().into_owned(),
         }

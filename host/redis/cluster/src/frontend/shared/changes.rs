@@ -275,7 +275,11 @@ impl SharedState {
             }
             if user.name != DEFAULT && !self.own.belongs_to_files(stored, &user.name) {
                 let saved_ms = now_ms().saturating_sub(FILE_CLOCK_LAG_MS);
-                self.store_row(call, rows::saved_key(&user.name), Some(saved_ms.to_be_bytes().to_vec()));
+                self.store_row(
+                    call,
+                    rows::saved_key(&user.name),
+                    Some([&saved_ms.to_be_bytes()[..], &self.own.file].concat()),
+                );
             }
             self.change_user(call, &user.name, Some(User::clone(user)), Source::File);
         }

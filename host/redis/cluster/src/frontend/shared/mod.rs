@@ -253,7 +253,10 @@ impl Task {
     /// the first load. Otherwise deleting such a user from the files would bring the stored one back.
     pub(super) async fn claim_users(&self) -> Answer<()> {
         let deadline_ms = self.deadline();
-        while self.with_shared_state(|shared| shared.own.unclaimed(&shared.rows).next().is_some()) {
+        let has_work = |SharedState { own, rows, .. }: &mut SharedState| {
+            own.unclaimed(rows).chain(own.unsaved(rows)).next().is_some()
+        };
+        while self.with_shared_state(has_work) {
             let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
             let snapshot = read_all(&transaction, || read_snapshot(&*transaction, None)).await?;
             let stored = snapshot.changed.map(|stored| stored.rows).unwrap_or_default();
@@ -264,6 +267,9 @@ impl Task {
                 let mut owner = rows::ownership(&stored, name);
                 owner.visible_until = now;
                 keys.txn().set(Table::System, &rows::owner_key(name), owner.encode());
+            }
+            for name in self.shared.borrow().own.unsaved(&stored) {
+                keys.txn().delete(Table::System, &rows::saved_key(name));
             }
             keys.txn().require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: now });
             mark_changes(&mut keys);

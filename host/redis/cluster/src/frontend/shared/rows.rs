@@ -3,7 +3,7 @@
 //! ```text
 //! shared/user/NAME      (length:u32be word)*   the words of ACL LIST after the name; passwords are SHA-256 hashes
 //! shared/created/NAME   timestamp:u64be        tells a user from a deleted one of the same name
-//! shared/saved/NAME     unix_ms:u64be          when ACL SAVE wrote a user of the cluster to a file
+//! shared/saved/NAME     unix_ms:u64be FILE     ACL SAVE wrote a user of the cluster to FILE = SHA-256(host 0x00 path)
 //! shared/setting/NAME   text                   as CONFIG GET shows it
 //! shared/owner/NAME     see `owners.rs`
 //! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
@@ -196,6 +196,8 @@ pub(super) struct Own {
     pub(super) started: u64,
     /// When the `aclfile` was last changed, in Unix milliseconds; 0 without one.
     file_changed_ms: u64,
+    /// Tells the `aclfile` from those of other gateways.
+    pub(super) file: Hash,
 }
 
 impl Own {
@@ -216,7 +218,11 @@ impl Own {
                 .and_then(|at| at.duration_since(UNIX_EPOCH).ok())
                 .map_or(u64::MAX, |at| at.as_millis() as u64)
         });
-        Self { rows, config, users, started: 0, file_changed_ms }
+        let path =
+            config.acl_file.as_deref().and_then(|file| std::path::absolute(file).ok()).unwrap_or_default();
+        let file =
+            definition_hash(nokv_db::origin::machine().as_bytes(), path.as_os_str().as_encoded_bytes());
+        Self { rows, config, users, started: 0, file_changed_ms, file }
     }
 
     /// The gateway's own value of a setting, unless the cluster has adopted it.
@@ -265,8 +271,16 @@ impl Own {
 
     /// Whether the gateway's files lack a user only because `ACL SAVE` wrote it to another file.
     fn has_missed_save(&self, stored: &Rows, name: &str) -> bool {
-        let saved_ms = stored.get(&saved_key(name)).and_then(|row| row.first_chunk());
-        saved_ms.is_some_and(|saved_ms| self.file_changed_ms < u64::from_be_bytes(*saved_ms))
+        let saved = stored.get(&saved_key(name)).and_then(|row| row.split_first_chunk());
+        saved.is_some_and(|(ms, file)| file != self.file && self.file_changed_ms < u64::from_be_bytes(*ms))
+    }
+
+    /// At a start: the users that `ACL SAVE` wrote to this gateway's file, whose lines were edited or deleted since.
+    pub(super) fn unsaved<'o>(&'o self, stored: &'o Rows) -> impl Iterator<Item = &'o str> {
+        user_names(stored).filter(|name| {
+            stored.get(&saved_key(name)).is_some_and(|row| row.ends_with(&self.file))
+                && (self.user(name).is_none() || !self.follows(stored, name))
+        })
     }
 
     fn effective_user(&self, stored: &Rows, name: &str) -> Option<User> {
