@@ -251,8 +251,8 @@ impl Server {
         }
 
         served.map_err(|error| {
-            // The error of a failed load has its own advice, and the database is not at fault.
-            let next = if matches!(error, nokv_redis::ServeError::Load(_)) {
+            // The database is not at fault if a load or a dump has failed.
+            let next = if !matches!(error, nokv_redis::ServeError::Store(_)) {
                 ""
             } else {
                 "run nokv check to see whether the database is damaged; --log info shows more"

@@ -164,7 +164,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         user.set_only_password(config.password.as_deref());
         user
     });
-    if is_shared && let Some(user) = &default {
+    if let Some(user) = &default {
         call.change(Change::CheckUser(user))?;
     }
 

@@ -8,9 +8,10 @@
 //!             8: it began from the dump in its directory; 16: Valkey wrote that; 32: a load has skipped keys
 //! entry       := 0, fingerprint                                        a file that was read
 //!              | 1, fingerprint                                        up to 0.9.0: a dump that was written
-//!              | 2, fingerprint, name, site, modified_ns u64           the server's own dump
+//!              | 2, fingerprint, name, stamp, site                     the server's own dump
 //! name        := the first 8 bytes of the SHA-256 of the file's name
-//! site        := the same of the stamp and the time of the database's file `ORIGIN`; zeros without one
+//! stamp       := the same of the file's inode, birth time and modification time
+//! site        := the stamp of the database's file `ORIGIN`; zeros without one
 //! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)
 //! ```
 //! A dump starts with its time and ends with its checksum, and an append-only file only grows.
@@ -69,14 +70,14 @@ pub fn fingerprint_of(mut file: &File) -> io::Result<Fingerprint> {
     Ok(Sha256::digest(bytes).into())
 }
 
-/// A dump as it lies in the server's directory. Its time tells it from an equal copy that somebody has put back.
+/// A dump as it lies in the server's directory. Its stamp tells it from an equal copy that somebody has put back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Dump {
     file: Fingerprint,
     name: [u8; 8],
-    /// It changes when the directory is copied, which may give all files new times.
+    stamp: [u8; 8],
+    /// It changes when the directory is copied, which gives all files new stamps.
     site: [u8; 8],
-    modified_ns: u64,
 }
 
 fn short_hash(bytes: &[u8]) -> [u8; 8] {
@@ -88,14 +89,15 @@ fn name_of(path: &Path) -> [u8; 8] {
     short_hash(path.file_name().unwrap_or_default().as_encoded_bytes())
 }
 
+fn stamp_of(file: &Path) -> Option<[u8; 8]> {
+    let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(short_hash(format!("{} {}", origin::stamp(file)?, modified.as_nanos()).as_bytes()))
+}
+
 /// The database is beside the dump `path`, or in a subdirectory.
 fn site_of(path: &Path) -> [u8; 8] {
-    let site = |dir: &str| {
-        let file = path.with_file_name(dir).join(origin::FILE);
-        let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        Some(short_hash(format!("{} {}", origin::stamp(&file)?, modified.as_nanos()).as_bytes()))
-    };
-    site(".").or_else(|| site(SERVER_SUBDIR)).unwrap_or(NO_SITE)
+    let stamp_in = |dir: &str| stamp_of(&path.with_file_name(dir).join(origin::FILE));
+    stamp_in(".").or_else(|| stamp_in(SERVER_SUBDIR)).unwrap_or(NO_SITE)
 }
 
 impl Dump {
@@ -106,10 +108,14 @@ impl Dump {
 
     /// Looks at `file`, which is to be renamed to `path`.
     pub(crate) fn of(file: &Path, path: &Path) -> Answer<Self> {
-        let modified = file.metadata().and_then(|about| about.modified());
-        let modified = modified.map_err(|error| aof::unreadable(file, &error))?;
-        let modified_ns = modified.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
-        Ok(Self { file: fingerprint(file)?, name: name_of(path), site: site_of(path), modified_ns })
+        let stamp = stamp_of(file).unwrap_or_default();
+        Ok(Self { file: fingerprint(file)?, name: name_of(path), stamp, site: site_of(path) })
+    }
+
+    /// Returns whether `found` is this very file, as far as that can be told.
+    fn is(&self, found: &Self) -> bool {
+        let is_copy = self.site == found.site && self.site != NO_SITE && self.stamp != found.stamp;
+        self.file == found.file && !is_copy
     }
 }
 
@@ -172,12 +178,7 @@ impl Known {
                 0 => known.files.push((Origin::Read, file)),
                 1 => known.files.push((Origin::Written, file)),
                 OWN_DUMP => {
-                    known.own.push(Dump {
-                        file,
-                        name: take(rest)?,
-                        site: take(rest)?,
-                        modified_ns: u64::from_be_bytes(take(rest)?),
-                    });
+                    known.own.push(Dump { file, name: take(rest)?, stamp: take(rest)?, site: take(rest)? });
                 }
                 _ => return None,
             }
@@ -196,9 +197,9 @@ impl Known {
             bytes.push(*origin as u8);
             bytes.extend(file);
         }
-        for Dump { file, name, site, modified_ns } in &self.own {
+        for Dump { file, name, stamp, site } in &self.own {
             bytes.push(OWN_DUMP);
-            bytes.extend(file.iter().chain(name).chain(site).chain(&modified_ns.to_be_bytes()));
+            bytes.extend(file.iter().chain(name).chain(stamp).chain(site));
         }
         bytes
     }
@@ -221,14 +222,12 @@ impl Known {
 
     /// Returns whether `dump` has been lying there, and was not put there to be loaded.
     pub(crate) fn expects(&self, dump: &Dump) -> bool {
-        let has_new_time =
-            |own: &Dump| own.site == dump.site && own.site != NO_SITE && own.modified_ns != dump.modified_ns;
-        self.has(&dump.file) || self.own.iter().any(|own| own.file == dump.file && !has_new_time(own))
+        self.has(&dump.file) || self.own.iter().any(|own| own.is(dump))
     }
 
     /// Returns whether the database has had all data of `dump`.
     pub(crate) fn may_replace(&self, dump: &Dump) -> bool {
-        self.own.iter().any(|own| own.file == dump.file)
+        self.own.iter().any(|own| own.is(dump))
             || self.files.contains(&(Origin::Written, dump.file))
             || (self.has(&dump.file) && !self.has_skipped)
     }
@@ -345,13 +344,13 @@ mod tests {
         assert_eq!(Known::decode(&old.encode()).ok(), Some(old), "an import keeps the flags");
 
         let of_0_9 = [&[1, 2, 1][..], &[7; 32]].concat();
-        let dump = Dump { file: [7; 32], name: name_of(Path::new("dump.rdb")), site: [9; 8], modified_ns: 5 };
+        let dump = Dump { file: [7; 32], name: name_of(Path::new("dump.rdb")), stamp: [5; 8], site: [9; 8] };
         let mut known = Known::decode(&of_0_9).expect("a row");
         assert!(known.expects(&dump) && known.may_replace(&dump));
 
         known.began_from_dump = true;
         known.set_own(Path::new("dir/dump.rdb"), Some(dump));
-        let golden = [&[1, 8, 2][..], &[7; 32], &dump.name, &[9; 8], &5_u64.to_be_bytes()].concat();
+        let golden = [&[1, 8, 2][..], &[7; 32], &dump.name, &[5; 8], &[9; 8]].concat();
         assert_eq!(known.encode(), golden);
         assert_eq!(Known::decode(&golden).ok(), Some(known));
         assert!(Known::decode(&golden[..34]).is_err() && Known::decode(&golden[..50]).is_err());

@@ -351,6 +351,9 @@ async fn fill_server(
     if aof::is_name(&file) {
         // The counts cover only the dump at their start.
         tracing::info!(target: LOADED, "{file} is loaded");
+        tracing::warn!(
+            "append-only files are not updated: to go back, send SAVE, and start Redis with appendonly no"
+        );
     } else {
         tracing::info!(target: LOADED, keys = loaded.keys, expired = loaded.expired, "{file} is loaded");
     }

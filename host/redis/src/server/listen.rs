@@ -428,7 +428,7 @@ impl Bound {
             .saver
             .failure_at_stop
             .take()
-            .map_or(Ok(()), |why| Err(ServeError::Store(why)))
+            .map_or(Ok(()), |why| Err(ServeError::Io(io::Error::other(why))))
     }
 }
 

@@ -449,3 +449,23 @@ fn a_saved_user_stays_at_gateways_with_other_files_until_those_are_edited() {
     old.expect("a file");
     assert!(!admits(&["--aclfile", &files[0]]) && !admits(&[]));
 }
+
+#[test]
+fn a_save_at_one_gateway_does_not_bring_back_the_older_file_of_another() {
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
+    let files = ["a.acl", "b.acl"].map(|name| dir.path().join(name));
+    let start = |file: &PathBuf| {
+        let opened = std::fs::File::options().append(true).create(true).open(file);
+        opened.and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("a file");
+        Server::with_settings(
+            "--pd-addr",
+            &world.addresses.join(","),
+            &["--aclfile", &file.display().to_string()],
+        )
+    };
+    for (file, rules) in files.iter().zip(["on >p ~* +@all", "-set <p >q"]) {
+        assert_eq!(start(file).connect().pipeline(&format!("ACL SETUSER app {rules}\nACL SAVE")), ["+OK"; 2]);
+    }
+    let replies = start(&files[0]).connect().pipeline("AUTH app q\nSET k v");
+    assert!(replies[0] == "+OK" && replies[1].starts_with("-NOPERM"), "{replies:?}");
+}

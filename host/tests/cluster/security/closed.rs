@@ -455,7 +455,7 @@ fn the_gateway_of_a_node_with_tls_asks_for_a_password() {
 
 #[test]
 fn a_port_that_would_refuse_everybody_stops_the_start() {
-    let site = Site::new("127.0.72.21");
+    let mut site = Site::new("127.0.72.21");
     for line in [
         "redis --workdir db --addr @0 --tls-port #1 REDIS_TLS",
         "serve --workdir db --addr @1 --token-file shared --redis-addr @0",
@@ -464,6 +464,11 @@ fn a_port_that_would_refuse_everybody_stops_the_start() {
         assert!(refused.contains(&site.expand("port #0 refuses all data")), "{refused}");
         assert!(!site.path("db").exists());
     }
+
+    site.start(&with_tls("redis --config redis.conf --workdir open --addr @0 --tls-port #1 REDIS_TLS"));
+    let replies = site.redis().pipeline("AUTH secret\nCONFIG SET requirepass \"\"\nGET a");
+    assert!(replies[1].contains("after this change, port") && !replies[2].starts_with('-'), "{replies:?}");
+    site.stop();
 
     site.write("n.toml", &site.expand("redis_addr = \"@0\"\n[redis]\nport = #2"));
     let refused = site.run("serve --workdir db --addr @1 --config n.toml").expect_err("two ports");

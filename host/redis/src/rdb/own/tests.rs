@@ -92,7 +92,7 @@ fn a_dump_that_is_put_back_stops_the_start() {
     let file = fs::File::options().write(true).open(&dump).expect("a dump");
     let written_at = file.metadata().and_then(|about| about.modified()).expect("a time");
     file.set_modified(SystemTime::now() + Duration::from_secs(60)).expect("a time");
-    assert!(!place.may_start());
+    assert!(!place.may_start() && place.save().is_some());
     fs::rename(place.path("ORIGIN"), place.path("original")).expect("a rename");
     fs::copy(place.path("original"), place.path("ORIGIN")).expect("a copy");
     assert!(place.may_start());

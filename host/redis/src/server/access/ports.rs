@@ -190,9 +190,13 @@ impl State {
         client.user = user.filter(|_| !client.link.is_shut_out);
     }
 
-    /// Closes the native port before a command makes `change` to the users, or refuses the command.
+    /// Closes the native port before a command makes `change` to the users. Refuses a command that would leave a
+    /// port weaker than another, or closed to everybody.
     pub(crate) fn admit_change(&mut self, change: &Change<'_>) -> Answer<()> {
-        let Some(native) = &self.access.ports.native else { return Ok(()) };
+        let configured = self.access.ports.configured();
+        if configured.is_none() && demands(&self.config, false, None).0 == Login::Nothing {
+            return Ok(());
+        }
         let mut changed = self.access.acl.copy_of_users();
         match change {
             Change::CheckUser(user) => drop(changed.insert(User::clone(user))),
@@ -201,6 +205,13 @@ impl State {
             }
             _ => return Ok(()),
         }
+        if let Some(why) = closed_port(&self.config, &changed, configured)
+            && self.closed_port().is_none()
+        {
+            return Err(Fail::text(format!("ERR after this change, {why}")));
+        }
+
+        let Some(native) = &self.access.ports.native else { return Ok(()) };
         let (_, demand) = demands(&self.config, changed.has_passwords(), Some(native.configured()));
         // The command may still fail, so only the tick lowers the demand. If the port is weaker already, a
         // refusal would only keep an old password in force.

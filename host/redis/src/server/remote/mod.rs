@@ -290,8 +290,8 @@ impl KeyCount {
 impl Call<'_> {
     /// Changes users, settings or scripts: for the whole cluster on a gateway, and otherwise here.
     pub(crate) fn change(&mut self, change: Change<'_>) -> Answer<()> {
+        self.state.admit_change(&change)?;
         if let Some(gateway) = self.state.remote.clone() {
-            self.state.admit_change(&change)?;
             return gateway.change(self, change);
         }
 

@@ -19,7 +19,7 @@ use nokv_redis::settings::Setting;
 use nokv_redis::store::backend::{Table, Unchanged};
 
 use super::owners::{ALWAYS, Ownership};
-use super::rows::{self, Rows};
+use super::rows::{self, Rows, Saved};
 use super::{GUARD, SharedState};
 
 /// The times of files come from a coarse clock. An edit after `ACL SAVE` must not look older than it.
@@ -273,13 +273,14 @@ impl SharedState {
             if !is_stored || !self.own.follows(stored, &user.name) {
                 continue;
             }
-            if user.name != DEFAULT && !self.own.belongs_to_files(stored, &user.name) {
-                let saved_ms = now_ms().saturating_sub(FILE_CLOCK_LAG_MS);
-                self.store_row(
-                    call,
-                    rows::saved_key(&user.name),
-                    Some([&saved_ms.to_be_bytes()[..], &self.own.file].concat()),
-                );
+            if user.name != DEFAULT && self.own.config.acl_file.is_some() {
+                let saved = Saved {
+                    unix_ms: now_ms().saturating_sub(FILE_CLOCK_LAG_MS),
+                    was_of_cluster: !self.own.belongs_to_files(stored, &user.name)
+                        || Saved::of(stored, &user.name).is_some_and(|saved| saved.was_of_cluster),
+                    file: self.own.file,
+                };
+                self.store_row(call, rows::saved_key(&user.name), Some(saved.encode()));
             }
             self.change_user(call, &user.name, Some(User::clone(user)), Source::File);
         }

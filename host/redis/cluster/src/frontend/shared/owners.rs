@@ -8,7 +8,7 @@
 //! `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE` hand users to the files. Gateways that are already running
 //! have not read those, so they use the stored definitions until they restart. Timestamps tell which gateways
 //! these are. A gateway that starts hands over the users of the cluster that its files define too.
-//! A user that `ACL SAVE` has handed over also stays at a gateway whose `aclfile` has not been edited since,
+//! A user that `ACL SAVE` has handed over also stays as it was saved at a gateway whose `aclfile` has not been edited since,
 //! until the saving gateway starts without that definition.
 //!
 //! ```text

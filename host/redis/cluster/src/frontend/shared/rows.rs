@@ -3,7 +3,7 @@
 //! ```text
 //! shared/user/NAME      (length:u32be word)*   the words of ACL LIST after the name; passwords are SHA-256 hashes
 //! shared/created/NAME   timestamp:u64be        tells a user from a deleted one of the same name
-//! shared/saved/NAME     unix_ms:u64be FILE     ACL SAVE wrote a user of the cluster to FILE = SHA-256(host 0x00 path)
+//! shared/saved/NAME     unix_ms:u64be was_of_cluster:u8 FILE     the last ACL SAVE; FILE = SHA-256(host 0x00 path)
 //! shared/setting/NAME   text                   as CONFIG GET shows it
 //! shared/owner/NAME     see `owners.rs`
 //! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
@@ -120,6 +120,31 @@ pub(super) fn created_key(name: &str) -> Vec<u8> {
 
 pub(super) fn saved_key(name: &str) -> Vec<u8> {
     [SAVED, name.as_bytes()].concat()
+}
+
+/// The last `ACL SAVE` of a user.
+pub(super) struct Saved {
+    pub(super) unix_ms: u64,
+    /// Whether a command has created the user, and not a file.
+    pub(super) was_of_cluster: bool,
+    pub(super) file: Hash,
+}
+
+impl Saved {
+    pub(super) fn of(rows: &Rows, name: &str) -> Option<Self> {
+        let (unix_ms, [flag, file @ ..]) = rows.get(&saved_key(name))?.split_first_chunk()? else {
+            return None;
+        };
+        Some(Self {
+            unix_ms: u64::from_be_bytes(*unix_ms),
+            was_of_cluster: *flag == 1,
+            file: file.try_into().ok()?,
+        })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [&self.unix_ms.to_be_bytes()[..], &[self.was_of_cluster.into()], &self.file].concat()
+    }
 }
 
 pub(super) fn owner_key(name: &str) -> Vec<u8> {
@@ -245,7 +270,9 @@ impl Own {
     pub(super) fn follows(&self, stored: &Rows, name: &str) -> bool {
         self.user(name).is_none_or(|(_, definition)| {
             let replaces = ownership(stored, name).replaces(&definition, self.started);
+            let has_old_copy = self.config.acl_file.is_some() && replaces.is_some();
             self.is_reloaded(stored, name)
+                || (has_old_copy && self.missed_save(stored, name).is_some())
                 || replaces.unwrap_or_else(|| stored.contains_key(&adopted_key(&definition)))
         })
     }
@@ -269,16 +296,16 @@ impl Own {
         self.user(name).is_some() || (name != DEFAULT && ownership(stored, name).visible_until != ALWAYS)
     }
 
-    /// Whether the gateway's files lack a user only because `ACL SAVE` wrote it to another file.
-    fn has_missed_save(&self, stored: &Rows, name: &str) -> bool {
-        let saved = stored.get(&saved_key(name)).and_then(|row| row.split_first_chunk());
-        saved.is_some_and(|(ms, file)| file != self.file && self.file_changed_ms < u64::from_be_bytes(*ms))
+    /// The last `ACL SAVE` of a user, if it wrote another file, and this gateway's has not been edited since.
+    fn missed_save(&self, stored: &Rows, name: &str) -> Option<Saved> {
+        Saved::of(stored, name)
+            .filter(|saved| saved.file != self.file && self.file_changed_ms < saved.unix_ms)
     }
 
     /// At a start: the users that `ACL SAVE` wrote to this gateway's file, whose lines were edited or deleted since.
     pub(super) fn unsaved<'o>(&'o self, stored: &'o Rows) -> impl Iterator<Item = &'o str> {
         user_names(stored).filter(|name| {
-            stored.get(&saved_key(name)).is_some_and(|row| row.ends_with(&self.file))
+            Saved::of(stored, name).is_some_and(|saved| saved.file == self.file)
                 && (self.user(name).is_none() || !self.follows(stored, name))
         })
     }
@@ -296,7 +323,7 @@ impl Own {
         match own {
             // Without its stored definition, the default user would need no password.
             None if name == DEFAULT || self.started <= owner.visible_until => in_cluster(),
-            None if self.has_missed_save(stored, name) => in_cluster(),
+            None if self.missed_save(stored, name).is_some_and(|saved| saved.was_of_cluster) => in_cluster(),
             None => None,
             Some(own) if self.follows(stored, name) => {
                 let is_off = !own.is_on && owner.honours_off(self.started);
