@@ -518,7 +518,7 @@ fn walk<V: Vfs>(
 
     let chain_end = walk.broken.as_ref().map_or(walk.at, |b| b.at);
     // A sync never ends inside a batch, so a batch that starts before the mark must be complete.
-    if chain_end < walk.mark || (walk.partial.is_some() && walk.good < walk.mark) {
+    if chain_end < walk.mark || walk.partial.as_ref().is_some_and(|partial| partial.start < walk.mark) {
         let what = walk.broken.as_ref().map_or("records up to the last durable position", |b| b.what);
         let text = alloc::format!(
             "expected {what}; the log was durable up to {}, and {} intact records follow",

@@ -88,7 +88,10 @@ impl Handle {
     pub fn maintain(&self) -> Result<()> {
         match self {
             Self::Bare(_) => self.run_steps(usize::MAX),
-            Self::Db(db) if db.options().background_threads => Ok(()),
+            // Their timer would make this check only after a second of real time.
+            Self::Db(db) if db.options().background_threads => {
+                self.wait_for_threads().map(|()| db.engine().look_when_idle())
+            }
             Self::Db(db) => db.run_background_work(),
         }
     }

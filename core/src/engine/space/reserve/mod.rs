@@ -189,10 +189,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         reserve.log_budget_bytes.store(ahead.budget_bytes, Ordering::Relaxed);
         // Writers need not wait for the last part of a large floor, which has room for more than one step.
         let tolerance = plan.floor_bytes.saturating_sub(PROBED_BYTES_MIN) / 4;
-        // Nor do they wait for the floor of a tiny database on a roomy disk, which one step catches up with.
-        let needs_floor = plan.look_ahead_bytes > 0 || !self.space.sizes.is_roomy(reading.free_bytes);
-        let lacks_floor = needs_floor && reading.capacity.reserve_bytes < plan.floor_bytes - tolerance;
-        let is_behind = ahead.is_overdue() || lacks_floor;
+        let is_behind = ahead.is_overdue() || reading.capacity.reserve_bytes < plan.floor_bytes - tolerance;
         reserve.is_overdue.store(is_due && is_behind, Ordering::Relaxed);
         let was_due = reserve.is_due.swap(is_due, Ordering::AcqRel);
         if is_due && !was_due {

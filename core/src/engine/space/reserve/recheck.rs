@@ -64,7 +64,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called at each idle check. Tests a limit at ever longer intervals, where that writes nothing.
+    /// Called at each idle check. Tests a limit at ever longer intervals, as a rule only where that writes nothing.
     pub(in crate::engine) fn recheck_disk_when_idle(&self) {
         let reserve = &self.space.reserve;
         reserve.is_suspended.store(false, Ordering::Relaxed);
@@ -77,8 +77,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.recheck_full_disk();
         } else if plan.room == Room::Full || reserve.capacity().record.limit_bytes.is_some() {
             self.recheck_if(|probing| {
+                // Without its smallest reserve, a small database would not get out of the next full disk.
+                let is_worth_filler = probing.file.len() < plan.reserve_file_bytes_min;
                 probing.rechecks.idle_checks += 1;
-                probing.rechecks.idle_checks.is_power_of_two() && probing.file.can_preallocate(self.fs())
+                probing.rechecks.idle_checks.is_power_of_two()
+                    && (is_worth_filler || probing.file.can_preallocate(self.fs()))
             });
         }
     }
