@@ -10,6 +10,7 @@ pub use crate::options::period::parse_period;
 pub use crate::options::size::{parse_size, show_size};
 #[cfg(feature = "toml")]
 pub use crate::options::toml::{TomlCause, TomlEntry, TomlError, options_of_toml, parse_toml, toml_entries};
+pub use crate::origin::remove_empty_tree;
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::state::{RESTORED_FILE, State, mark_restored};

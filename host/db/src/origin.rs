@@ -1,4 +1,4 @@
-//! Tells a directory from a copy of it. A copy has all the ids and records of its original, so it must not act
+//! Guesses whether a directory is a copy. A copy has all the ids and records of its original, so it must not act
 //! on them until the operator has said that it replaces the original.
 //!
 //! ```text
@@ -7,18 +7,20 @@
 //! id     := the stamp of the directory's first record
 //! stamp  := inode "-" birth time in ns          of this file; 0 where the system has none
 //! ```
-//! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one.
+//! A rename and a disk that moves to another machine keep the stamp. A copy of the file gets another one. The
+//! record of a checkpoint or a restore has only its first line, until the directory is used.
 //!
 //! | the directory that the record names | this directory is |
 //! |---|---|
 //! | is another one on this machine, and still has the id | a copy, such as a mounted snapshot |
+//! | is another one on this machine, and cannot be read | a copy |
 //! | had this stamp | the same |
 //! | had this machine, path and address | the same, on a new disk or on a file system without stable inodes |
 //! | was on this machine, and is gone, not renamed or unmounted | the same, moved to another file system |
 //! | otherwise | a copy |
 //!
-//! A block copy on another machine cannot be told from a moved disk. A node's peers and a backup's address
-//! notice it once the original has gone on.
+//! A block copy on another machine cannot be told from a moved disk, nor a copy on a namesake machine from a new
+//! disk. A node's peers and a backup's address notice it once the original has gone on.
 //!
 //! The caller holds the directory's lock.
 
@@ -27,6 +29,7 @@ use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
 use nokv_core::engine::backup_notes::read;
+use nokv_core::engine::create_marker;
 use nokv_core::formats::Seq;
 use nokv_core::vfs::{IoErrorKind, VfsFile, join};
 use nokv_core::{Error, MemIndex, Result, Vfs};
@@ -36,6 +39,8 @@ use crate::Db;
 
 /// The name of the record in a database's directory.
 pub const FILE: &str = "ORIGIN";
+/// An empty file. The database was found to be a copy, and a Redis server has not confirmed its data since.
+pub const COPIED_FILE: &str = "COPIED";
 
 /// Whether a directory may act on the ids and records that it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 }
 
 /// Removes the empty directories at and below `dir`. Every directory that has a file stays.
-fn remove_empty_tree(dir: &Path) {
+pub fn remove_empty_tree(dir: &Path) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
         remove_empty_tree(&entry.path());
@@ -102,43 +107,63 @@ impl Origin {
         let bytes = read(fs, dir, FILE)?;
         let (origin, site) = parse(&bytes);
         let here = Site::of(dir, FILE, address, site.as_ref());
-        let origin = match (origin, site) {
-            _ if here.is_none() => Self::Original,
-            (origin, _) if origin.is_copy() => return Ok(origin),
-            (origin, site) if site == here => return Ok(origin),
-            (origin, Some(site)) if here.is_some_and(|here| site.has_become(&here, fs)) => origin,
-            _ => Self::Copy,
+        let is_new_copy = match (&site, &here) {
+            (_, None) => return Self::Original.settle(|| Self::Original.record(fs, dir, address)),
+            (Some(site), Some(here)) if site == here => return Ok(origin),
+            (Some(site), Some(here)) => !site.has_become(here, fs),
+            (None, Some(_)) => true,
         };
-        origin
-            .record(fs, dir, address)
-            .or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })?;
-        Ok(origin)
+        if !is_new_copy {
+            return origin.settle(|| write(fs, dir, origin, Some(address), site.as_ref()));
+        }
+
+        // The copy gets an id of its own, by which its own copies are found.
+        Self::Copy.settle(|| {
+            // ORDER: the marker comes first, because with the record the copy is no longer new.
+            if address.is_empty() {
+                create_marker(fs, dir, COPIED_FILE)?;
+            }
+            write(fs, dir, Self::Copy, Some(address), None)
+        })
     }
 
-    /// Replaces the record of `dir`, durably.
+    /// Returns this origin, unless `record` fails for another reason than a full disk.
+    fn settle(self, record: impl FnOnce() -> Result<()>) -> Result<Self> {
+        match record() {
+            Err(error) if !error.is_no_space() => Err(error),
+            _ => Ok(self),
+        }
+    }
+
+    /// Replaces the record of `dir`, durably. A copy counts as new at the next call of [`Origin::of`].
     ///
     /// # Errors
     /// The file cannot be written. The old record is then unchanged, or the new one complete.
     pub fn record(self, fs: &impl Vfs, dir: &str, address: &str) -> Result<()> {
         let (_, last) = parse(&read(fs, dir, FILE)?);
-        let temporary = format!("{FILE}.tmp");
-        let path = join(dir, &temporary);
-        let written = match fs.unlink(&path) {
-            Err(error) if error.kind != IoErrorKind::NotFound => Err(error),
-            _ => fs.create(&path),
-        }
-        .and_then(|file| {
-            // The rename keeps the stamp of the temporary file.
-            let site = if self.is_copy() { None } else { Site::of(dir, &temporary, address, last.as_ref()) };
-            let text = format!("{}\n{}", self.name(), site.map(|site| site.text()).unwrap_or_default());
-            file.write_at(text.as_bytes(), 0)?;
-            file.sync()
-        });
-        written
-            .and_then(|()| fs.rename(&path, &join(dir, FILE)))
-            .and_then(|()| fs.sync_dir(dir))
-            .map_err(|error| Error::io("write", &path, error))
+        write(fs, dir, self, (!self.is_copy()).then_some(address), last.as_ref())
     }
+}
+
+/// Without an `address`, the record has no site. `last` is the site whose id it keeps.
+fn write(fs: &impl Vfs, dir: &str, origin: Origin, address: Option<&str>, last: Option<&Site>) -> Result<()> {
+    let temporary = format!("{FILE}.tmp");
+    let path = join(dir, &temporary);
+    let written = match fs.unlink(&path) {
+        Err(error) if error.kind != IoErrorKind::NotFound => Err(error),
+        _ => fs.create(&path),
+    }
+    .and_then(|file| {
+        // The rename keeps the stamp of the temporary file.
+        let site = address.and_then(|address| Site::of(dir, &temporary, address, last));
+        let text = format!("{}\n{}", origin.name(), site.map(|site| site.text()).unwrap_or_default());
+        file.write_at(text.as_bytes(), 0)?;
+        file.sync()
+    });
+    written
+        .and_then(|()| fs.rename(&path, &join(dir, FILE)))
+        .and_then(|()| fs.sync_dir(dir))
+        .map_err(|error| Error::io("write", &path, error))
 }
 
 /// Where a record was written.
@@ -173,25 +198,37 @@ impl Site {
     /// Whether the directory of this site is now at `here`. The header has the table.
     fn has_become(&self, here: &Self, fs: &StdFs) -> bool {
         if self.machine != here.machine {
-            return self.stamp == here.stamp;
+            return self.has_stamp_of(here);
         }
         if self.path == here.path {
-            return self.stamp == here.stamp || self.address == here.address;
+            return self.has_stamp_of(here) || self.address == here.address;
         }
 
         let (old, new) = (Path::new(&self.path), Path::new(&here.path));
-        if self.is_in(fs, old) {
+        if self.is_in(fs, old).unwrap_or(true) {
             // A bind mount shows one directory at two paths.
             let id = |dir: &Path| dir.metadata().ok().map(|dir| file_id(&dir));
             return cfg!(unix) && id(old) == id(new);
         }
-        self.stamp == here.stamp || self.is_gone(fs, new)
+        self.has_stamp_of(here) || self.is_gone(fs, new)
+    }
+
+    /// An unknown birth time matches any other: a newer kernel or container runtime may begin to report it.
+    fn has_stamp_of(&self, other: &Self) -> bool {
+        match [&self.stamp, &other.stamp].map(|stamp| stamp.split_once('-')) {
+            [Some((inode, birth)), Some((other_inode, other_birth))]
+                if birth == "0" || other_birth == "0" =>
+            {
+                inode == other_inode
+            }
+            _ => self.stamp == other.stamp,
+        }
     }
 
     /// Whether `dir` has a record with this id.
-    fn is_in(&self, fs: &StdFs, dir: &Path) -> bool {
-        let record = read(fs, &dir.to_string_lossy(), FILE);
-        record.is_ok_and(|bytes| parse(&bytes).1.is_some_and(|site| site.id == self.id))
+    fn is_in(&self, fs: &StdFs, dir: &Path) -> Result<bool> {
+        let record = read(fs, &dir.to_string_lossy(), FILE)?;
+        Ok(parse(&record).1.is_some_and(|site| site.id == self.id))
     }
 
     /// Whether the directory of this site has ceased to exist. `new` has a copy of its record.
@@ -203,7 +240,7 @@ impl Site {
             let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
             // An empty parent may be the mount point of its disk.
             (1..NEIGHBOURS_MAX).contains(&paths.len())
-                && !paths.iter().any(|path| path != new && self.is_in(fs, path))
+                && !paths.iter().any(|path| path != new && self.is_in(fs, path) == Ok(true))
         };
         let old = Path::new(&self.path);
         matches!(old.try_exists(), Ok(false))
@@ -380,6 +417,44 @@ mod tests {
         fs::rename(disk.path("db"), disk.path("old")).unwrap();
         disk.copy("old", "db");
         assert_eq!(disk.origin("db", "a:1"), Origin::Copy);
+    }
+
+    #[test]
+    fn an_unknown_birth_time_is_not_a_different_one() {
+        let disk = Disk::new();
+        let (_, site) = parse(&fs::read(disk.record("db")).unwrap());
+        let site = site.unwrap();
+        let stamp = format!("{}-0", site.stamp.split_once('-').unwrap().0);
+        let site = Site { stamp, machine: "elsewhere".to_owned(), ..site };
+        fs::write(disk.record("db"), format!("original\n{}", site.text())).unwrap();
+        disk.copy("db", "copy");
+        assert_eq!([disk.origin("copy", "a:1"), disk.origin("db", "a:1")], [Origin::Copy, Origin::Original]);
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn an_original_that_cannot_be_read_has_not_moved() {
+        let disk = Disk::new();
+        fs::create_dir(disk.path("snapshot")).unwrap();
+        fs::rename(disk.record("db"), disk.record("snapshot")).unwrap();
+        // Even root cannot read a link to itself.
+        std::os::unix::fs::symlink(FILE, disk.record("db")).unwrap();
+        assert_eq!(disk.origin("snapshot", "a:1"), Origin::Copy);
+    }
+
+    #[test]
+    fn each_copy_is_marked_once() {
+        let disk = Disk::new();
+        let take_marker = |dir| {
+            assert_eq!(disk.origin(dir, ""), Origin::Copy);
+            fs::remove_file(join(&disk.path(dir), COPIED_FILE)).is_ok()
+        };
+        disk.copy("db", "copy");
+        assert!(take_marker("copy") && !take_marker("copy"));
+        fs::rename(disk.path("copy"), disk.path("renamed")).unwrap();
+        disk.copy("renamed", "second");
+        assert!(!take_marker("renamed"));
+        assert!(take_marker("second"));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use nokv_backup_embedded::HISTORIES_DIR;
 use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
 use nokv_db::internal::SERVER_SUBDIR;
@@ -60,7 +61,7 @@ pub fn contents(dir: &Path) -> Contents {
 
     if has("wal") || has("tables") || has("vlog") || has_prefix("CURRENT") || has_prefix("MANIFEST-") {
         Contents::DamagedDatabase
-    } else if has("pieces") && has_suffix(".base") {
+    } else if has("pieces") && (has_suffix(".base") || has(HISTORIES_DIR)) {
         Contents::Backup
     } else if has_prefix("backup-") && has_suffix(".manifest") {
         Contents::ClusterBackup

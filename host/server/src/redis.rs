@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nokv_core::table::TableShared;
 use nokv_db::internal::{RESTORED_FILE, State};
-use nokv_db::origin::Origin;
+use nokv_db::origin::{COPIED_FILE, Origin};
 use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
@@ -285,7 +285,8 @@ fn admit(db: &Db, master: Option<(String, u16)>, bound: &mut Bound) -> Result<Or
     }
 
     let origin = Origin::of(db.engine().fs(), dir, "").map_err(failure)?;
-    bound.declare_directory(Directory { owns_role: !origin.is_copy(), restored_file });
+    let copied_file = Some(Path::new(dir).join(COPIED_FILE)).filter(|file| file.exists());
+    bound.declare_directory(Directory { owns_role: !origin.is_copy(), restored_file, copied_file });
     Ok(origin)
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 fn command(dir: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
-    command.args(line.split(' ')).current_dir(dir).stdin(Stdio::null());
+    command.args(line.trim_end().split(' ')).current_dir(dir).stdin(Stdio::null());
     command
 }
 
@@ -19,6 +19,12 @@ fn run(dir: &Path, line: &str) -> Result<String, String> {
     let output = command(dir, line).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn page(metrics: std::net::SocketAddr, path: &str) -> String {
+    let (mut stream, mut page) = (std::net::TcpStream::connect(metrics).unwrap(), String::new());
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
+    stream.read_to_string(&mut page).map(|_| page).unwrap()
 }
 
 fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
@@ -98,52 +104,108 @@ fn store_order(dir: &Path, workdir: &str, order: &str) {
     shut_down(server);
 }
 
-fn restored_order(dir: &Path) -> String {
+fn restored_order(dir: &Path, flags: &str) -> String {
     let target = tempfile::tempdir_in(dir).unwrap();
     let target = target.path().file_name().unwrap().to_str().unwrap();
-    run(dir, &format!("restore bk --workdir {target}")).unwrap();
+    run(dir, &format!("restore bk --workdir {target} {flags}")).unwrap();
     run(dir, &format!("get order --workdir {target}")).unwrap()
 }
 
 #[cfg(unix)]
 #[test]
-fn no_copy_takes_the_backup_of_a_stopped_server_until_the_operator_says_so() {
+fn copies_back_up_in_separate_histories_and_a_restore_asks_until_the_operator_decides() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path();
     store_order(dir, "db", "first");
     assert!(Command::new("cp").args(["-a", "db", "files"]).current_dir(dir).status().unwrap().success());
     run(dir, "restore bk --workdir restored").unwrap();
     run(dir, "checkpoint checkpoint --workdir db").unwrap();
+    let listing = || serde_json::from_str::<Json>(&run(dir, "backups bk --verify --json").unwrap()).unwrap();
+    let first_moment = listing()["periods"][0]["to"].as_str().unwrap().to_owned();
 
-    for copy in ["files", "restored", "checkpoint"] {
-        let mut server = serve(dir, &format!("--workdir {copy} --nokv-backup bk"));
-        assert_eq!(server.1.ask("SET order junk"), "+OK");
-        let info = await_status(&mut server.1, "err");
-        assert!(info.contains("is not backed up") && info.contains("CONFIG SET nokv-backup bk"), "{info}");
-        shut_down(server);
-        assert!(run(dir, &format!("backup bk --workdir {copy}")).unwrap_err().contains("nokv take-over"));
-        assert_eq!(restored_order(dir), "first\n", "{copy}");
+    for (index, copy) in ["files", "restored", "checkpoint"].into_iter().enumerate() {
+        store_order(dir, copy, copy);
+        run(dir, &format!("backup bk --workdir {copy}")).unwrap();
+        let question = run(dir, "restore bk --workdir asked").unwrap_err();
+        assert!(question.contains("--history NAME") && question.contains(&format!("/{copy};")), "{question}");
+        let name = listing()["histories"][index + 1]["name"].as_str().unwrap().to_owned();
+        assert_eq!(restored_order(dir, &format!("--history {name}")).trim(), copy);
+        assert_eq!(restored_order(dir, "--history first"), "first\n");
     }
 
     std::fs::rename(dir.join("db"), dir.join("moved")).unwrap();
     store_order(dir, "moved", "second");
-    assert_eq!(restored_order(dir), "second\n");
+    assert_eq!(restored_order(dir, ""), "second\n");
 
     // Each of the two commands is needed only once.
-    let mut server = serve(dir, "--workdir restored --nokv-backup bk");
+    let metrics = nokv_testkit::reserve_address();
+    let mut server = serve(dir, &format!("--workdir restored --nokv-backup bk --metrics-addr {metrics}"));
+    let await_warning = |is_wanted: bool| {
+        let warns = || page(metrics, "/health").contains("CONFIG SET nokv-backup bk");
+        until(|| (warns() == is_wanted).then_some(()));
+    };
+    await_warning(true);
     assert_eq!(server.1.ask("CONFIG SET nokv-backup bk"), "+OK");
-    await_status(&mut server.1, "ok");
+    await_warning(false);
     shut_down(server);
     store_order(dir, "restored", "third");
-    assert_eq!(restored_order(dir), "third\n");
+    assert_eq!(restored_order(dir, ""), "third\n");
+    assert_eq!(restored_order(dir, &format!("--at {first_moment}")), "first\n");
 
     run(dir, "take-over --workdir files").unwrap();
     for order in ["fourth", "fifth"] {
         store_order(dir, "files", order);
-        assert_eq!(restored_order(dir).trim(), order);
+        assert_eq!(restored_order(dir, "").trim(), order);
     }
-    let (_server, mut client) = serve(dir, "--workdir moved --nokv-backup bk");
-    await_status(&mut client, "err");
+
+    // Only the history that a restore takes cannot be removed.
+    let listed = listing();
+    for history in listed["histories"].as_array().unwrap() {
+        let removal = run(dir, &format!("backups bk --remove-history {}", history["name"].as_str().unwrap()));
+        assert_eq!(removal.is_err(), history["name"] == listed["history"], "{removal:?}");
+    }
+    assert_eq!(std::fs::read_dir(dir.join("bk/histories")).unwrap().count(), 1);
+    store_order(dir, "files", "sixth");
+    assert_eq!(restored_order(dir, ""), "sixth\n");
+    assert!(
+        run(dir, "redis --addr 127.0.0.1:0 --workdir empty --nokv-backup bk")
+            .unwrap_err()
+            .contains("no database")
+    );
+}
+
+#[test]
+fn a_backup_whose_directory_was_renamed_claims_no_moment() {
+    let temp = tempfile::tempdir().unwrap();
+    let (_server, mut client) = serve(temp.path(), "--workdir db --nokv-backup bk");
+    assert!(await_status(&mut client, "ok").contains("nokv_backup_age_seconds:0"));
+    std::fs::rename(temp.path().join("bk"), temp.path().join("elsewhere")).unwrap();
+    let info = await_status(&mut client, "err");
+    assert!(!info.contains("nokv_backup_age_seconds:0"), "{info}");
+
+    std::fs::rename(temp.path().join("elsewhere"), temp.path().join("bk")).unwrap();
+    await_status(&mut client, "ok");
+}
+
+#[test]
+fn a_master_on_an_older_checkpoint_refuses_its_replica_until_the_operator_confirms() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    run(dir, "set order paid --workdir db").unwrap();
+    run(dir, "checkpoint nightly --workdir db").unwrap();
+    run(dir, "take-over --workdir nightly").unwrap();
+    let resync = format!("PSYNC {} 100", "a".repeat(40));
+
+    for _ in 0..2 {
+        let mut server = serve(dir, "--workdir nightly");
+        assert!(server.1.ask(&resync).contains("this master was copied"));
+        shut_down(server);
+    }
+    let mut server = serve(dir, "--workdir nightly");
+    assert_eq!(server.1.ask("REPLICAOF NO ONE"), "+OK");
+    shut_down(server);
+    let (_server, mut client) = serve(dir, "--workdir nightly");
+    assert!(client.ask(&resync).starts_with("+FULLRESYNC"));
 }
 
 #[test]
@@ -232,11 +294,7 @@ fn health_warns_of_an_unusable_destination_until_it_works() {
     std::fs::write(&obstacle, "not a directory").unwrap();
     let (_server, mut client) =
         serve(dir, &format!("--workdir db --nokv-backup bk --metrics-addr {metrics}"));
-    let page = |path: &str| {
-        let (mut stream, mut page) = (std::net::TcpStream::connect(metrics).unwrap(), String::new());
-        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
-        stream.read_to_string(&mut page).map(|_| page).unwrap()
-    };
+    let page = |path| page(metrics, path);
     assert_eq!(client.ask("SET a 1"), "+OK");
     let health = until(|| Some(page("/health")).filter(|page| page.contains("the backup is")));
     assert!(health.contains(" 200 "), "{health}");

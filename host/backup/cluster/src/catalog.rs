@@ -122,7 +122,7 @@ impl<V: Vfs> Backups<V> {
             let unknown_end = newest.map_or(0, |base| base.at).max(name.start).saturating_add(1);
 
             catalog.plan.changes.push(plan::Changes {
-                history: 0,
+                chain: 0,
                 number: name.number,
                 from: name.start,
                 to: *to.as_ref().unwrap_or(&unknown_end),
@@ -164,7 +164,7 @@ impl<V: Vfs> Backups<V> {
             let earliest = catalog.plan.bases.last().map_or(0, |previous| previous.at.saturating_add(1));
             let at = backup.as_ref().map_or(earliest, |backup| backup.timestamp);
             catalog.plan.bases.push(plan::Base {
-                history: 0,
+                chain: 0,
                 at,
                 first_changes: catalog.segments.iter().rfind(|name| name.start <= at).map(|name| name.number),
                 is_incremental: since.is_some(),

@@ -188,8 +188,10 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
 /// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not
 /// moved.
 fn is_of_engine(name: &str) -> bool {
-    matches!(name, "wal" | "tables" | "vlog" | REPAIRED_FILE | RESTORED_FILE | origin::FILE)
-        || name.starts_with("MANIFEST-")
+    matches!(
+        name,
+        "wal" | "tables" | "vlog" | REPAIRED_FILE | RESTORED_FILE | origin::FILE | origin::COPIED_FILE
+    ) || name.starts_with("MANIFEST-")
 }
 
 fn list(fs: &impl Vfs, dir: &str) -> nokv_db::Result<Vec<DirEntry>> {

@@ -24,7 +24,7 @@ pub struct Catalog {
     pub hosts: Vec<(String, u64)>,
     /// The last moment that was stored, even if it is lost.
     pub latest: Option<u64>,
-    /// Later changes are stored, but the first base of their history is unfinished.
+    /// Later changes are stored, but the first base of their chain is unfinished.
     pub has_unfinished_base: bool,
     pub(crate) bases: Vec<BaseName>,
     /// With their sizes.
@@ -39,15 +39,15 @@ struct Piece {
 }
 
 pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Plan {
-    let bases = bases.iter().map(|&BaseName { history, first_changes, unix_ms }| plan::Base {
-        history,
+    let bases = bases.iter().map(|&BaseName { chain, first_changes, unix_ms }| plan::Base {
+        chain,
         at: unix_ms,
         first_changes: Some(first_changes),
         is_incremental: false,
         is_damaged: false,
     });
-    let changes = changes.iter().map(|&(ChangesName { history, number, from_ms, to_ms, .. }, _)| {
-        plan::Changes { history, number, from: from_ms, to: to_ms, is_first: number == 0, is_damaged: false }
+    let changes = changes.iter().map(|&(ChangesName { chain, number, from_ms, to_ms, .. }, _)| {
+        plan::Changes { chain, number, from: from_ms, to: to_ms, is_first: number == 0, is_damaged: false }
     });
     let mut changes = Vec::from_iter(changes);
     for at in 1..changes.len() {
@@ -55,37 +55,21 @@ pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Pla
         changes[at].is_damaged =
             changes[at].follows(&changes[at - 1]) && changes[at].from != changes[at - 1].to;
     }
-    let bases = Vec::from_iter(bases);
-    for files in changes.chunk_by_mut(|a, b| a.history == b.history) {
-        end_at_false_downtime(files, &bases);
-    }
-    Plan { bases, changes }
+    Plan { bases: bases.collect(), changes }
 }
 
 /// A machine that is reverted with its memory repeats numbers until it notices. Keeps the files that lead to
 /// the last one.
 pub(crate) fn longest_branches(changes: &[(ChangesName, u64)]) -> Vec<(ChangesName, u64)> {
     let mut kept: Vec<(ChangesName, u64)> = Vec::with_capacity(changes.len());
-    for rivals in changes.chunk_by(|(a, _), (b, _)| (a.history, a.number) == (b.history, b.number)).rev() {
-        let next_from = kept.last().map(|(next, _)| (next.history, next.from_ms));
+    for rivals in changes.chunk_by(|(a, _), (b, _)| (a.chain, a.number) == (b.chain, b.number)).rev() {
+        let next_from = kept.last().map(|(next, _)| (next.chain, next.from_ms));
         kept.extend(
-            rivals.iter().max_by_key(|(name, _)| (Some((name.history, name.to_ms)) == next_from, name.to_ms)),
+            rivals.iter().max_by_key(|(name, _)| (Some((name.chain, name.to_ms)) == next_from, name.to_ms)),
         );
     }
     kept.reverse();
     kept
-}
-
-/// A start with the clock ahead looks like a long downtime. It shows once a later history begins in that
-/// time.
-fn end_at_false_downtime(files: &mut [plan::Changes], bases: &[plan::Base]) {
-    const LONG_MS: u64 = 120_000;
-    let end = files.iter().filter(|file| file.to.saturating_sub(file.from) > LONG_MS).find_map(|file| {
-        bases.iter().find(|base| base.history > file.history && (file.from..file.to).contains(&base.at))
-    });
-    if let Some(end) = end.map(|base| base.at) {
-        files.iter_mut().for_each(|file| (file.from, file.to) = (file.from.min(end), file.to.min(end)));
-    }
 }
 
 impl Catalog {
@@ -104,13 +88,13 @@ impl Catalog {
 
 impl<D: Vfs> Archive<D> {
     /// Returns whether a base was ever finished.
-    pub fn has_base(&self) -> Result<bool> {
+    pub(crate) fn has_base(&self) -> Result<bool> {
         Ok(!self.base_names()?.is_empty())
     }
 
     /// Returns whether the address holds such backups, even unfinished ones.
     pub fn exists(&self) -> Result<bool> {
-        Ok(self.has_base()? || !list(&self.fs, &self.pieces_dir())?.is_empty())
+        Ok(self.has_any_base()? || !list(&self.fs, &self.pieces_dir())?.is_empty())
     }
 
     /// Finds missing files, but reads only the descriptions of the bases, and one change file for each host.
@@ -147,15 +131,17 @@ impl<D: Vfs> Archive<D> {
 
     fn list_once(&self, reads_bases: bool) -> Result<Catalog> {
         // ORDER: a file is listed before those that it needs, which were written earlier.
-        let all = longest_branches(&self.changes_in(self.shards()?)?);
-        let changes =
-            Vec::from_iter(all.chunk_by(|(a, _), (b, _)| a.history == b.history).flat_map(|history| {
-                // The last uploads may have arrived in any order.
-                let end = history.iter().rposition(|(name, _)| name.from_ms < name.to_ms);
-                history[..end.map_or(0, |last| last + 1)].iter().copied()
-            }));
+        let mut all = longest_branches(&self.changes_in(self.shards()?)?);
+        let is_shown = |chain: u64| chain >> 32 <= self.last_chain.into();
+        all.retain(|(name, _)| is_shown(name.chain));
+        let changes = Vec::from_iter(all.chunk_by(|(a, _), (b, _)| a.chain == b.chain).flat_map(|chain| {
+            // The last uploads may have arrived in any order.
+            let end = chain.iter().rposition(|(name, _)| name.from_ms < name.to_ms);
+            chain[..end.map_or(0, |last| last + 1)].iter().copied()
+        }));
         drop(all);
-        let bases = self.base_names()?;
+        let mut bases = self.base_names()?;
+        bases.retain(|base| is_shown(base.chain));
         let sizes = BTreeMap::from_iter(
             list(&self.fs, &self.pieces_dir())?.into_iter().map(|entry| (entry.name, entry.size)),
         );
@@ -166,20 +152,19 @@ impl<D: Vfs> Archive<D> {
         let mut damage =
             Vec::from_iter(plan.after_losses().map(|at| lacks(changes[at].0, "find the change file before")));
 
-        let ends = changes
-            .chunk_by(|(a, _), (b, _)| a.history == b.history)
-            .filter_map(|history| Some(history.last()?.0));
+        let ends =
+            changes.chunk_by(|(a, _), (b, _)| a.chain == b.chain).filter_map(|chain| Some(chain.last()?.0));
         // An interrupted prune leaves changes before the first base.
         let baseless = ends.filter(|end| {
-            bases.iter().all(|base| base.history != end.history)
-                && bases.first().is_none_or(|first| first.history < end.history)
+            bases.iter().all(|base| base.chain != end.chain)
+                && bases.first().is_none_or(|first| first.chain < end.chain)
         });
         let (orphans, unfinished): (Vec<_>, Vec<_>) = baseless.partition(|end| end.has_base);
         damage.extend(orphans.iter().map(|end| lacks(*end, "find the base backup of")));
 
-        // A history without a base counts for the latest moment only if it began after that of the last base.
+        // A chain without a base counts for the latest moment only if it began after that of the last base.
         let is_later =
-            |end: &&ChangesName| bases.last().is_none_or(|base| base.history >> 32 < end.history >> 32);
+            |end: &&ChangesName| bases.last().is_none_or(|base| base.chain >> 32 < end.chain >> 32);
         let mut catalog = Catalog {
             latest: orphans.iter().rfind(is_later).map(|end| end.to_ms).or(plan.latest()),
             has_unfinished_base: unfinished.iter().rfind(is_later).is_some(),
@@ -223,7 +208,7 @@ impl<D: Vfs> Archive<D> {
         let pieces = std::mem::take(&mut catalog.pieces);
         let bases = &catalog.bases;
         let is_needed = |name: &ChangesName| {
-            bases.iter().any(|base| base.history == name.history && base.first_changes <= name.number)
+            bases.iter().any(|base| base.chain == name.chain && base.first_changes <= name.number)
         };
         let changes = Vec::from_iter(
             catalog.changes.iter().copied().enumerate().filter(|(_, (name, _))| is_needed(name)),

@@ -1,11 +1,11 @@
-//! The files of an embedded database's backup. Each appears whole, and all but the first are written once.
+//! The files of one history of a backup. Each appears whole, and all but the first are written once.
 //!
 //! ```text
 //! WRITER                                             header `Holder`; no restore needs it
 //! SUCCESSOR, PREDECESSOR                             empty; locked during the handover of a directory
-//! HISTORY-FIRST-MS.base                              header `Base`; its body is the engine's manifest
+//! CHAIN-FIRST-MS.base                              header `Base`; its body is the engine's manifest
 //! pieces/HASH                                        up to 4 MiB of a table or a value-log segment
-//! changes/SHARD/HISTORY-NUMBER-FROM-TO-HAS_BASE.log  header `Changes`; its body is operations as in the WAL
+//! changes/SHARD/CHAIN-NUMBER-FROM-TO-HAS_BASE.log  header `Changes`; its body is operations as in the WAL
 //!
 //! file := {"format": 1 or 2, "name": its name, "header": ...} LF  length u32  LZ4 block  crc u32
 //! ```
@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{is_encrypted, list, missing, read_ahead, read_file};
+use crate::histories::FIRST_HISTORY;
 
 /// A file has the lowest format that can hold it.
 #[derive(Debug, Clone, Copy)]
@@ -45,28 +46,33 @@ pub(crate) const SHARDS: u64 = 64;
 /// So many consecutive change files share a shard.
 pub(crate) const SHARD_RUN: u64 = 1024;
 
-/// The backups of one database.
+/// The files of one history. Those of the first are at the top of the address, so that archive also stands for the
+/// address.
 #[derive(Debug, Clone)]
 pub struct Archive<D> {
     pub(crate) fs: D,
     pub(crate) dir: String,
+    pub(crate) history: String,
+    /// A catalog leaves out the chains with a higher count.
+    pub(crate) last_chain: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BaseName {
-    /// Its upper half counts the histories, and its lower half is random.
-    pub(crate) history: u64,
+    /// Its upper half counts the chains, and its lower half is random.
+    pub(crate) chain: u64,
     pub(crate) first_changes: u64,
     pub(crate) unix_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ChangesName {
-    pub(crate) history: u64,
+    #[serde(rename = "history")]
+    pub(crate) chain: u64,
     pub(crate) number: u64,
     pub(crate) from_ms: u64,
     pub(crate) to_ms: u64,
-    /// A base of the history was complete. This tells a lost base from an unfinished one.
+    /// A base of the chain was complete. This tells a lost base from an unfinished one.
     pub(crate) has_base: bool,
 }
 
@@ -98,7 +104,7 @@ pub(crate) struct Changes {
     pub(crate) marks: Vec<Mark>,
     pub(crate) families: Vec<Families>,
     /// The ids of the previous file and of this one. In release 0.6 each process has one id, and in 0.5.0
-    /// each history.
+    /// each chain.
     #[serde(default)]
     pub(crate) writers: (u64, u64),
     /// `None` up to release 0.7.
@@ -111,7 +117,7 @@ pub(crate) struct Changes {
 pub(crate) struct Author {
     /// As in a [`Base`].
     pub(crate) host: String,
-    /// That host has written every file of the history from this number on.
+    /// That host has written every file of the chain from this number on.
     pub(crate) first_file: u64,
 }
 
@@ -141,25 +147,25 @@ fn numbers<const N: usize>(name: &str, suffix: &str) -> Option<[u64; N]> {
 
 impl BaseName {
     pub(crate) fn parse(file: &str) -> Option<Self> {
-        let [history, first_changes, unix_ms] = numbers(file, BASE_SUFFIX)?;
-        Some(Self { history, first_changes, unix_ms }).filter(|name| name.file() == file && history < 1 << 63)
+        let [chain, first_changes, unix_ms] = numbers(file, BASE_SUFFIX)?;
+        Some(Self { chain, first_changes, unix_ms }).filter(|name| name.file() == file && chain < 1 << 63)
     }
 
     pub(crate) fn file(&self) -> String {
-        format!("{:016}-{:010}-{}{BASE_SUFFIX}", self.history, self.first_changes, self.unix_ms)
+        format!("{:016}-{:010}-{}{BASE_SUFFIX}", self.chain, self.first_changes, self.unix_ms)
     }
 }
 
 impl ChangesName {
     pub(crate) fn parse(file: &str) -> Option<Self> {
-        let [history, number, from_ms, to_ms, has_base] = numbers(file, ".log")?;
-        Some(Self { history, number, from_ms, to_ms, has_base: has_base == 1 })
+        let [chain, number, from_ms, to_ms, has_base] = numbers(file, ".log")?;
+        Some(Self { chain, number, from_ms, to_ms, has_base: has_base == 1 })
             .filter(|name| name.file() == file)
     }
 
     pub(crate) fn file(&self) -> String {
-        let Self { history, number, from_ms, to_ms, has_base } = *self;
-        format!("{history:016}-{number:010}-{from_ms}-{to_ms}-{}.log", u8::from(has_base))
+        let Self { chain, number, from_ms, to_ms, has_base } = *self;
+        format!("{chain:016}-{number:010}-{from_ms}-{to_ms}-{}.log", u8::from(has_base))
     }
 
     pub(crate) const fn shard(&self) -> u64 {
@@ -210,7 +216,12 @@ pub(crate) fn encode(format: Format, name: String, header: &impl Serialize, body
 impl<D: Vfs> Archive<D> {
     /// Touches no file.
     pub fn new(fs: D, dir: &str) -> Self {
-        Self { fs, dir: dir.to_owned() }
+        Self { fs, dir: dir.to_owned(), history: FIRST_HISTORY.to_owned(), last_chain: u32::MAX }
+    }
+
+    /// The name of its history.
+    pub fn history(&self) -> &str {
+        &self.history
     }
 
     pub(crate) fn pieces_dir(&self) -> String {
@@ -251,15 +262,15 @@ impl<D: Vfs> Archive<D> {
         Ok(changes)
     }
 
-    /// The change files of `history` in the shards of `numbers`, in order.
+    /// The change files of `chain` in the shards of `numbers`, in order.
     pub(crate) fn changes_around(
         &self,
-        history: u64,
+        chain: u64,
         numbers: RangeInclusive<u64>,
     ) -> Result<Vec<(ChangesName, u64)>> {
         let runs = (numbers.start() / SHARD_RUN..=numbers.end() / SHARD_RUN).take(SHARDS as usize);
         let mut changes = self.changes_in(runs.map(|run| run % SHARDS))?;
-        changes.retain(|(name, _)| name.history == history);
+        changes.retain(|(name, _)| name.chain == chain);
         Ok(changes)
     }
 

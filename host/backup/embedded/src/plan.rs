@@ -6,10 +6,15 @@
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
+/// A change file of a server that spans more milliseconds holds a downtime.
+const DOWNTIME_MIN: u64 = 120_000;
+/// Two chains can share up to this many milliseconds without a step of the clock.
+const OVERLAP_MAX: u64 = 1000;
+
 /// A backup of all data at one time.
 #[derive(Debug, Clone, Copy)]
 pub struct Base {
-    pub history: u64,
+    pub chain: u64,
     pub at: u64,
     /// The number of the first change file that it may lack.
     pub first_changes: Option<u64>,
@@ -18,10 +23,10 @@ pub struct Base {
     pub is_damaged: bool,
 }
 
-/// A change file. It continues the one with the previous number in its history.
+/// A change file. It continues the one with the previous number in its chain.
 #[derive(Debug, Clone, Copy)]
 pub struct Changes {
-    pub history: u64,
+    pub chain: u64,
     pub number: u64,
     /// The changes are complete up to `from` without it, and up to `to` with it.
     pub from: u64,
@@ -75,7 +80,7 @@ pub struct Plan {
 
 impl Changes {
     pub(crate) fn follows(&self, previous: &Self) -> bool {
-        self.history == previous.history && self.number.checked_sub(1) == Some(previous.number)
+        self.chain == previous.chain && self.number.checked_sub(1) == Some(previous.number)
     }
 }
 
@@ -96,10 +101,10 @@ impl Plan {
     }
 
     /// The undamaged change files that follow a base without a gap.
-    fn chain(&self, base: &Base) -> Range<usize> {
-        let first = self.changes.binary_search_by_key(&(base.history, base.first_changes), |file| {
-            (file.history, Some(file.number))
-        });
+    fn linked(&self, base: &Base) -> Range<usize> {
+        let first = self
+            .changes
+            .binary_search_by_key(&(base.chain, base.first_changes), |file| (file.chain, Some(file.number)));
         let Ok(first) = first else { return 0..0 };
         let is_linked = |at: &usize| {
             !self.changes[*at].is_damaged
@@ -112,24 +117,40 @@ impl Plan {
         self.bases.iter().enumerate().filter(|(index, _)| self.is_usable(*index))
     }
 
-    /// The last moment that was stored in the history of `base`, from that base on.
+    /// The last moment that was stored in the chain of `base`, from that base on.
     fn end_from(&self, base: &Base) -> u64 {
-        let last = self.changes[..self.changes.partition_point(|file| file.history <= base.history)].last();
-        last.filter(|file| file.history == base.history).map_or(base.at, |file| file.to.max(base.at))
+        let last = self.changes[..self.changes.partition_point(|file| file.chain <= base.chain)].last();
+        last.filter(|file| file.chain == base.chain).map_or(base.at, |file| file.to.max(base.at))
     }
 
     /// The route to `at` from the newest base that has one. If a clock has stepped back, only the later
-    /// history counts.
+    /// chain counts.
     pub fn route(&self, at: u64) -> Option<Route> {
-        let history = self.bases.iter().rfind(|base| (base.at..=self.end_from(base)).contains(&at))?.history;
-        self.usable_bases().rev().filter(|(_, base)| base.history == history && base.at <= at).find_map(
+        let chain = self.bases.iter().rfind(|base| (base.at..=self.end_from(base)).contains(&at))?.chain;
+        if self.chains_overlap() && self.is_false_downtime(chain, at) {
+            return None;
+        }
+        self.usable_bases().rev().filter(|(_, base)| base.chain == chain && base.at <= at).find_map(
             |(index, base)| {
-                let chain = self.chain(base);
-                let changes =
-                    chain.clone().find(|file| self.changes[*file].to >= at).map(|last| chain.start..last + 1);
+                let linked = self.linked(base);
+                let changes = linked
+                    .clone()
+                    .find(|file| self.changes[*file].to >= at)
+                    .map(|last| linked.start..last + 1);
                 Some(Route { base: index, changes: changes.or((base.at == at).then_some(0..0))? })
             },
         )
+    }
+
+    /// A start with the clock ahead looks like a long downtime. It shows once a later chain begins in that time,
+    /// and nothing is known of the rest of it.
+    fn is_false_downtime(&self, chain: u64, at: u64) -> bool {
+        let next = self.changes.partition_point(|file| (file.chain, file.to) <= (chain, at));
+        self.changes.get(next).is_some_and(|file| {
+            file.chain == chain
+                && file.to.saturating_sub(file.from) > DOWNTIME_MIN
+                && self.bases.iter().any(|base| base.chain > chain && (file.from..=at).contains(&base.at))
+        })
     }
 
     /// Tries the routes to `at` until one has no damage. Returns `None` if there is no route at all.
@@ -158,32 +179,32 @@ impl Plan {
         damage.map_or(Ok(None), Err)
     }
 
-    /// The times of the usable bases that can be restored. A later history can hide one, even where it is
+    /// The times of the usable bases that can be restored. A later chain can hide one, even where it is
     /// damaged.
     pub fn base_times(&self) -> impl Iterator<Item = u64> {
         // A route walks the change files, so look for one only if a base can lack it.
-        let all_have_routes = !self.histories_overlap();
+        let all_have_routes = !self.chains_overlap();
         let times = self.usable_bases().map(|(_, base)| base.at);
         times.filter(move |at| all_have_routes || self.route(*at).is_some())
     }
 
-    fn histories_overlap(&self) -> bool {
-        !self.bases.is_sorted_by(|a, b| a.history == b.history || self.end_from(a) < b.at)
+    fn chains_overlap(&self) -> bool {
+        !self.bases.is_sorted_by(|a, b| a.chain == b.chain || self.end_from(a) < b.at)
     }
 
     /// The times that change files lead to. Besides those, the [`Plan::base_times`] have a route.
     pub fn periods(&self) -> Vec<RangeInclusive<u64>> {
         let mut periods: Vec<RangeInclusive<u64>> = Vec::new();
-        let mut history = None;
+        let mut chain = None;
         for (_, base) in self.usable_bases() {
-            // Its chain is the rest of the previous one.
-            if history.replace(base.history) == Some(base.history)
+            // Its files are the rest of those of the previous base.
+            if chain.replace(base.chain) == Some(base.chain)
                 && periods.last().is_some_and(|last| (*last.start()..*last.end()).contains(&base.at))
             {
                 continue;
             }
             let Some(end) =
-                self.changes[self.chain(base)].last().map(|file| file.to).filter(|end| *end >= base.at)
+                self.changes[self.linked(base)].last().map(|file| file.to).filter(|end| *end >= base.at)
             else {
                 continue;
             };
@@ -195,16 +216,19 @@ impl Plan {
         self.without_hidden(periods)
     }
 
-    /// A later history hides the times that it shares with an earlier one, also where it is damaged.
+    /// A later chain hides the times that it shares with an earlier one, also where it is damaged.
     fn without_hidden(&self, periods: Vec<RangeInclusive<u64>>) -> Vec<RangeInclusive<u64>> {
-        if !self.histories_overlap() {
+        if !self.chains_overlap() {
             return periods;
         }
         // Between two of these times, all moments have a route or none has.
-        let edges = BTreeSet::from_iter(self.bases.iter().flat_map(|base| {
-            let linked = self.changes[self.chain(base)].last().map_or(base.at, |file| file.to.max(base.at));
+        let mut edges = BTreeSet::from_iter(self.bases.iter().flat_map(|base| {
+            let linked = self.changes[self.linked(base)].last().map_or(base.at, |file| file.to.max(base.at));
             [base.at, linked.saturating_add(1), self.end_from(base).saturating_add(1)]
         }));
+        let downtimes = self.changes.iter().filter(|file| file.to.saturating_sub(file.from) > DOWNTIME_MIN);
+        edges.extend(downtimes.flat_map(|file| [file.from, file.to]));
+
         let mut visible = Vec::new();
         for period in periods {
             let mut start = None;
@@ -220,6 +244,30 @@ impl Plan {
         visible
     }
 
+    /// The times of each chain that a later one has too, because the clock has stepped back. Only a plan without the
+    /// later chains has a route to them.
+    pub fn repeated(&self) -> Vec<(u64, RangeInclusive<u64>)> {
+        let mut repeated = Vec::new();
+        for bases in self.bases.chunk_by(|a, b| a.chain == b.chain).filter(|_| self.chains_overlap()) {
+            let chain = bases[0].chain;
+            let changes = self.changes.iter().filter(|file| file.chain == chain).copied().collect();
+            let alone = Self { bases: bases.to_vec(), changes };
+            let mut periods = alone.periods();
+            let lone = alone.base_times().filter(|at| !periods.iter().any(|period| period.contains(at)));
+            periods.extend(Vec::from_iter(lone.map(|at| at..=at)));
+
+            for (from, to) in periods.into_iter().map(RangeInclusive::into_inner) {
+                let later = self.bases.iter().filter(|base| base.chain > chain);
+                let shared = later
+                    .filter(|base| base.at.saturating_add(OVERLAP_MAX) < to && self.end_from(base) >= from)
+                    .map(|base| (base.at.max(from), self.end_from(base).min(to)))
+                    .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+                repeated.extend(shared.map(|(from, to)| (chain, from..=to)));
+            }
+        }
+        repeated
+    }
+
     /// The last moment that was stored. After damage it may have no route.
     pub fn latest(&self) -> Option<u64> {
         self.bases.last().map(|base| self.end_from(base))
@@ -229,11 +277,11 @@ impl Plan {
     pub fn after_losses(&self) -> impl Iterator<Item = usize> {
         (0..self.changes.len()).filter(|&index| {
             let file = &self.changes[index];
-            let previous = self.changes[..index].last().filter(|previous| previous.history == file.history);
+            let previous = self.changes[..index].last().filter(|previous| previous.chain == file.chain);
             if file.is_first || previous.is_some_and(|previous| file.follows(previous)) {
                 return false;
             }
-            let bases = || self.bases.iter().filter(|base| base.history == file.history);
+            let bases = || self.bases.iter().filter(|base| base.chain == file.chain);
             // A base without changes of its own may have outlived those that an operator deleted.
             let starts_at_base =
                 previous.is_none() && bases().any(|base| base.first_changes == Some(file.number));
@@ -283,13 +331,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overlapping_histories_list_exactly_the_times_with_a_route() {
+    fn overlapping_chains_list_exactly_the_times_with_a_route() {
         for (second, damage) in (0..50).flat_map(|second| (0..64_u64).map(move |damage| (second, damage))) {
             let mut plan = Plan::default();
-            for (history, at, step) in [(0, 20, 10), (1, second, 3)] {
-                let is_damaged = |part: u64| (damage >> (3 * history + part)) & 1 == 1;
+            for (chain, at, step) in [(0, 20, 10), (1, second, 3)] {
+                let is_damaged = |part: u64| (damage >> (3 * chain + part)) & 1 == 1;
                 plan.bases.push(Base {
-                    history,
+                    chain,
                     at,
                     first_changes: Some(0),
                     is_incremental: false,
@@ -298,7 +346,7 @@ mod tests {
                 plan.changes.extend((0..2).map(|number| {
                     let from = at + number * step;
                     Changes {
-                        history,
+                        chain,
                         number,
                         from,
                         to: from + step,

@@ -156,8 +156,8 @@ impl Prune {
             }
             Stage::Changes { mut shards } => match shards.pop() {
                 Some(shard) => {
-                    let BaseName { history, first_changes, .. } = self.bases[self.kept];
-                    let is_old = |name: ChangesName| (name.history, name.number) < (history, first_changes);
+                    let BaseName { chain, first_changes, .. } = self.bases[self.kept];
+                    let is_old = |name: ChangesName| (name.chain, name.number) < (chain, first_changes);
                     self.doom(archive, &archive.shard_dir(shard), |name| {
                         ChangesName::parse(name).map(is_old)
                     })?;

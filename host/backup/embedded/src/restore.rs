@@ -16,6 +16,7 @@ use crate::files::{is_damage, read_ahead};
 use crate::format::{Archive, Base, ChangesName, Families};
 use crate::plan::{Part, Route, RouteError};
 use crate::staging::{Staging, create_parents};
+use crate::writer::Membership;
 
 const BATCH_BYTES: usize = 16 << 10;
 
@@ -167,6 +168,7 @@ impl<D: Vfs> Archive<D> {
             let first = db.published_seq().0;
             let host = self.replay(catalog, route, &base, at, &db, advance)?.unwrap_or(base.host);
             let seq = db.published_seq().0;
+            Membership::of_restore(&self.history).save(&db);
             db.close()?;
             drop(db);
 

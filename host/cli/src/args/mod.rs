@@ -350,10 +350,10 @@ Example:
 
     /// Let a copy of a directory replace its original
     ///
-    /// A copied or restored directory has the node id and the backup address of its original, but uses neither:
-    /// a node does not start on it, and a server runs without a backup. Run this command once, while the
-    /// directory is closed, if the original will never run again. A directory that was only renamed, or whose
-    /// disk was moved, does not need it. The directory of a local cluster stands for all its nodes.
+    /// A node does not start on a copied or restored directory. A server does, and backs up in a separate history,
+    /// which a restore takes only after this command. Run it once, while the directory is closed, if the original
+    /// will never run again. A directory that was only renamed, or whose disk was moved, does not need it. The
+    /// directory of a local cluster stands for all its nodes.
     TakeOver,
 
     /// Run a full compaction and reclaim disk space
@@ -420,14 +420,16 @@ Example:
 
     /// List or verify the backups of a database
     ///
-    /// With --json, prints backups, periods and verified. The exit code is 2 if there is no backup, or if a
-    /// file is found to be missing or corrupt.
+    /// With --json, prints backups, periods and verified, and histories if there are several. The exit code is
+    /// 2 if there is no backup, or if a file is found to be missing or corrupt.
     Backups(Backups),
 
     /// Restore a backup, or a checkpoint on S3, into a new database
     ///
     /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, the
     /// directory does not open as a database: run it again. For a cluster, use `nokv cluster restore`.
+    ///
+    /// If the address has rival histories, the command lists them and exits with 1: pick one with --history.
     #[command(after_help = "\
 Examples:
   nokv restore /backups/db --workdir db --at 2026-03-01T14:04:59Z

@@ -178,7 +178,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
             call.state.update_stored_role();
             call.state.clients.warn_of_sentinels(call.client);
         } else {
-            crate::replication::unconfirmed::confirm(call.keys)?;
+            crate::replication::unconfirmed::confirm(call)?;
         }
         return Ok(Reply::Ok);
     }

@@ -326,6 +326,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let of = &mut server.state.replication;
         debug_assert!(of.is_anchored && of.backlog.is_some());
         of.link.set_up();
+        of.confirm_copy();
         let db = *of.db.get_or_insert(0);
         tracing::info!(offset = of.offset, "this replica follows its master");
         server.state.publish_standing(|_| {});

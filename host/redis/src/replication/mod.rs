@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! role      changes of the role and of the id; the stored position
-//!   unconfirmed  keeps a repaired or restored master from replacing a replica's data
+//!   unconfirmed  keeps a repaired, restored or copied master from replacing a replica's data
 //! failover  a planned switch of the roles
 //!   handover     its request to take over, and what ends a doubt about the outcome
 //!   stored_role  the file that carries the new role over a restart
@@ -147,6 +147,8 @@ pub struct Replication {
     pub pinged: Option<Instant>,
     /// The connection to the master.
     pub link: Link,
+    /// The file that marks a copy whose data is not confirmed.
+    pub(crate) copied_file: Option<std::path::PathBuf>,
     /// `id` and `offset` describe the stored data, so a partial resync is possible.
     pub is_anchored: bool,
     /// Signalled when the configured master changes.
@@ -193,6 +195,7 @@ impl Replication {
             link: Link::default(),
             resync: Resync::default(),
             sentinel: Default::default(),
+            copied_file: None,
             is_anchored: false,
             changed: Rc::new(Notify::new()),
         }

@@ -113,6 +113,7 @@ impl State {
     /// Makes this replica a master, because an operator, Sentinel or its master has asked for that.
     pub(crate) fn promote_on_request(&mut self, keys: &mut Keyspace) -> Answer<()> {
         self.set_role(keys, Role::Master)?;
+        self.replication.confirm_copy();
         self.publish_standing(|standing| standing.promotions += u64::from(standing.was_linked));
         tracing::info!("this server is a master now");
         Ok(())

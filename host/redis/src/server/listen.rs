@@ -307,6 +307,7 @@ impl Bound {
             state.replication.resume_role(stored_role);
             state.recall_master(&mut keys)?;
             self.directory.note_restore(&mut keys)?;
+            state.replication.copied_file = self.directory.copied_file.take();
             kept::remove(&state.config.dir);
         }
         state.scripts.libraries.restore(backend.as_ref())?;

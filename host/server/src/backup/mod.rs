@@ -6,4 +6,4 @@ mod period;
 mod target;
 
 pub use period::{millis_of, now_unix_ms, period, retention_note};
-pub use target::{BackupTarget, require_outside};
+pub use target::{BackupTarget, describe_rivalry, require_outside};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nokv_backup_embedded::{Archive, ENCRYPTED, UNMOUNTED};
+use nokv_backup_embedded::{Archive, ENCRYPTED, Rivalry, UNMOUNTED};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::Error as DbError;
 use nokv_location::{KEY_HINT, Location, is_url};
@@ -49,6 +49,12 @@ impl BackupTarget {
         };
         self.location.explain(error).map_or_else(|| Error::new(what, &self.address, next), Error::from)
     }
+}
+
+/// Says what a restore does about the backup of a database whose history it does not take.
+pub fn describe_rivalry(Rivalry { own, chosen }: &Rivalry) -> String {
+    let otherwise = chosen.as_ref().map_or_else(|| "asks".to_owned(), |name| format!("takes history {name}"));
+    format!("this database is backed up in history {own}, and without --history {own} a restore {otherwise}")
 }
 
 /// Fails if the loss of the database's directory would take the backup with it.

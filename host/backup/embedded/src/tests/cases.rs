@@ -186,7 +186,7 @@ fn a_corrupt_value_fails_the_base_but_a_torn_append_does_not() {
 }
 
 #[test]
-fn a_lost_base_is_replaced_in_the_running_history_and_reported_in_an_earlier_one() {
+fn a_lost_base_is_replaced_in_the_running_chain_and_reported_in_an_earlier_one() {
     let mut server = server(HOURLY);
     for _ in 0..2 {
         server.disk.unlink("db/BACKUP-NOTES").unwrap();
@@ -221,7 +221,7 @@ fn a_failed_upload_loses_no_moment_before_a_large_transaction() {
 }
 
 #[test]
-fn a_clock_that_is_a_year_off_for_five_seconds_removes_no_moment_and_adds_none() {
+fn a_clock_that_is_a_year_off_for_five_seconds_removes_no_moment_and_stops_no_prune() {
     for sign in [1, -1] {
         let mut server = server(Policy { base_interval_ms: DAY_MS, retention_ms: Some(5 * DAY_MS) });
         let first = server.now();
@@ -232,7 +232,8 @@ fn a_clock_that_is_a_year_off_for_five_seconds_removes_no_moment_and_adds_none()
         }
         let plan = server.archive().catalog().unwrap().plan;
         assert!(plan.route(first).is_some());
-        assert!(plan.bases.iter().all(|base| (first - 3000..server.now()).contains(&base.at)));
+        assert_eq!(plan.base_times().filter(|at| at.abs_diff(first) > 300 * DAY_MS).count(), 1);
+        assert_eq!(plan.latest(), Some(server.now()));
         (0..3).for_each(|_| server.run_after(DAY_MS));
         assert_eq!(server.restore(first), Ok(None));
     }

@@ -23,7 +23,7 @@ fn moved(server: &Server, dir: &str) -> Server {
 }
 
 #[test]
-fn the_listing_and_a_restore_name_each_host_that_continues_a_history() {
+fn the_listing_and_a_restore_name_each_host_that_continues_a_chain() {
     let mut server = server(HOURLY);
     let mut moments = vec![("db", server.now())];
     for dir in ["staging", "db", "db", "other"] {

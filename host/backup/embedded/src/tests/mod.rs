@@ -17,9 +17,11 @@ use crate::{Archive, Claim, Outcome, Policy, RestoreError, Standing, Timeline, W
 mod bucket;
 mod cases;
 mod full;
+mod histories;
 mod hosts;
 mod model;
 mod owners;
+mod process;
 mod restarts;
 mod single;
 
@@ -86,7 +88,10 @@ fn files(fs: &MemFs, dir: &str) -> Vec<String> {
 }
 
 fn restore_to(disk: &MemFs, store: &MemFs, at: u64) -> Result<Option<Content>> {
-    let archive = Archive::new(store.clone(), "backup");
+    restore_from(&Archive::new(store.clone(), "backup"), disk, at)
+}
+
+fn restore_from(archive: &Archive<impl Vfs>, disk: &MemFs, at: u64) -> Result<Option<Content>> {
     let restored = archive.restore(
         &archive.catalog()?,
         at,
@@ -107,6 +112,7 @@ fn restore_to(disk: &MemFs, store: &MemFs, at: u64) -> Result<Option<Content>> {
 
 struct Server {
     writer: Writer<FaultFs<MemFs>, AnyFs>,
+    claim: Claim<AnyFs>,
     db: Db<AnyFs>,
     disk: MemFs,
     store: FaultFs<MemFs>,
@@ -132,11 +138,11 @@ impl Server {
             open_db(disk.clone(), Options { clock: Some(clock.clone()), work_dir: dir.into(), ..options() })?;
         let (archive, timeline) = (Archive::new(store.clone(), "backup"), Timeline::resume(&db)?);
         let mut claim = Claim::new(db.clone(), timeline.clone(), policy, 96 << 10, origin);
-        let writer = match claim.poll(&archive, 0, &Standing::default())? {
+        let writer = match claim.poll(&archive, 0, &Standing { is_starting: true, ..Standing::default() })? {
             Outcome::Writer(writer) => *writer,
             Outcome::Wait(wait) => return Err(nokv_db::Error::InvalidArgument(format!("{wait:?}"))),
         };
-        Ok(Self { writer, db, disk, store, clock, timeline })
+        Ok(Self { writer, claim, db, disk, store, clock, timeline })
     }
 
     fn now(&self) -> u64 {

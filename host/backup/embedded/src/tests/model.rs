@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 
 use nokv_core::engine::ErasureStep;
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
-use nokv_db::origin::Origin;
 use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
@@ -182,11 +181,18 @@ impl Model {
         add(&self.costs.downloaded, self.server.store.bytes_read());
     }
 
-    fn restart(&mut self, origin: Origin, disk: MemFs, store: MemFs) {
+    fn restart(&mut self, disk: MemFs, store: MemFs) {
         self.pass(500);
         self.end_process();
-        self.server = Server::start_in("db", origin, disk, store, self.server.now(), self.policy).unwrap();
+        self.server = Server::start(disk, store, self.server.now(), self.policy).unwrap();
         self.begin_process();
+    }
+
+    /// Another state of the database continues the history. Without the record of the last writer, as up to release
+    /// 0.6, it does not begin a separate one.
+    fn restart_as_heir(&mut self, disk: MemFs, store: MemFs) {
+        store.unlink("backup/WRITER").unwrap();
+        self.restart(disk, store);
     }
 
     /// Both file systems lose power, or only the process dies, at a call of either.
@@ -220,7 +226,7 @@ impl Model {
             .skip(1)
             .take_while(|span| !has_power && span.from.abs_diff(self.server.now()) < 3000);
         self.extend(self.spans.len().saturating_sub(2 + unsynced.count()), self.server.now() + 499);
-        self.restart(Origin::Original, disk, store);
+        self.restart(disk, store);
     }
 
     /// Returns a moment that has the present state.
@@ -235,15 +241,15 @@ impl Model {
     }
 
     fn assert_no_gap(&mut self, event: impl FnOnce(&mut Self)) {
-        let history = |model: &mut Self| {
+        let chain = |model: &mut Self| {
             model.catch_up();
-            model.server.archive().base_names().unwrap().pop().unwrap().history
+            model.server.archive().base_names().unwrap().pop().unwrap().chain
         };
-        let before = history(self);
+        let before = chain(self);
         self.logs_all = true;
         event(self);
         self.logs_all = false;
-        assert_eq!(history(self), before);
+        assert_eq!(chain(self), before);
     }
 
     fn erase(&mut self) {
@@ -279,15 +285,6 @@ impl Model {
         (0..3).for_each(|_| self.tick().unwrap());
     }
 
-    /// A clock that steps back to `at`, within a downtime, looks like the correction of a start with the clock
-    /// ahead. The moments since then count as misdated.
-    fn forget_promises_after_downtime(&mut self, at: u64) {
-        let changes = self.server.archive().catalog().unwrap().plan.changes;
-        if changes.iter().any(|file| file.to - file.from > 120_000 && (file.from..file.to).contains(&at)) {
-            self.promised.split_off(&at);
-        }
-    }
-
     /// The operator takes the server back to its snapshot, and the state that it leaves is the next one.
     fn roll_back(&mut self) {
         let Some((disk, span)) = self.copy.replace((self.server.disk.kill_clone(), self.spans.len() - 1))
@@ -298,7 +295,7 @@ impl Model {
         let (to, old) = (self.server.now() + 499, &mut self.spans[span]);
         old.to = old.to.max(to.min(old.from + 60_000));
         self.seen.insert("rollback");
-        self.restart(Origin::Successor, disk, self.server.store.inner().kill_clone());
+        self.restart_as_heir(disk, self.server.store.inner().kill_clone());
     }
 
     fn lose_files(&mut self) {
@@ -393,7 +390,10 @@ impl Model {
     fn assert_promises(&mut self) {
         let catalog = self.server.archive().catalog().unwrap();
         assert!(self.has_lost_files || catalog.damage.is_empty(), "{:?}", catalog.damage);
-        for (at, age_ms) in self.promised.iter().filter(|(at, _)| catalog.plan.route(**at).is_none()) {
+        let repeated = catalog.plan.repeated();
+        let is_lost =
+            |at| catalog.plan.route(at).is_none() && repeated.iter().all(|(_, times)| !times.contains(&at));
+        for (at, age_ms) in self.promised.iter().filter(|(at, _)| is_lost(**at)) {
             assert!(self.policy.retention_ms.is_some_and(|ms| self.age_ms - age_ms >= ms), "{at} is lost");
             self.seen.insert("prune");
         }
@@ -408,7 +408,7 @@ impl Model {
             4..6 => self.damage_a_copy(),
             6..9 => self.assert_promises(),
             9..14 => _ = self.catch_up(),
-            // The operator lets a restored copy take over.
+            // A restored copy goes on in its name.
             14 => {
                 let (disk, store) = (MemFs::new(), self.server.store.inner().kill_clone());
                 if self
@@ -418,7 +418,7 @@ impl Model {
                     .is_some_and(|at| restore_to(&disk, &store, *at).unwrap().is_some())
                 {
                     self.seen.insert("restored copy");
-                    self.restart(Origin::Successor, disk, store);
+                    self.restart_as_heir(disk, store);
                 }
             }
             15..18 => self.assert_no_gap(|model| (0..3).for_each(|_| model.crash(true))),
@@ -433,7 +433,6 @@ impl Model {
             23 => self.lose_files(),
             24 => {
                 let ms = self.rng.choose(&[-1, 1]) * self.rng.choose(&[HOUR_MS, 365 * DAY_MS]) as i64;
-                self.forget_promises_after_downtime(self.server.now().wrapping_add_signed(ms));
                 self.step_clock(ms);
                 self.step_clock(-ms);
                 self.rest(1000);
@@ -441,7 +440,6 @@ impl Model {
             25 => {
                 let ms = self.rng.choose(&[-600_000_i64, -5000, 5000, 7_200_000]);
                 self.age_ms += ms.unsigned_abs();
-                self.promised.split_off(&self.server.now().wrapping_add_signed(ms));
                 // A small step ahead looks like a pause.
                 self.extend(self.spans.len() - 1, self.server.now() + if ms == 5000 { 4999 } else { 0 });
                 self.step_clock(ms);

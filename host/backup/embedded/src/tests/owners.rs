@@ -1,5 +1,5 @@
-//! A master, its replica and stale copies of both have the same settings. `NOKV_BACKUP_SEEDS` sets the number
-//! of runs.
+//! Who continues the first history, when a master, its replica and stale copies of both have the same settings.
+//! `NOKV_BACKUP_SEEDS` sets the number of runs.
 
 use std::sync::Arc;
 
@@ -12,48 +12,11 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::bucket::Bucket;
 use super::cases::HOURLY;
+use super::process::Process;
 use super::{DAY_MS, content, files, options, restore_to};
 use crate::files::{remove, write_file};
 use crate::format::{Format, encode};
-use crate::{Archive, Claim, Outcome, Standing, Timeline, Wait, Writer, is_taken};
-
-struct Process {
-    disk: MemFs,
-    db: Db<AnyFs>,
-    archive: Archive<Bucket>,
-    claim: Claim<AnyFs>,
-    standing: Standing,
-    writer: Option<Writer<Bucket, AnyFs>>,
-    wait: Option<Wait>,
-}
-
-impl Process {
-    /// As the server's thread does, for at most `steps` uploads.
-    fn run(&mut self, steps: usize) {
-        if self.writer.is_none() {
-            self.wait = None;
-            match self.claim.poll(&self.archive, 0, &self.standing) {
-                Ok(Outcome::Writer(writer)) => self.writer = Some(*writer),
-                Ok(Outcome::Wait(wait)) => self.wait = Some(wait),
-                Err(error) => assert!(is_taken(&error), "{error}"),
-            }
-        }
-        let Some(writer) = &mut self.writer else { return };
-        let step = |_| self.claim.keep(writer, &self.standing).and_then(|()| writer.step());
-        if let Some(Err(error)) = (0..steps).map(step).find(|stepped| *stepped != Ok(true)) {
-            assert!(is_taken(&error), "{error}");
-            self.writer = None;
-        }
-    }
-
-    fn stop(mut self) -> MemFs {
-        if let Some(mut writer) = self.writer {
-            writer.catch_up().and_then(|()| self.claim.release(writer)).unwrap();
-        }
-        self.db.close().unwrap();
-        self.disk
-    }
-}
+use crate::{FIRST_HISTORY, Wait, Writer};
 
 struct World {
     rng: Rng,
@@ -91,27 +54,16 @@ impl World {
     }
 
     fn start_as(&mut self, origin: Origin, at: usize, disk: MemFs) {
-        let db = self.open(&disk);
         let mut replication_ids = vec![self.rng.below(u64::MAX).to_string()];
-        replication_ids.extend(self.processes.first().map(|first| first.standing.replication_ids[0].clone()));
-        let process = Process {
-            claim: Claim::new(db.clone(), Timeline::resume(&db).unwrap(), HOURLY, 96 << 10, origin),
-            archive: Archive::new(self.bucket.for_new_process(), "backup"),
-            standing: Standing { replication_ids, ..Standing::default() },
-            writer: None,
-            wait: None,
-            disk,
-            db,
-        };
+        let of_pair = self.processes.first().filter(|_| !self.is_separate(0));
+        replication_ids.extend(of_pair.map(|first| first.standing.replication_ids[0].clone()));
+        let process = Process::start(disk, origin, replication_ids, &self.bucket, &self.clock, HOURLY);
         self.processes.insert(at, process);
     }
 
     fn link(&mut self) {
         let ids = self.processes[0].standing.replication_ids.clone();
-        let replica = &mut self.processes[1].standing;
-        replica.is_replica = true;
-        replica.is_linked = true;
-        replica.replication_ids = ids;
+        self.processes[1].follow(ids);
     }
 
     /// Ten seconds pass.
@@ -126,27 +78,30 @@ impl World {
             }
             process.run(steps);
         }
-        assert!(self.processes.iter().skip(2).all(|copy| copy.writer.is_none()));
+        assert!(self.processes.iter().skip(2).all(|copy| copy.history() != Some(FIRST_HISTORY)));
     }
 
-    /// The master has the address after so many ticks, and a restore returns its data.
+    /// The master has the first history after so many ticks, and a restore returns its data.
     fn settle(&mut self, ticks: usize) {
         (0..ticks).for_each(|_| self.tick(true, usize::MAX));
         let master = &self.processes[0];
         assert!(master.writer.as_ref().is_some_and(Writer::is_continuous), "{:?}", master.wait);
+        let survey = master.archive.survey().unwrap();
+        let fork = survey.find(master.history().unwrap()).unwrap().fork();
+        assert_eq!(master.history(), Some(FIRST_HISTORY), "{fork:?}");
         let catalog = master.archive.catalog().unwrap();
         assert_eq!(catalog.damage, []);
         let restored = restore_to(&MemFs::new(), &self.bucket.files, catalog.latest.unwrap()).unwrap();
         assert!(restored == Some(content(&master.db)));
     }
 
+    fn is_separate(&self, at: usize) -> bool {
+        self.processes[at].history().is_some_and(|name| name != FIRST_HISTORY)
+    }
+
     fn promote_replica(&mut self) {
         let id = self.rng.below(u64::MAX).to_string();
-        let standing = &mut self.processes[1].standing;
-        standing.replication_ids = vec![id, standing.replication_ids[0].clone()];
-        standing.is_replica = false;
-        standing.is_linked = false;
-        standing.promotions += 1;
+        self.processes[1].promote(id);
         self.processes.swap(0, 1);
     }
 
@@ -179,7 +134,7 @@ impl World {
             self.processes[1].standing.replication_ids[1].clone_from(&stream);
             for _ in 0..15 {
                 self.tick(true, usize::MAX);
-                assert_eq!(self.processes[1].wait, Some(Wait::ForOperator), "{origin:?}");
+                assert!(self.is_separate(1), "{origin:?}");
             }
             let copy = self.processes.remove(1);
             self.start_as(copy.claim.origin(), 1, copy.disk.kill_clone());
@@ -202,7 +157,9 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.rng.below(12) {
+        let roll = self.rng.below(12);
+        println!("step {roll}");
+        match roll {
             0 => self.snapshots.push(self.processes[self.rng.index(2)].disk.kill_clone()),
             // A copy starts while the master is idle or busy, on a fast or a slow link.
             1 | 2 if !self.snapshots.is_empty() => {
@@ -215,7 +172,7 @@ impl World {
                     self.tick(writes, steps);
                     assert!(self.processes[0].writer.is_some());
                 }
-                assert_eq!(self.processes[2].wait, Some(Wait::ForOperator));
+                assert!(self.processes[2].wait.is_none() && self.is_separate(2));
             }
             // A failover. The old master runs on, or restarts, before it is demoted.
             3 | 4 => {
@@ -235,7 +192,7 @@ impl World {
                     .and_then(|()| db.close())
                     .unwrap();
                 (0..15).for_each(|_| self.tick(false, usize::MAX));
-                assert!(self.processes.iter().all(|process| process.writer.is_none()));
+                assert!(self.processes.iter().all(|process| process.history() != Some(FIRST_HISTORY)));
                 self.start(0, disk);
             }
             6 => {
@@ -275,58 +232,18 @@ impl World {
             }
         }
         self.link();
-        self.settle(1);
+        self.settle(2);
         assert_eq!(self.processes[1].wait, Some(Wait::ForPromotion));
     }
 }
 
 #[test]
-fn the_master_keeps_the_address_through_clones_failovers_repairs_and_offline_commands() {
+fn the_master_keeps_its_history_through_clones_failovers_repairs_and_offline_commands() {
     let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(2, 8), |count| count.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
         let mut world = World::new(seed);
         (0..25).for_each(|_| world.step());
-    }
-}
-
-#[test]
-fn a_copy_takes_over_on_request_only_after_the_writer_has_stopped() {
-    for seed in 0..2 {
-        let mut world = World::new(seed);
-        let disk = world.processes[0].disk.kill_clone();
-        world.settle(1);
-        world.start(2, disk);
-        world.processes[2].standing.requests += 1;
-        world.settle(15);
-        world.processes.drain(..2);
-        (0..15).for_each(|_| world.tick(true, usize::MAX));
-        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
-        world.processes[0].standing.requests += 1;
-        world.settle(14);
-    }
-}
-
-#[test]
-fn the_word_of_the_operator_counts_once() {
-    for seed in 0..2 {
-        let mut world = World::new(seed);
-        let disk = world.processes[0].disk.kill_clone();
-        world.start_as(Origin::Successor, 2, disk);
-        world.settle(3);
-        assert_eq!(world.processes[2].claim.origin(), Origin::Copy);
-
-        let original = world.processes.remove(0).stop();
-        let disk = world.processes.remove(1).disk.kill_clone();
-        world.start_as(Origin::Successor, 0, disk);
-        world.settle(14);
-        assert_eq!(world.processes[0].claim.origin(), Origin::Original);
-
-        // Now the former original is the one that stays out, also while its successor is down.
-        world.processes.clear();
-        world.start(0, original);
-        (0..15).for_each(|_| world.tick(true, usize::MAX));
-        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
     }
 }
 
@@ -342,7 +259,7 @@ fn a_promoted_copy_takes_over_from_a_dead_master_but_not_from_a_live_one() {
         if is_live {
             world.processes.swap(0, 1);
             world.settle(15);
-            assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+            assert!(world.is_separate(1));
         } else {
             world.processes.truncate(1);
             world.settle(14);
@@ -362,7 +279,7 @@ fn a_replica_that_restarts_as_a_master_takes_over_and_its_former_master_never_do
         world.processes.clear();
         world.start(0, former_master);
         (0..15).for_each(|_| world.tick(true, usize::MAX));
-        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+        assert!(world.is_separate(0));
     }
 }
 
@@ -380,10 +297,10 @@ fn world_with_waiting_successor() -> World {
 #[test]
 fn the_old_master_waits_for_a_slow_successor_and_takes_over_from_a_dead_one() {
     let mut world = world_with_waiting_successor();
-    for _ in 0..30 {
+    for _ in 0..3 {
         world.clock.advance_ms(10_000);
         world.processes[1].run(usize::MAX);
-        assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+        assert_eq!(world.processes[1].wait, Some(Wait::ForRoles));
     }
     world.processes.remove(0);
     world.settle(1);
@@ -395,7 +312,7 @@ fn a_copy_leaves_the_directory_of_a_dead_successor_to_the_running_master() {
     world.processes.remove(0);
     world.start(1, world.processes[0].disk.kill_clone());
     world.processes[1].run(usize::MAX);
-    assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+    assert_eq!(world.processes[1].wait, Some(Wait::ForRoles));
     world.settle(1);
 }
 
@@ -406,7 +323,7 @@ fn the_old_master_leaves_the_directory_to_a_successor_that_has_written_to_it() {
     world.processes[0].run(usize::MAX);
     world.processes.remove(0);
     (0..15).for_each(|_| world.tick(true, usize::MAX));
-    assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+    assert!(world.is_separate(0));
 }
 
 #[test]
@@ -419,7 +336,7 @@ fn a_successor_that_restarts_while_it_waits_gets_the_directory() {
     world.processes[0].run(usize::MAX);
     world.clock.advance_ms(2000);
     (0..2).for_each(|_| world.processes[1].run(usize::MAX));
-    assert_eq!(world.processes[1].wait, Some(Wait::ForOperator));
+    assert_eq!(world.processes[1].wait, Some(Wait::ForRoles));
     world.settle(1);
 }
 
@@ -452,7 +369,7 @@ fn a_delayed_record_of_a_stop_does_not_take_the_bucket_from_the_next_writer() {
     world.start(1, stopped);
     for _ in 0..15 {
         world.settle(1);
-        assert!(world.processes[1].writer.is_none());
+        assert_ne!(world.processes[1].history(), Some(FIRST_HISTORY));
     }
     assert_ne!(world.bucket.files.contents("backup/WRITER").unwrap(), delayed);
 }
@@ -469,7 +386,7 @@ fn a_clean_restart_keeps_the_bucket_after_the_clock_was_corrected() {
 }
 
 #[test]
-fn a_copy_waits_for_the_operator_if_the_last_writer_gives_no_sign_of_life() {
+fn a_copy_begins_a_separate_history_if_the_last_writer_gives_no_sign_of_life() {
     let mut world = world_with_waiting_successor();
     let disk = world.processes[1].disk.kill_clone();
     world.processes.clear();
@@ -477,9 +394,7 @@ fn a_copy_waits_for_the_operator_if_the_last_writer_gives_no_sign_of_life() {
     world.start(0, disk);
 
     (0..15).for_each(|_| world.tick(true, usize::MAX));
-    assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
-    world.processes[0].standing.requests += 1;
-    world.settle(1);
+    assert!(world.is_separate(0));
 }
 
 #[test]
@@ -504,4 +419,38 @@ fn a_look_at_the_lock_of_a_predecessor_does_not_keep_it_out() {
     files.clear_call_hook();
     assert!(world.processes[1].writer.is_none());
     assert!(files.lock("backup/PREDECESSOR").is_err());
+}
+
+#[test]
+fn a_promoted_replica_begins_a_history_if_its_old_master_hangs_and_a_restore_takes_that() {
+    let mut world = World::new(1);
+    world.promote_replica();
+    let mut hanging = world.processes.remove(1);
+    (0..3).for_each(|_| world.tick(true, usize::MAX));
+    assert!(world.is_separate(0));
+
+    hanging.follow(world.processes[0].standing.replication_ids.clone());
+    world.processes.push(hanging);
+    (0..2).for_each(|_| world.tick(true, usize::MAX));
+    assert_eq!(world.processes[1].wait, Some(Wait::ForPromotion));
+    let survey = world.processes[0].archive.survey().unwrap();
+    let line = Vec::from_iter(survey.line().map(|history| history.name()));
+    assert_eq!(line, [world.processes[0].history().unwrap(), FIRST_HISTORY]);
+}
+
+#[test]
+fn a_former_master_that_follows_before_it_takes_a_write_leaves_no_history() {
+    for seed in 0..2 {
+        let mut world = World::new(seed);
+        let disk = world.processes[0].disk.kill_clone();
+        world.promote_replica();
+        world.processes.truncate(1);
+        world.settle(2);
+
+        world.start(1, disk);
+        (0..2).for_each(|_| world.tick(false, usize::MAX));
+        world.link();
+        world.settle(30);
+        assert_eq!(world.processes[0].archive.survey().unwrap().histories().len(), 1);
+    }
 }

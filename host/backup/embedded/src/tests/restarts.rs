@@ -1,21 +1,21 @@
-//! When a history continues, and when it must not.
+//! When a chain continues, and when it must not.
 
 use nokv_core::formats::redis::{FAMILY_EXPIRIES, FAMILY_SYSTEM, SYSTEM_LOAD, expiry_key};
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
-use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{MemFs, Rule};
 
 use super::cases::{HOURLY, paths, restarted, server, write};
-use super::{HOUR_MS, Server, content, options, renew};
+use super::{HOUR_MS, Server, content, files, options, renew};
 use crate::files::write_file;
+use crate::{Archive, Standing};
 
 /// Also checks the latest moment.
-fn histories(server: &Server) -> usize {
+fn chains(server: &Server) -> usize {
     let mut catalog = server.archive().catalog().unwrap();
     assert!(server.restore(catalog.latest.unwrap()).unwrap() == Some(content(&server.db)));
-    catalog.plan.bases.dedup_by_key(|base| base.history);
+    catalog.plan.bases.dedup_by_key(|base| base.chain);
     catalog.plan.bases.len()
 }
 
@@ -58,7 +58,7 @@ fn a_restart_after_an_outage_uploads_each_renewed_value_once() {
 }
 
 #[test]
-fn an_open_without_the_backup_begins_a_history_only_if_it_writes() {
+fn an_open_without_the_backup_begins_a_chain_only_if_it_writes() {
     for (writes, is_killed) in [(0, false), (0, true), (1, false), (1, true)] {
         let mut server = server(HOURLY);
         server.disk = server.disk.kill_clone();
@@ -69,23 +69,18 @@ fn an_open_without_the_backup_begins_a_history_only_if_it_writes() {
         }
         db.close().unwrap();
         assert_eq!(server.disk.size("db/BACKUP-NOTES").is_ok(), writes == 0 || is_killed);
-        assert_eq!(histories(&restarted(&server)), 1 + writes);
+        assert_eq!(chains(&restarted(&server)), 1 + writes);
     }
 }
 
 #[test]
-fn two_copies_that_take_turns_never_share_a_history() {
+fn a_writer_notices_within_a_second_that_its_files_are_gone() {
     let mut server = server(HOURLY);
-    let mut other = server.disk.kill_clone();
-    for turn in 2..6 {
-        server.db.set(b"turn", [turn as u8]).unwrap();
-        server.run_after(1000);
-        std::mem::swap(&mut server.disk, &mut other);
-        let (disk, store) = (server.disk.kill_clone(), server.store.inner().kill_clone());
-        server = Server::start_in("db", Origin::Successor, disk, store, server.now(), HOURLY).unwrap();
-        (0..2).for_each(|_| server.run_after(1500));
-        assert_eq!(histories(&server), turn);
-    }
+    let archive = Archive::new(server.store.clone(), "backup");
+    files(server.store.inner(), "backup").iter().for_each(|path| server.store.unlink(path).unwrap());
+    server.clock.advance_ms(1000);
+    let error = server.claim.keep(&archive, &server.writer, &Standing::default()).unwrap_err();
+    assert!(server.writer.has_lost_address(&error), "{error}");
 }
 
 #[test]
@@ -107,23 +102,26 @@ fn no_moment_is_listed_while_a_dump_loads() {
     }
     server.db.transaction(|tx| tx.del(cf, SYSTEM_LOAD)).unwrap();
     server.run_after(1000);
-    assert_eq!(histories(&server), 2);
+    assert_eq!(chains(&server), 2);
 }
 
 #[test]
-fn a_start_with_the_clock_ahead_keeps_old_restore_points_and_leaves_no_future_ones() {
+fn a_start_with_the_clock_ahead_keeps_all_stored_moments_and_invents_none_in_its_downtime() {
     let policy = crate::Policy { retention_ms: Some(5 * HOUR_MS), ..HOURLY };
     let mut old = server(policy);
     let first = old.now();
     (0..2).for_each(|_| old.run_after(HOUR_MS + 9));
     let (disk, store) = (old.disk.kill_clone(), old.store.inner().kill_clone());
     let mut server = Server::start(disk, store, old.now() + 8 * HOUR_MS, policy).unwrap();
+    write(&server);
     server.run_after(1000);
+    let (misdated, before) = (server.now(), content(&server.db));
     server.clock.set_unix_ms(old.now() + 200_000);
     write(&server);
     server.run_after(1000);
     assert!(server.restore(first).unwrap().is_some());
     assert_eq!(server.restore(server.now() + 10_000), Ok(None));
+    assert!(server.restore(misdated).unwrap() == Some(before));
 }
 
 #[test]
@@ -131,11 +129,11 @@ fn a_restart_does_not_continue_a_damaged_last_file() {
     let server = server(HOURLY);
     let last = paths(&server, ".log").pop().unwrap();
     server.store.open(&last, OpenMode::ReadWrite).unwrap().set_len(9).unwrap();
-    assert_eq!(histories(&restarted(&server)), 2);
+    assert_eq!(chains(&restarted(&server)), 2);
 }
 
 #[test]
-fn an_offline_compaction_ends_the_history_only_if_a_redis_key_had_expired() {
+fn an_offline_compaction_ends_the_chain_only_if_a_redis_key_had_expired() {
     for (life_ms, expected) in [(HOUR_MS, 1), (2000, 2)] {
         let mut server = server(HOURLY);
         let cf = server.db.create_cf(FAMILY_EXPIRIES).unwrap();
@@ -146,7 +144,7 @@ fn an_offline_compaction_ends_the_history_only_if_a_redis_key_had_expired() {
         let db =
             open_db(server.disk.clone(), Options { clock: Some(server.clock.clone()), ..options() }).unwrap();
         db.compact().and_then(|()| db.close()).unwrap();
-        assert_eq!(histories(&restarted(&server)), expected);
+        assert_eq!(chains(&restarted(&server)), expected);
     }
 }
 

@@ -7,39 +7,47 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::cases::{HOURLY, server};
 use super::{Server, options, restore_to};
-use crate::{Archive, take_checkpoint, take_single_base};
+use crate::{Archive, SingleBase, take_checkpoint, take_single_base};
 
-fn back_up(server: &Server, disk: &MemFs, store: &MemFs, origin: Origin) -> Result<u64> {
+fn back_up(server: &Server, disk: &MemFs, store: &MemFs, origin: Origin) -> Result<SingleBase> {
     server.clock.advance_ms(1000);
     let db = open_db(disk.clone(), Options { clock: Some(server.clock.clone()), ..options() })?;
     let taken = take_single_base(&Archive::new(store.clone(), "backup"), &db, origin, HOURLY, &mut |_, _| {});
-    db.close().and(taken).map(|taken| taken.unix_ms)
+    db.close().and(taken)
 }
 
-fn is_refused(result: Result<u64>) -> bool {
-    matches!(result, Err(Error::InvalidArgument(what)) if what.contains("nokv take-over"))
+/// Whether it went to a history that a restore does not take.
+fn is_separate(taken: Result<SingleBase>) -> bool {
+    taken.unwrap().rivalry.is_some_and(|rivalry| rivalry.own != crate::FIRST_HISTORY)
+}
+
+fn is_refused(taken: Result<SingleBase>) -> bool {
+    matches!(taken, Err(Error::InvalidArgument(what)) if what.contains("holds a checkpoint"))
 }
 
 #[test]
-fn a_copy_adds_nothing_to_the_backups_of_its_original_until_it_takes_over() {
+fn a_copy_backs_up_in_a_separate_history_which_a_restore_takes_after_a_take_over() {
     let server = server(HOURLY);
     let (disk, store) = (server.disk.kill_clone(), MemFs::new());
     back_up(&server, &disk, &store, Origin::Original).unwrap();
     let snapshot = disk.kill_clone();
-    let at = back_up(&server, &disk, &store, Origin::Original).unwrap();
+    let at = back_up(&server, &disk, &store, Origin::Original).unwrap().unix_ms;
     let restored = MemFs::new();
     restore_to(&restored, &store, at).unwrap().unwrap();
 
     let copies = [(Origin::Copy, disk.kill_clone()), (Origin::Original, snapshot), (Origin::Copy, restored)];
     for (origin, copy) in &copies {
-        assert!(is_refused(back_up(&server, copy, &store, *origin)), "{origin:?}");
+        assert!(is_separate(back_up(&server, copy, &store, *origin)), "{origin:?}");
         back_up(&server, &copy.kill_clone(), &MemFs::new(), *origin).unwrap();
     }
     assert_eq!(Archive::new(store.clone(), "backup").catalog().unwrap().latest, Some(at));
 
-    back_up(&server, &copies[2].1, &store, Origin::Successor).unwrap();
-    back_up(&server, &copies[2].1, &store, Origin::Original).unwrap();
-    assert!(is_refused(back_up(&server, &disk, &store, Origin::Original)));
+    for origin in [Origin::Successor, Origin::Original] {
+        assert_eq!(back_up(&server, &copies[2].1, &store, origin).unwrap().rivalry, None);
+    }
+    assert_eq!(Archive::new(store.clone(), "backup").survey().unwrap().histories().len(), 4);
+    let rivalry = back_up(&server, &disk, &store, Origin::Original).unwrap().rivalry.unwrap();
+    assert_eq!((&*rivalry.own, rivalry.chosen), (crate::FIRST_HISTORY, None));
 }
 
 #[test]
@@ -67,7 +75,7 @@ fn a_crash_at_any_call_leaves_the_address_to_its_database() {
     let images = std::mem::take(&mut *images.lock().unwrap());
     assert!(images.len() > 20, "{}", images.len());
     for [disk, store] in images {
-        back_up(&server, &disk, &store, Origin::Original).unwrap();
+        assert!(!is_separate(back_up(&server, &disk, &store, Origin::Original)));
     }
 }
 
@@ -77,12 +85,12 @@ fn a_database_keeps_each_of_its_addresses_and_its_copy_gets_none() {
     let (disk, stores) =
         (server.disk.kill_clone(), [server.store.inner().kill_clone(), MemFs::new(), MemFs::new()]);
     for index in [0, 1, 0, 2, 1, 2] {
-        back_up(&server, &disk, &stores[index], Origin::Original).unwrap();
+        assert!(!is_separate(back_up(&server, &disk, &stores[index], Origin::Original)));
     }
 
     let copy = disk.kill_clone();
     back_up(&server, &copy, &MemFs::new(), Origin::Copy).unwrap();
-    assert!(stores.iter().all(|store| is_refused(back_up(&server, &copy, store, Origin::Original))));
+    assert!(stores.iter().all(|store| is_separate(back_up(&server, &copy, store, Origin::Original))));
     Server::start(disk, stores[0].clone(), server.now() + 1000, HOURLY).unwrap();
 }
 
@@ -107,7 +115,7 @@ fn checkpoint(server: &Server, disk: &MemFs, store: &MemFs) -> Result<u64> {
 fn a_checkpoint_needs_an_unused_address_and_leaves_the_right_to_back_up() {
     let server = server(HOURLY);
     let (disk, backups, store) = (server.disk.kill_clone(), MemFs::new(), MemFs::new());
-    let backed_up_at = back_up(&server, &disk, &backups, Origin::Original).unwrap();
+    let backed_up_at = back_up(&server, &disk, &backups, Origin::Original).unwrap().unix_ms;
 
     let stale = format!("backup/pieces/{:032}", 0);
     store.create_dir_all("backup/pieces").unwrap();

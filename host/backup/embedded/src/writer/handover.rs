@@ -19,7 +19,8 @@ use nokv_db::{Error, Result, Vfs};
 use crate::files::{list, sync_dir};
 use crate::format::Archive;
 
-const PREDECESSOR: &str = "PREDECESSOR";
+pub(crate) const PREDECESSOR_FILE: &str = "PREDECESSOR";
+pub(crate) const SUCCESSOR_FILE: &str = "SUCCESSOR";
 /// A [`Vfs`] has no shared locks, so a look at a lock takes it for a moment. A server that joins outwaits
 /// that.
 const JOIN_ATTEMPTS: u32 = 100;
@@ -69,8 +70,8 @@ impl Handover {
 
 fn try_lock<D: Vfs>(archive: &Archive<D>, side: Side) -> Result<Option<D::Lock>> {
     let name = match side {
-        Side::Successor => "SUCCESSOR",
-        Side::Predecessor => PREDECESSOR,
+        Side::Successor => SUCCESSOR_FILE,
+        Side::Predecessor => PREDECESSOR_FILE,
     };
     let path = join(&archive.dir, name);
     match archive.fs.lock(&path) {
@@ -81,7 +82,7 @@ fn try_lock<D: Vfs>(archive: &Archive<D>, side: Side) -> Result<Option<D::Lock>>
 
 impl<D: Vfs> Archive<D> {
     pub(super) fn has_predecessor_file(&self) -> Result<bool> {
-        Ok(list(&self.fs, &self.dir)?.iter().any(|entry| entry.name == PREDECESSOR))
+        Ok(list(&self.fs, &self.dir)?.iter().any(|entry| entry.name == PREDECESSOR_FILE))
     }
 
     pub(super) fn create_predecessor_file(&self) -> Result<()> {

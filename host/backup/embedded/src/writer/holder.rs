@@ -1,4 +1,4 @@
-//! What an address says about its last writer, and what a database remembers about its part in that.
+//! What a history says about its last writer, and what a database remembers about its part in that.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,19 @@ use nokv_db::origin::Origin;
 use nokv_db::{Db, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
-use super::history::random;
+use super::chain::random;
 use super::records;
 use crate::files::{is_damage, write_file};
-use crate::format::{Archive, BaseName, Format, SHARD_RUN, SHARDS, encode};
+use crate::format::{Archive, BaseName, ChangesName, Format, SHARD_RUN, SHARDS, encode};
 
-pub(super) const HOLDER_FILE: &str = "WRITER";
+pub(crate) const HOLDER_FILE: &str = "WRITER";
 const MEMBERSHIP_FILE: &str = "BACKUP-WRITER";
 const DATABASES_MAX: usize = 64;
 const TENURES_MAX: usize = 256;
 
-/// The last server, or `nokv backup`, that has taken an address. Releases up to 0.6 do not write it.
+/// The last server, or `nokv backup`, that has taken a history. Releases up to 0.6 do not write it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Holder {
+pub(crate) struct Holder {
     pub host: String,
     /// Drawn when a server takes the address from another. Its restarts keep it.
     pub tenure: u64,
@@ -43,18 +43,18 @@ pub(super) struct Holder {
     pub replication_ids: Vec<String>,
 }
 
-/// Where the changes of a history end.
+/// Where the changes of a chain end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct End {
-    #[serde(default)]
-    pub history: u64,
+pub(crate) struct End {
+    #[serde(default, rename = "history")]
+    pub chain: u64,
     /// The number of the next file.
     pub files: u64,
     pub stored_ms: u64,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Membership {
+pub(crate) struct Membership {
     /// As in the [`Holder`] that this database wrote last.
     pub tenure: u64,
     pub stop: Option<u64>,
@@ -63,6 +63,9 @@ pub(super) struct Membership {
     /// Its tenures and stops at other addresses, the latest last.
     #[serde(default)]
     others: Vec<(u64, Option<u64>)>,
+    /// The history that it was restored from, until it has a tenure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<String>,
 }
 
 impl Holder {
@@ -83,12 +86,29 @@ impl Membership {
         records::load(db.engine().fs(), db.engine().dir(), MEMBERSHIP_FILE).unwrap_or_default()
     }
 
-    /// Returns whether it has succeeded. If not, the next start may wait for the operator.
+    pub fn of_restore(history: &str) -> Self {
+        Self { restored_from: Some(history.to_owned()), ..Self::default() }
+    }
+
+    /// Returns whether it has succeeded. If not, the next start may begin a separate history.
     pub fn save<V: Vfs>(&self, db: &Db<V>) -> bool {
         records::save(db, MEMBERSHIP_FILE, self)
     }
 
-    /// Turns to the address whose record is `holder`.
+    /// `None` unless `tenure` is one of this database. A later one has a higher number.
+    pub fn recency_of(&self, tenure: u64) -> Option<usize> {
+        let all = self.others.iter().map(|(other, _)| *other).chain([self.tenure]);
+        all.enumerate().filter(|(_, own)| *own == tenure && tenure != 0).map(|(index, _)| index).last()
+    }
+
+    /// Gives up the present tenure if `holder` has it.
+    pub fn forget(&mut self, holder: Option<&Holder>) {
+        if holder.is_some_and(|holder| holder.tenure == self.tenure) {
+            self.tenure = 0;
+        }
+    }
+
+    /// Turns to the history whose record is `holder`.
     pub fn turn_to(&mut self, holder: Option<&Holder>) {
         let found = self.others.iter().position(|(tenure, _)| holder.is_some_and(|of| of.tenure == *tenure));
         if let Some(index) = found {
@@ -99,7 +119,7 @@ impl Membership {
         }
     }
 
-    /// Draws the tenure for an address that it takes. Unless it is an original, its earlier ones are not its
+    /// Draws the tenure for a history that it takes. Unless it is an original, its earlier ones are not its
     /// own.
     pub fn draw_tenure(&mut self, origin: Origin) {
         self.set_aside();
@@ -108,6 +128,7 @@ impl Membership {
         }
         self.tenure = random();
         self.stop = None;
+        self.restored_from = None;
     }
 
     fn set_aside(&mut self) {
@@ -126,7 +147,7 @@ impl Membership {
 
 impl<D: Vfs> Archive<D> {
     /// A damaged record counts as absent.
-    pub(super) fn holder(&self) -> Result<Option<Holder>> {
+    pub(crate) fn holder(&self) -> Result<Option<Holder>> {
         match self.read(&self.dir, HOLDER_FILE) {
             Err(error) if is_damage(&error) => Ok(None),
             read => read.map(|(holder, _)| Some(holder)),
@@ -142,39 +163,42 @@ impl<D: Vfs> Archive<D> {
         )
     }
 
-    /// Whether a server has stored later changes. They would continue that history, begin another one, or
+    /// Whether a server has stored later changes. They would continue that chain, begin another one, or
     /// follow the last base.
     pub(super) fn has_changes_after(&self, end: End, bases: &[BaseName]) -> Result<bool> {
         let numbers = [end.files, 0, bases.last().map_or(0, |base| base.first_changes)];
         let shards = BTreeSet::from(numbers.map(|number| number / SHARD_RUN % SHARDS));
-        // An earlier history may have the times of a clock that was ahead.
-        let is_recent = |history: u64| history == end.history || history >> 32 > end.history >> 32;
+        // An earlier chain may have the times of a clock that was ahead.
+        let is_recent = |chain: u64| chain == end.chain || chain >> 32 > end.chain >> 32;
         Ok(self
             .changes_in(shards)?
             .iter()
-            .any(|(name, _)| is_recent(name.history) && name.to_ms > end.stored_ms))
+            .any(|(name, _)| is_recent(name.chain) && name.to_ms > end.stored_ms))
     }
 
-    /// The number of change files that follow `base`, in its own history or in one that has no base yet.
-    pub(super) fn count_changes_after(&self, base: Option<BaseName>) -> Result<usize> {
-        let histories = base.map_or(0, |base| base.history >> 32);
+    /// The change files that follow `base`, in its own chain or in one that has no base yet.
+    pub(crate) fn changes_after(&self, base: Option<BaseName>) -> Result<Vec<ChangesName>> {
+        let chains = base.map_or(0, |base| base.chain >> 32);
         let mut first_runs = vec![0, base.map_or(0, |base| base.first_changes / SHARD_RUN)];
         first_runs.dedup();
-        let mut count = 0;
+        let mut found = Vec::new();
         for first in first_runs {
             for run in first..first + SHARDS {
                 let mut changes = self.changes_in([run % SHARDS])?;
                 changes.retain(|(name, _)| match base {
-                    Some(base) if base.history == name.history => name.number >= base.first_changes,
-                    _ => name.history >> 32 >= histories,
+                    Some(base) if base.chain == name.chain => name.number >= base.first_changes,
+                    _ => name.chain >> 32 >= chains,
                 });
-                count += changes.len();
+                found.extend(changes.iter().map(|(name, _)| *name));
                 if changes.iter().all(|(name, _)| name.number + 1 != (run + 1) * SHARD_RUN) {
                     break;
                 }
             }
         }
-        Ok(count)
+        // Both searches may have passed the first shard.
+        found.sort_unstable();
+        found.dedup();
+        Ok(found)
     }
 }
 

@@ -10,8 +10,11 @@ use nokv_core::engine::backup_notes::{RETAINED_BYTES, STORED_FILES_FILE};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{Db, Error, Result, Vfs};
 
+use self::chain::Chain;
+pub(crate) use self::chain::random;
 pub use self::claim::{Claim, Outcome, Standing};
-use self::history::{History, random};
+pub(crate) use self::handover::{PREDECESSOR_FILE, SUCCESSOR_FILE};
+pub(crate) use self::holder::{HOLDER_FILE, Holder, Membership};
 use self::oldest::OldestBase;
 use self::records::DESTINATION_FILE;
 pub use self::records::Destination;
@@ -19,7 +22,6 @@ pub use self::rule::Wait;
 pub use self::single::{SingleBase, take_checkpoint, take_single_base};
 use self::steps::ClockSteps;
 use self::target::Target;
-pub use self::target::of_another_database;
 pub use self::timeline::Timeline;
 use self::timeline::{States, present};
 use self::upload::{KnownFiles, Upload};
@@ -29,10 +31,11 @@ use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
 use crate::prune::{PieceUsers, Prune};
 
+mod chain;
 mod claim;
 mod handover;
-mod history;
 mod holder;
+mod home;
 mod oldest;
 mod records;
 mod renewals;
@@ -64,9 +67,11 @@ const BASE_RETRY_MS_MIN: u64 = 2000;
 const BASE_RETRY_MS_MAX: u64 = 600_000;
 /// How often a base records its progress.
 const RECORD_INTERVAL_MS: u64 = 2000;
-/// Listings are billed, so the end of the history is checked only after this many uploads, or a pause of the
+/// Listings are billed, so the end of the chain is checked only after this many uploads, or a pause of the
 /// process.
 const UNCHECKED_UPLOADS_MAX: u64 = 30;
+/// An idle writer stores a file each minute, so one that is silent for this long has stopped.
+pub(crate) const QUIET_MS: u64 = 120_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// When bases are taken and removed.
@@ -103,9 +108,9 @@ pub struct Writer<D: Vfs, V: Vfs> {
     target: Target<D, V>,
     timeline: Timeline,
     policy: Policy,
-    /// The id of the last history, of this or an earlier writer.
-    last_history: u64,
-    history: Option<History>,
+    /// The id of the last chain, of this or an earlier writer.
+    last_chain: u64,
+    chain: Option<Chain>,
     job: Option<Job<V>>,
     steps: u64,
     clock: ClockSteps,
@@ -125,7 +130,7 @@ pub struct Writer<D: Vfs, V: Vfs> {
     piece_users: PieceUsers,
     restorable_ms: Option<u64>,
     oldest: OldestBase,
-    /// The uploads of changes since the end of the history was last listed.
+    /// The uploads of changes since the end of the chain was last listed.
     unchecked_uploads: u64,
 }
 
@@ -154,14 +159,14 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     fn on(target: Target<D, V>, timeline: Timeline, policy: Policy) -> Result<Self> {
         let bases = target.archive.base_names()?;
-        let history = History::resume(&target, &timeline, &bases)?;
+        let chain = Chain::resume(&target, &timeline, &bases)?;
         let clock = ClockSteps::new(&target.db, timeline.0.lock().downtime_ms);
 
         Ok(Self {
-            last_history: bases
+            last_chain: bases
                 .iter()
-                .map(|base| base.history)
-                .chain(history.as_ref().map(|own| own.id))
+                .map(|base| base.chain)
+                .chain(chain.as_ref().map(|own| own.id))
                 .max()
                 .unwrap_or(0),
             clock,
@@ -169,7 +174,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             target,
             timeline,
             policy,
-            history,
+            chain,
             job: None,
             steps: 0,
             oldest: OldestBase::default(),
@@ -185,6 +190,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             piece_users: PieceUsers::default(),
             pruned: Ok(Pruned::default()),
         })
+    }
+
+    /// The name of the history that it writes.
+    pub fn history(&self) -> &str {
+        self.target.archive.history()
     }
 
     /// The last time whose state is known to be restorable.
@@ -242,7 +252,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         self.steps += 1;
         // A backlog of changes goes first, but only with a base: without one, no change can be restored.
         if stored == Ok(true)
-            && self.history.as_ref().is_some_and(|of| of.is_behind && of.base.is_some())
+            && self.chain.as_ref().is_some_and(|of| of.is_behind && of.base.is_some())
             && !self.steps.is_multiple_of(JOB_SHARE)
         {
             return stored;
@@ -301,50 +311,50 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         Ok(())
     }
 
-    /// The newest base, if its history goes on.
+    /// The newest base, if its chain goes on.
     fn base(&self) -> Option<BaseName> {
-        self.history.as_ref().filter(|history| history.end(&self.timeline).is_none())?.base
+        self.chain.as_ref().filter(|chain| chain.end(&self.timeline).is_none())?.base
     }
 
-    fn next_history(&mut self) -> u64 {
-        self.last_history = ((self.last_history >> 32) + 1) << 32 | random() >> 32;
-        self.last_history
+    fn next_chain(&mut self) -> u64 {
+        self.last_chain = ((self.last_chain >> 32) + 1) << 32 | random() >> 32;
+        self.last_chain
     }
 
     /// Stores files if they are due, or if those so far end before `until`.
     fn store_changes(&mut self, until: Option<u64>) -> Result<bool> {
-        let Some(history) = &mut self.history else { return Ok(false) };
-        let is_due = history.end(&self.timeline).is_none()
-            && until.map_or_else(|| history.is_due(&self.timeline), |ms| history.stored_ms < ms);
+        let Some(chain) = &mut self.chain else { return Ok(false) };
+        let is_due = chain.end(&self.timeline).is_none()
+            && until.map_or_else(|| chain.is_due(&self.timeline), |ms| chain.stored_ms < ms);
         if is_due {
-            // The history may have gone on elsewhere during a pause, so check its end before the next upload.
+            // The chain may have gone on elsewhere during a pause, so check its end before the next upload.
             if std::mem::take(&mut self.timeline.0.lock().has_paused) {
                 self.unchecked_uploads = UNCHECKED_UPLOADS_MAX;
             }
             if self.unchecked_uploads >= UNCHECKED_UPLOADS_MAX {
                 // If the last file is gone, make the hourly check for lost files due now.
-                if !history.check_end(&self.target.archive)? {
+                if !chain.check_end(&self.target.archive)? {
                     self.checked_ms = 0;
                 }
                 self.unchecked_uploads = 0;
             }
-            history.store(&mut self.target, &self.timeline)?;
+            chain.store(&mut self.target, &self.timeline)?;
             self.unchecked_uploads += 1;
         }
-        if let Some(base) = history.base {
-            self.restorable_ms = Some(base.unix_ms.max(history.complete_ms(&self.timeline.0.lock())));
+        if let Some(base) = chain.base {
+            self.restorable_ms = Some(base.unix_ms.max(chain.complete_ms(&self.timeline.0.lock())));
         }
         Ok(is_due)
     }
 
     fn is_base_due(&self, now: u64) -> bool {
-        self.history.as_ref().zip(self.base()).is_none_or(|(history, base)| {
+        self.chain.as_ref().zip(self.base()).is_none_or(|(chain, base)| {
             let files_max = CHANGE_FILES_MIN + CHANGE_FILES_PER_PIECE * (self.base_bytes / FILE_BYTES as u64);
             now >= self.policy.base_due_ms(base.unix_ms)
                 || self.known.is_none()
                 || self.base_failure.is_some()
-                || history.bytes_since_base >= CHANGED_BYTES_MIN.max(self.base_bytes / 2)
-                || history.files - base.first_changes >= files_max
+                || chain.bytes_since_base >= CHANGED_BYTES_MIN.max(self.base_bytes / 2)
+                || chain.files - base.first_changes >= files_max
         })
     }
 
@@ -355,16 +365,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             return self.check(base).inspect(|()| self.checked_ms = now).map(|()| true);
         }
 
-        // ORDER: before a prune can take a misdated base for an old one.
-        if let Some(base) = self.base()
-            && self.job.is_none()
-            && self.clock.retract(&self.target.archive, base.history)?
-        {
-            return Ok(true);
-        }
-
-        // A history that is ending stores its last changes first.
-        let has_ended = self.history.as_ref().is_none_or(|history| history.end(&self.timeline).is_some());
+        // A chain that is ending stores its last changes first.
+        let has_ended = self.chain.as_ref().is_none_or(|chain| chain.end(&self.timeline).is_some());
         let may_retry = self
             .base_failure
             .as_ref()
@@ -397,13 +399,13 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// A lifecycle rule or an operator may have deleted files.
     fn check(&mut self, base: BaseName) -> Result<()> {
-        let Some(history) = &mut self.history else { return Ok(()) };
+        let Some(chain) = &mut self.chain else { return Ok(()) };
         let bases = self.target.archive.base_names()?;
-        match history.check(&self.target.archive, base, &bases) {
+        match chain.check(&self.target.archive, base, &bases) {
             Err(error) if is_damage(&error) => {
                 tracing::warn!(%error, "the backup has lost a file; taking another base");
                 // A base under way may count on the same file.
-                history.base = None;
+                chain.base = None;
                 self.job = None;
                 self.restorable_ms = None;
                 self.loss = Some(error);
@@ -431,17 +433,17 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let timeline = self.timeline.clone();
         let stored = self.target.archive.piece_names()?;
 
-        let gap = match &self.history {
-            Some(history) => history.end(&timeline),
+        let gap = match &self.chain {
+            Some(chain) => chain.end(&timeline),
             None => self.restorable_ms.map(|_| self.suspension().unwrap_or(NO_POSITION)),
         };
         if let Some(cause) = gap {
             tracing::warn!("the backup has a gap until its next base: {cause}");
-            self.history = None;
+            self.chain = None;
         }
 
-        // ORDER: a new history retains the log before the pin, so that it has every write after its base.
-        if self.history.is_none() {
+        // ORDER: a new chain retains the log before the pin, so that it has every write after its base.
+        if self.chain.is_none() {
             db.engine().retain_changes(db.published_seq(), RETAINED_BYTES);
             *timeline.0.lock() = States::default();
         }
@@ -455,27 +457,24 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             return Err(Error::Busy(cause));
         }
 
-        let history = self.history.take().unwrap_or_else(|| {
-            // A new history has no moment before its base, and an earlier state may precede the pinned files.
+        let chain = self.chain.take().unwrap_or_else(|| {
+            // A new chain has no moment before its base, and an earlier state may precede the pinned files.
             states.waiting = states.waiting.pop_back().into_iter().collect();
             for state in &mut states.waiting {
                 state.ms = unix_ms;
             }
-            let history =
-                History::new(self.next_history(), self.target.destination.clone(), pinned.seq, unix_ms);
-            self.clock.watch(&db);
-            self.clock.note_history(history.id);
-            history.save(&db, &mut states);
-            history
+            let chain = Chain::new(self.next_chain(), self.target.destination.clone(), pinned.seq, unix_ms);
+            chain.save(&db, &mut states);
+            chain
         });
 
-        self.covered_bytes = history.bytes_since_base;
-        let name = BaseName { history: history.id, first_changes: history.files, unix_ms };
+        self.covered_bytes = chain.bytes_since_base;
+        let name = BaseName { chain: chain.id, first_changes: chain.files, unix_ms };
         let mut upload = Upload::new(name, &db, pinned, stored, self.known.as_ref());
-        upload.base.previous_file = Some(history.last_writer);
+        upload.base.previous_file = Some(chain.last_writer);
         self.base_bytes = upload.base.bytes();
         self.recorded_ms = unix_ms;
-        self.history = Some(history);
+        self.chain = Some(chain);
         self.job = Some(Job::Base(Box::new(upload)));
         Ok(())
     }
@@ -496,7 +495,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let name = upload.name;
 
         // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue
-        // the history.
+        // the chain.
         if !has_more && self.store_changes(Some(name.unix_ms))? {
             return Ok(true);
         }
@@ -510,8 +509,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             self.recorded_ms = now;
         }
 
-        let Some(history) = self
-            .history
+        let Some(chain) = self
+            .chain
             .as_mut()
             .filter(|of| !has_more && (of.stored_ms >= name.unix_ms || name.first_changes == 0))
         else {
@@ -520,10 +519,10 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         upload.finish(&mut self.target)?;
         tracing::info!(bytes = self.base_bytes, "a base backup is complete");
 
-        history.base = Some(name);
+        chain.base = Some(name);
         // Changes that were stored during the upload count towards the next base.
-        history.bytes_since_base -= self.covered_bytes;
-        history.save(&self.target.db, &mut self.timeline.0.lock());
+        chain.bytes_since_base -= self.covered_bytes;
+        chain.save(&self.target.db, &mut self.timeline.0.lock());
         records::save(&self.target.db, DESTINATION_FILE, &self.target.destination);
         self.known = Some(upload.known_files());
         self.base_failure = None;

@@ -1,18 +1,21 @@
 //! What a database remembers about its backup, besides its position. Each record is a file with one note.
 
+use std::path::Path;
+
 use nokv_core::engine::backup_notes;
 use nokv_db::{Db, Vfs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::files::write_file;
+use crate::histories::HISTORIES_DIR;
 
 pub(super) const DESTINATION_FILE: &str = "BACKUP-DESTINATION";
 
 /// Where a backup goes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// A directory or a URL.
+    /// The directory or the URL of a history.
     pub address: String,
     /// A checksum of the encryption keys, or 0.
     pub keys: u32,
@@ -22,6 +25,12 @@ impl Destination {
     /// That of the last base of the database in `dir`.
     pub fn last_of(fs: &impl Vfs, dir: &str) -> Option<Self> {
         load(fs, dir, DESTINATION_FILE)
+    }
+
+    /// Whether it is a history at `address`.
+    pub fn is_at(&self, address: &str) -> bool {
+        self.address == address
+            || Path::new(&self.address).parent() == Some(&Path::new(address).join(HISTORIES_DIR))
     }
 }
 

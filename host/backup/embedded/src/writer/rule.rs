@@ -1,21 +1,19 @@
-//! Who may write to an address. The first row that applies decides.
+//! Who may continue a history. The first row that applies decides.
 //!
 //! | this server | does |
 //! |---|---|
 //! | is a replica without its master's data, at an unused address | waits: its master may have the same settings |
 //! | was the last to write there, or nobody has | takes it |
 //! | is a master, and was just promoted or is followed by the writer | succeeds the writer |
-//! | is a replica, and the address belongs to a master | stands by |
-//! | is unrelated to the databases that were backed up there | never takes it |
-//! | is no heir, or has seen another writer at work | waits for the operator |
-//! | has seen the address stay quiet | takes it |
+//! | is unrelated to that database, is no heir, or has seen another writer at work | begins a separate history |
+//! | has seen the history stay quiet | takes it |
 //! | otherwise | watches it |
 //!
 //! Silence does not show that a writer is gone: it may be restarting. So only an *heir* acts on it, a server
-//! that is known to have all the writer's data, or that the operator has named. A copy is no heir, until it
-//! has followed the writer as a replica and was promoted.
+//! that is known to have all the writer's data. A copy is no heir, until it has followed the writer as a replica
+//! and was promoted. A replica of the writer is none either: it stands by instead of beginning a history.
 
-/// How a server relates to the last writer of an address.
+/// How a server relates to the last writer of a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastWriter {
     Nobody,
@@ -58,10 +56,10 @@ pub enum Wait {
     ForPromotion,
     /// Until nothing has been stored for a while.
     ForQuiet,
-    /// The address is that of another server, which may still need it.
-    ForOperator,
-    /// The address is that of another database.
-    ForAnotherAddress,
+    /// Until the server runs, and knows its replication ids.
+    ForStart,
+    /// For a moment, in which this server may begin to follow the writer, or the writer this server.
+    ForRoles,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +67,8 @@ pub(super) enum Verdict {
     Take,
     /// Take it also from a live writer.
     Succeed,
+    /// Begin a separate history.
+    Fork,
     Wait(Wait),
 }
 
@@ -80,11 +80,9 @@ pub(super) const fn decide(role: Role, last: LastWriter, is_heir: bool, activity
         (EmptyReplica, Nobody, _) => Verdict::Wait(Wait::ForData),
         (_, Nobody | Itself, _) => Verdict::Take,
         (Promoted, Partner, _) | (Master | Promoted | PromotedCopy, Follower, _) => Verdict::Succeed,
-        // Until it has synced, a replica cannot tell its master from a stranger.
-        (Replica, Partner, _) | (EmptyReplica, Partner | Stranger, _) => Verdict::Wait(Wait::ForPromotion),
-        (_, Stranger, _) => Verdict::Wait(Wait::ForAnotherAddress),
-        _ if !is_heir && !matches!((role, last), (PromotedCopy, Partner)) => Verdict::Wait(Wait::ForOperator),
-        (_, _, Activity::Live) => Verdict::Wait(Wait::ForOperator),
+        (Replica | EmptyReplica, Partner, _) | (_, Stranger, _) => Verdict::Fork,
+        _ if !is_heir && !matches!((role, last), (PromotedCopy, Partner)) => Verdict::Fork,
+        (_, _, Activity::Live) => Verdict::Fork,
         (_, _, Activity::Quiet) => Verdict::Take,
         (_, _, Activity::Unknown) => Verdict::Wait(Wait::ForQuiet),
     }

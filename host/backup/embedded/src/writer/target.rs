@@ -5,7 +5,9 @@ use nokv_db::{Db, Error, Result, Vfs};
 
 use super::window::Window;
 use super::{Destination, FILE_BYTES};
-use crate::files::{at_once, create_dir, is_damage, is_encrypted, list, lock, read_file, write_file};
+use crate::files::{
+    at_once, create_dir, is_damage, is_encrypted, list, lock, missing, read_file, write_file,
+};
 use crate::format::{Archive, BaseName, is_piece_name};
 
 /// A database, and the archive that it has locked.
@@ -29,15 +31,20 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
         }
         let (fs, anchor) = archive.fs.anchor(dir).map_err(|e| Error::io("open", dir, e))?;
         let _lock = lock(&fs, dir)?;
-        let archive = Archive::new(fs, dir);
+        let archive = Archive { fs, ..archive.clone() };
         Ok(Self { archive, db, destination, window: Window::new(1), written_bytes: 0, _lock, anchor })
+    }
+
+    /// Fails if the archive's directory was removed, renamed or unmounted.
+    pub(super) fn check_anchor(&self) -> Result<()> {
+        self.anchor.check().map_err(|_| missing("open", self.archive.dir.clone()))
     }
 
     /// Takes directories, names and contents.
     pub(super) fn write(&mut self, files: &[(String, String, &[u8])]) -> Result<()> {
         let bytes = files.iter().map(|(_, _, bytes)| bytes.len() as u64).sum();
-        let Archive { fs, dir: root } = &self.archive;
-        self.anchor.check().map_err(|_| Error::io("open", root, IoError::new(IoErrorKind::NotFound)))?;
+        let Archive { fs, dir: root, .. } = &self.archive;
+        self.check_anchor()?;
         if !self.db.engine().has_room_for_copy(fs.free_space(root).unwrap_or(u64::MAX), bytes) {
             return Err(Error::io("write to", root, IoError::new(IoErrorKind::NoSpace)));
         }
@@ -71,7 +78,7 @@ pub(super) fn taken(address: &str) -> Error {
 }
 
 /// The error for an address that holds the backups of an unrelated database.
-pub fn of_another_database() -> Error {
+pub(super) fn of_another_database() -> Error {
     holds("the backups of another database")
 }
 

@@ -1,7 +1,7 @@
 //! Records which state the database had at which time, because the log has no times. It never waits for the
 //! destination, so the moments of an outage can be restored too.
 //!
-//! The states that are not stored yet also go to the engine's [notes](backup_notes), behind the history's
+//! The states that are not stored yet also go to the engine's [notes](backup_notes), behind the chain's
 //! position. Any prefix of that file is true, so appends are synced only now and then.
 
 use std::collections::VecDeque;
@@ -14,19 +14,19 @@ use nokv_core::vfs::{IoResult, OpenMode, VfsFile, join};
 use nokv_db::{CfId, Db, Error, IterOptions, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
-use super::history::{LOG_LACKS_WRITES, read_log};
+use super::chain::{LOG_LACKS_WRITES, read_log};
 use super::records::to_json;
 use crate::files::write_file;
 use crate::format::Families;
 
 /// With this many states waiting, one is recorded each second.
 const DENSE_STATES_MAX: usize = 600;
-/// More end the history.
+/// More end the chain.
 const STATES_MAX: usize = 100_000;
 /// A noted state is synced after this time.
 const UNSYNCED_MS_MAX: u64 = 2000;
 const PAUSE_MS: u64 = 2000;
-/// A larger step of the clock ends the history.
+/// A larger step of the clock ends the chain.
 const STEP_BACK_MS_MAX: u64 = 1000;
 pub(super) const STEP_AHEAD_MS_MAX: u64 = 60_000;
 /// A longer stop cannot be told from a wrong clock.
@@ -45,11 +45,11 @@ pub(super) struct State {
 #[derive(Serialize, Deserialize)]
 struct Note<F>(u64, Option<F>);
 
-/// How far a history has come.
+/// How far a chain has come.
 pub(super) struct Position {
     /// The last operation that is known to be stored, and the last one that may be.
     pub(super) seqs: (u64, u64),
-    pub(super) history: Vec<u8>,
+    pub(super) chain: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ pub(super) struct States {
     pub(super) has_paused: bool,
     /// How long the database seems to have been closed.
     pub(super) downtime_ms: u64,
-    /// Why the history ends at `seen_ms`.
+    /// Why the chain ends at `seen_ms`.
     pub(super) end: Option<&'static str>,
     pub(super) position: Option<Position>,
     /// The length of the notes, while they are complete.
@@ -74,7 +74,7 @@ pub(super) struct States {
     unsynced_ms: Option<u64>,
 }
 
-/// A handle that any thread can use. The default one continues no history.
+/// A handle that any thread can use. The default one continues no chain.
 #[derive(Clone, Default)]
 pub struct Timeline(pub(super) Arc<Mutex<States>>);
 
@@ -127,7 +127,7 @@ const LOADING: &str = "a dump or a full sync is loading";
 impl Timeline {
     /// Goes on where the last process has stopped. Call it right after the open.
     pub fn resume<V: Vfs>(db: &Db<V>) -> Result<Self> {
-        // A load only ends the history: see `present`.
+        // A load only ends the chain: see `present`.
         db.allow_partial();
         let mut states = States::decode(&db.engine().claim_backup()?).unwrap_or_default();
         if let Some(position) = &states.position {
@@ -150,7 +150,7 @@ impl Timeline {
         Ok(Self(Arc::new(Mutex::new(states))))
     }
 
-    /// Ends the history, and releases the log that was kept for it.
+    /// Ends the chain, and releases the log that was kept for it.
     pub(super) fn abandon<V: Vfs>(&self, db: &Db<V>, cause: &'static str) {
         let states = &mut *self.0.lock();
         if states.position.is_some() {
@@ -183,8 +183,8 @@ impl States {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut notes = backup_notes::parse(bytes).take_while(|(_, payload)| !payload.is_empty());
         let (stored, seen_ms) = notes.next()?;
-        let (sent, history) = notes.next()?;
-        let position = Some(Position { seqs: (stored, sent), history: history.to_vec() });
+        let (sent, chain) = notes.next()?;
+        let position = Some(Position { seqs: (stored, sent), chain: chain.to_vec() });
         let mut all = Self { position, seen_ms: serde_json::from_slice(seen_ms).ok()?, ..Self::default() };
         for (seq, note) in notes {
             let Note(ms, families) = serde_json::from_slice::<Note<Families>>(note).ok()?;
@@ -206,7 +206,7 @@ impl States {
         let mut bytes = Vec::new();
         let mut previous = None;
         backup_notes::append(&mut bytes, position.seqs.0, &to_json(&self.seen_ms));
-        backup_notes::append(&mut bytes, position.seqs.1, &position.history);
+        backup_notes::append(&mut bytes, position.seqs.1, &position.chain);
         for state in &self.waiting {
             state.encode(previous.replace(state), &mut bytes);
         }
@@ -219,7 +219,7 @@ impl States {
         }
     }
 
-    /// A full or failing disk must not stop the backup. Without notes, the next start begins a new history.
+    /// A full or failing disk must not stop the backup. Without notes, the next start begins a new chain.
     fn drop_notes<V: Vfs>(&mut self, db: &Db<V>, cause: Option<Error>) {
         let removed = backup_notes::remove(db.engine().fs(), db.engine().dir(), NOTES_FILE);
         if self.noted_bytes.take().is_some()
@@ -229,7 +229,7 @@ impl States {
         }
     }
 
-    /// Records the present state, or ends the history. Returns the time of the last sample.
+    /// Records the present state, or ends the chain. Returns the time of the last sample.
     pub(super) fn sample<V: Vfs>(&mut self, db: &Db<V>) -> u64 {
         if self.end.is_none()
             && let Err(cause) = self.try_sample(db)

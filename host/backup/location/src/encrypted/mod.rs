@@ -11,6 +11,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use nokv_backup_embedded::{BASE_SUFFIX, HISTORIES_DIR};
 use nokv_core::vfs::{
     Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join,
 };
@@ -43,10 +44,15 @@ impl Encrypted {
     /// Fails unless the backups in `dir`, if there are any, are encrypted with a key in `key_file`.
     pub(super) fn new(inner: Location, dir: &str, key_file: &Path) -> Result<Self> {
         let this = Self { inner: Box::new(inner), keys: Arc::new(Keys::load(key_file)?) };
-        let mut probes =
-            this.newest_files(dir, &[".manifest", ".partial", nokv_backup_embedded::BASE_SUFFIX])?;
+        let mut probes = this.newest_files(dir, &[".manifest", ".partial", BASE_SUFFIX])?;
         if probes.is_empty() {
             probes = this.newest_files(&join(dir, "changes"), &[".feed"])?;
+        }
+        // The first history of a server's backup may have been removed.
+        if probes.is_empty() {
+            for history in this.newest_files(&join(dir, HISTORIES_DIR), &[""])? {
+                probes.extend(this.newest_files(&history, &[BASE_SUFFIX])?);
+            }
         }
 
         // One file that decrypts proves the key; otherwise the refusal of the newest one is reported.

@@ -9,7 +9,7 @@ use nokv_core::vfs::IoErrorKind::{
 };
 use object_store::Error;
 
-use super::http::{LISTING_CUT, PLAIN_HTTP_REFUSED, TOO_MANY_REDIRECTS};
+use super::http::{LISTING_CUT, MALFORMED_PROXY, PLAIN_HTTP_REFUSED, TOO_MANY_REDIRECTS};
 
 /// Error codes of S3 and STS that are transient although their status may be 200, 400 or 409.
 const TRANSIENT_CODES: &[&str] = &[
@@ -72,11 +72,13 @@ const SPACE: &str = "raise the quota of the bucket, or shorten the retention per
 const TOKEN: &str = "renew the credentials and AWS_SESSION_TOKEN";
 const TRANSIENT: &str = "check that the server is up and that AWS_ENDPOINT_URL and AWS_REGION name it, then run \
                          the command again";
+const REDIRECTED: &str =
+    "the store has not confirmed the request: check its proxy, or set AWS_ENDPOINT_URL to the new address";
 const UNKNOWN: &str = "check the bucket and the AWS_ variables for endpoint, region and credentials, then run \
                        the command again";
 
 /// Permanent errors by a part of their text, and the advice for each. The first match wins.
-const PERMANENT: [(&str, &str); 20] = [
+const PERMANENT: [(&str, &str); 21] = [
     ("<Code>InvalidAccessKeyId<", "check AWS_ACCESS_KEY_ID, and AWS_SESSION_TOKEN if the key is temporary"),
     ("<Code>SignatureDoesNotMatch<", "check AWS_SECRET_ACCESS_KEY"),
     ("<Code>ExpiredToken<", TOKEN),
@@ -102,6 +104,7 @@ const PERMANENT: [(&str, &str); 20] = [
     ("received corrupt message", ENDPOINT),
     (PLAIN_HTTP_REFUSED, ENDPOINT),
     (TOO_MANY_REDIRECTS, ENDPOINT),
+    (MALFORMED_PROXY, "write http://HOST:PORT in that variable, or unset it"),
     ("cannot load the CA certificates", "install the system's CA certificates, or set AWS_CA_BUNDLE"),
     (LISTING_CUT, "use a server that has ListObjectsV2"),
 ];
@@ -229,6 +232,7 @@ fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'sta
         _ if is_denied || code == Some("AccessDenied") => (PermissionDenied, ACCESS),
         (_, Some(501)) => (InvalidInput, CONDITIONAL),
         (_, Some(408 | 429 | 500..=599)) => (Other, TRANSIENT),
+        (_, Some(301..=303)) => (InvalidInput, REDIRECTED),
         (_, Some(_)) => (InvalidInput, UNKNOWN),
         _ if is_unknown_host && !was_reached => (InvalidInput, ENDPOINT),
         // A web page in place of the first listing comes from a wrong port, such as that of a server's

@@ -10,7 +10,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
-use hyper_util::client::proxy::matcher::Matcher;
 use md5::{Digest, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::signer::Url;
@@ -20,24 +19,29 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::cause::{Cause, describe};
-use super::http::{Dialer, Transport, Trust};
+use super::http::{Dialer, Proxies, Transport, Trust};
 use super::retry::{ATTEMPTS, Retry};
 use crate::error::{LocationError, Result};
 
 /// The default of `AWS_CONNECT_TIMEOUT`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The `AWS_` variables. An empty one counts as unset.
-pub(super) struct Variables(pub(super) BTreeMap<String, String>);
+/// The `AWS_` variables, and those that name proxies. An empty one counts as unset.
+pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
     pub(super) fn of_process() -> Self {
         let all = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        Self(all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect())
+        Self::of(all)
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn of(all: impl Iterator<Item = (String, String)>) -> Self {
+        let is_used = |name: &str| name.starts_with("AWS_") || name.to_ascii_lowercase().ends_with("_proxy");
+        Self(all.filter(|(name, value)| is_used(name) && !value.is_empty()).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
@@ -81,7 +85,8 @@ impl Clients {
                 key => builder = builder.with_config(key, value),
             }
         }
-        let dialer = Dialer::new(proxies(&options)?, trust(variables, &options)?, connect_timeout(&options)?);
+        let dialer =
+            Dialer::new(Proxies::of(variables), trust(variables, &options)?, connect_timeout(&options)?);
         check_credentials(&builder, address, variables)?;
         if has_plain_endpoint(&builder)? {
             options = options.with_allow_http(true);
@@ -145,18 +150,6 @@ fn connect_timeout(options: &ClientOptions) -> Result<Duration> {
     let text = options.get_config_value(&ClientConfigKey::ConnectTimeout).unwrap_or_default();
     humantime::parse_duration(&text).map_err(|_| {
         LocationError::new("this is no duration", "AWS_CONNECT_TIMEOUT", "write one such as 30s")
-    })
-}
-
-/// `AWS_PROXY_URL` overrides `HTTPS_PROXY` and its siblings.
-fn proxies(options: &ClientOptions) -> Result<Matcher> {
-    let Some(url) = options.get_config_value(&ClientConfigKey::ProxyUrl) else {
-        return Ok(if cfg!(test) { Matcher::builder().build_lossy() } else { Matcher::from_system() });
-    };
-    let excluded = options.get_config_value(&ClientConfigKey::ProxyExcludes).unwrap_or_default();
-    let matcher = Matcher::builder().all(url).no(excluded).build_strict();
-    matcher.map_err(|_| {
-        LocationError::new("this is not a proxy's URL", "AWS_PROXY_URL", "write http://HOST:PORT")
     })
 }
 

@@ -98,6 +98,14 @@ pub struct Backups {
     #[arg(long, value_name = "TIME", value_parser = moment::period)]
     pub retention: Option<Duration>,
 
+    /// List only this history
+    #[arg(long, value_name = "NAME")]
+    pub history: Option<String>,
+
+    /// Delete all files of a history whose server has stopped
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["verify", "retention", "history"])]
+    pub remove_history: Option<String>,
+
     /// The encryption key.
     #[command(flatten)]
     pub key: KeyArgs,
@@ -116,6 +124,10 @@ pub struct Restore {
     /// ago".
     #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
     pub at: Option<Moment>,
+
+    /// Restore this history, if several servers have backed up there; `nokv backups` lists the names
+    #[arg(long, value_name = "NAME")]
+    pub history: Option<String>,
 
     /// The encryption key.
     #[command(flatten)]

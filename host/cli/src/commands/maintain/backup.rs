@@ -4,13 +4,15 @@ use std::path::Path;
 
 use nokv_backup_embedded::plan::Pruned;
 use nokv_backup_embedded::staging::STAGING_DIR;
-use nokv_backup_embedded::{Catalog, Policy, RestoreError, SingleBase, take_single_base};
+use nokv_backup_embedded::{Archive, Catalog, Policy, RestoreError, SingleBase, take_single_base};
 use nokv_db::origin::Origin;
 use nokv_db::{Error, Options, StdFs};
-use nokv_server::backup::{BackupTarget, require_outside};
+use nokv_location::Location;
+use nokv_server::backup::{BackupTarget, describe_rivalry, require_outside};
 use serde_json::{Value as Json, json};
 
 use super::args::{Backup, Backups, Restore};
+use super::histories::{SETTLE, select, summarize};
 use crate::args::Cli;
 use crate::args::moment::{Moment, date, exact_date, millis_of, now_unix_ms, retention_note};
 use crate::commands::cluster::hints;
@@ -63,7 +65,8 @@ fn metered<T>(what: &'static str, work: impl FnOnce(&mut dyn FnMut(u64, u64)) ->
     work(&mut |done, total| meter.at(done, Some(total)))
 }
 
-fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
+/// `flag` selects the history `name` in a restore, unless that needs none.
+fn describe(catalog: &Catalog, name: &str, flag: &str) -> (Vec<String>, Json) {
     let mut lines = Vec::new();
     let mut backups = Vec::new();
     let mut periods = Vec::new();
@@ -90,12 +93,50 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
     for (from, to) in catalog.plan.periods().into_iter().map(std::ops::RangeInclusive::into_inner) {
         let gap_ms = end.replace(to).and_then(|end| from.checked_sub(end));
         lines.extend(gap_ms.map(|ms| format!("a gap of {}", whole_seconds(ms.div_ceil(1000)))));
-        lines.push(format!("restore --at any time from {} to {}", exact_date(from), exact_date(to)));
+        lines.push(format!("restore {flag}--at any time from {} to {}", exact_date(from), exact_date(to)));
         periods.push(
             json!({"from": exact_date(from), "to": exact_date(to), "from_unix_ms": from, "to_unix_ms": to}),
         );
     }
-    (lines, json!({"backups": backups, "periods": periods, "hosts": hosts}))
+
+    let mut repeated = Vec::new();
+    for (chain, period) in catalog.plan.repeated() {
+        let history = format!("{name}.{}", chain >> 32);
+        let (from, to) = (exact_date(*period.start()), exact_date(*period.end()));
+        lines.push(format!("before the clock stepped back: restore --history {history} --at {from} to {to}"));
+        repeated.push(json!({
+            "history": history, "from": from, "to": to, "from_unix_ms": period.start(), "to_unix_ms": period.end(),
+        }));
+    }
+    (lines, json!({"backups": backups, "periods": periods, "hosts": hosts, "repeated_periods": repeated}))
+}
+
+/// What a restore without a flag can reach. `line` has the descriptions of its histories, the latest first. Each
+/// counts until the first base of the one before it.
+fn join_line<'j>(line: impl Iterator<Item = &'j Json>) -> Json {
+    let mut joined = json!({"backups": [], "periods": [], "hosts": [], "repeated_periods": []});
+    let mut end_ms = u64::MAX;
+    for history in line {
+        for (list, start) in [
+            ("backups", "unix_ms"),
+            ("periods", "from_unix_ms"),
+            ("hosts", "since_unix_ms"),
+            ("repeated_periods", "from_unix_ms"),
+        ] {
+            let entries = history[list].as_array().into_iter().flatten();
+            let mut earlier =
+                Vec::from_iter(entries.filter(|entry| entry[start].as_u64() < Some(end_ms)).cloned());
+            for period in earlier.iter_mut().filter(|entry| entry["to_unix_ms"].as_u64() >= Some(end_ms)) {
+                period["to_unix_ms"] = (end_ms - 1).into();
+                period["to"] = exact_date(end_ms - 1).into();
+            }
+            earlier.extend(joined[list].as_array().into_iter().flatten().cloned());
+            joined[list] = earlier.into();
+        }
+        let bases = history["backups"].as_array().into_iter().flatten();
+        end_ms = bases.filter_map(|base| base["unix_ms"].as_u64()).fold(end_ms, u64::min);
+    }
+    joined
 }
 
 const UNFINISHED: &str =
@@ -117,7 +158,7 @@ impl<B: Backend> Session<'_, B> {
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
         let (fs, name) = (db.engine().fs(), db.engine().dir());
         let origin = Origin::of(fs, name, "").map_err(|error| crate::store::db::failure(name, &error))?;
-        let SingleBase { unix_ms: at, written_bytes: sent, pruned } =
+        let SingleBase { unix_ms: at, written_bytes: sent, pruned, rivalry } =
             metered("uploaded", |progress| take_single_base(&place.archive, &db, origin, policy, progress))
                 .map_err(|error| place.fail(&error))?;
         store.close()?;
@@ -129,45 +170,97 @@ impl<B: Backend> Session<'_, B> {
             add_pruned(&mut text, &mut json, *pruned, false);
         }
         self.done(text, json)?;
+        if let Some(rivalry) = &rivalry {
+            let next =
+                "if this directory replaces the others, run nokv take-over on it, and back it up again";
+            self.note(&format!("{}; {next}", describe_rivalry(rivalry)))?;
+        }
         pruned.map(drop).map_err(|error| place.fail(&error).into())
     }
 
     pub(crate) fn list_backups(&mut self, args: &Backups) -> Result<()> {
         let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
-        let archive = &place.archive;
+        if let Some(name) = &args.remove_history {
+            return self.remove_history(&place, name);
+        }
         let fail = |error: Error| Failure::from(place.fail(&error));
-        let catalog = if args.verify {
-            metered("verified", |progress| archive.verify(progress))
+        let survey = place.archive.survey().map_err(fail)?;
+        let selected = args.history.as_deref().map(|name| select(&survey, name)).transpose()?;
+        let chosen = selected.as_ref().or_else(|| survey.chosen().map(|history| &history.archive));
+        let has_several = selected.is_none() && survey.histories().len() > 1;
+        let archives = match &selected {
+            Some(selected) => vec![selected],
+            None => survey.histories().iter().map(|history| &history.archive).collect(),
+        };
+
+        let mut lines = Vec::new();
+        let mut described = Vec::new();
+        let mut damage = Vec::new();
+        let mut has_unfinished_base = false;
+        for archive in archives {
+            let catalog = match args.verify {
+                true => metered("verified", |progress| archive.verify(progress)),
+                false => archive.catalog(),
+            }
+            .map_err(fail)?;
+            if catalog.latest.is_none() && !has_several {
+                return Err(no_backup(&place));
+            }
+
+            let name = archive.history();
+            let is_chosen = chosen.is_some_and(|chosen| chosen.history() == name);
+            let flag = match &args.history {
+                None if is_chosen => String::new(),
+                given => format!("--history {} ", given.as_deref().unwrap_or(name)),
+            };
+            let (details, mut json) = describe(&catalog, name, &flag);
+            if let Some(history) = survey.find(name).filter(|_| has_several) {
+                lines.push(summarize(&place, history, &mut json)?);
+            }
+            let indent = if has_several { "  " } else { "" };
+            lines.extend(details.iter().map(|line| format!("{indent}{line}")));
+            described.push(json);
+            has_unfinished_base |= is_chosen && catalog.has_unfinished_base;
+            damage.extend(catalog.damage);
+        }
+
+        let mut json = if has_several {
+            let name = chosen.map(Archive::history);
+            lines.push(match name {
+                Some(name) => format!("without --history, a restore follows history {name}"),
+                None => format!("a restore needs --history NAME; {SETTLE}"),
+            });
+            lines.push(format!(
+                "to delete a history that has ended: nokv backups {} --remove-history NAME",
+                args.from
+            ));
+            let line = survey
+                .line()
+                .filter_map(|history| described.iter().find(|json| json["name"] == history.name()));
+            let mut json = join_line(line);
+            json["history"] = json!(name);
+            json["histories"] = described.into();
+            json
         } else {
-            archive.catalog()
-        }
-        .map_err(fail)?;
+            described.pop().unwrap_or_default()
+        };
 
-        if catalog.latest.is_none() {
-            return Err(no_backup(&place));
-        }
-
-        let (mut lines, mut json) = describe(&catalog);
-        let is_whole = args.verify && catalog.damage.is_empty();
+        let is_whole = args.verify && damage.is_empty();
         lines.extend(is_whole.then(|| "all files are whole".to_owned()));
         json["verified"] = is_whole.into();
         let mut text = lines.join("\n");
 
-        if let Some(retention) = args.retention {
+        if let Some((retention, archive)) = args.retention.zip(chosen) {
             self.note(&retention_note(millis_of(retention)))?;
-            add_pruned(
-                &mut text,
-                &mut json,
-                archive.prunable(now_unix_ms(), millis_of(retention)).map_err(fail)?,
-                true,
-            );
+            let pruned = archive.prunable(now_unix_ms(), millis_of(retention)).map_err(fail)?;
+            add_pruned(&mut text, &mut json, pruned, true);
         }
 
         self.done(text, json)?;
-        if catalog.has_unfinished_base {
+        if has_unfinished_base {
             self.note(UNFINISHED)?;
         }
-        self.report_damage(catalog.damage.into_iter().map(fail).collect())
+        self.report_damage(damage.into_iter().map(fail).collect())
     }
 
     /// Fails with the last of `damage`, after a note for each of the others.
@@ -175,6 +268,56 @@ impl<B: Backend> Session<'_, B> {
         let last = damage.pop();
         damage.iter().try_for_each(|failure| self.note(&format!("{}: {}", failure.what, failure.place)))?;
         last.map_or(Ok(()), Err)
+    }
+
+    /// Returns the archive of `line` that is responsible for `moment`, its listing, and the time of that moment.
+    fn find_moment(
+        &mut self,
+        place: &BackupTarget,
+        line: Vec<Archive<Location>>,
+        moment: Moment,
+    ) -> Result<(Archive<Location>, Catalog, u64)> {
+        let wanted = match moment {
+            Moment::Latest => None,
+            Moment::Ago(ms) => Some(now_unix_ms().saturating_sub(ms)),
+            Moment::UnixMs(ms) => Some(ms),
+            Moment::Timestamp(_) => {
+                return Err(Failure::new("only a cluster has timestamps", "--at", "write a date"));
+            }
+        };
+
+        // A history has no moment before its first base, and none at all until that is finished.
+        let mut found = None;
+        let mut has_unfinished_base = false;
+        for archive in line {
+            let catalog = archive.listing().map_err(|error| place.fail(&error))?;
+            let Some(latest) = catalog.latest else {
+                has_unfinished_base |= found.is_none();
+                continue;
+            };
+            has_unfinished_base |= found.is_none() && catalog.has_unfinished_base;
+            let bases = &catalog.plan.bases;
+            let is_earlier =
+                !bases.is_empty() && wanted.is_some_and(|at| bases.iter().all(|base| at < base.at));
+            found = Some((archive, catalog, latest));
+            if !is_earlier {
+                break;
+            }
+        }
+
+        let (archive, catalog, latest) = found.ok_or_else(|| no_backup(place))?;
+        let at = wanted.unwrap_or(latest);
+        if has_unfinished_base && at >= latest {
+            if wanted.is_none() {
+                let next = format!("to restore the last moment before them, add --at {}", exact_date(latest));
+                return Err(Failure::new(UNFINISHED, &place.address, next).with_exit(Exit::Negative));
+            }
+            self.note(UNFINISHED)?;
+        }
+        if at > latest && catalog.plan.route(at).is_some() {
+            self.note("the clock has stepped back since that moment, so --at latest has later writes")?;
+        }
+        Ok((archive, catalog, at))
     }
 
     pub(crate) fn restore_database(&mut self, cli: &Cli, args: &Restore) -> Result<()> {
@@ -192,33 +335,18 @@ impl<B: Backend> Session<'_, B> {
 
         let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
         let fail = |error: Error| Failure::from(place.fail(&error));
-        if args.at.is_none() && !place.archive.exists().map_err(fail)? {
+        if args.at.is_none() && args.history.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);
         }
 
-        let catalog = place.archive.listing().map_err(fail)?;
-        let latest = catalog.latest.ok_or_else(|| no_backup(&place))?;
-        let at = match args.at.unwrap_or(Moment::Latest) {
-            Moment::Latest => latest,
-            Moment::Ago(ms) => now_unix_ms().saturating_sub(ms),
-            Moment::UnixMs(ms) => ms,
-            Moment::Timestamp(_) => {
-                return Err(Failure::new("only a cluster has timestamps", "--at", "write a date"));
-            }
-        };
-        if catalog.has_unfinished_base && at >= latest {
-            if matches!(args.at, None | Some(Moment::Latest)) {
-                let next = format!("to restore the last moment before them, add --at {}", exact_date(latest));
-                return Err(Failure::new(UNFINISHED, &place.address, next).with_exit(Exit::Negative));
-            }
-            self.note(UNFINISHED)?;
-        }
+        let line = self.choose_history(&place, args.history.as_deref())?;
+        let (archive, catalog, at) = self.find_moment(&place, line, args.at.unwrap_or(Moment::Latest))?;
 
         let options: &mut Options = self.config.get_or_insert_default();
         #[cfg(feature = "redis")]
         nokv_server::memory::fit_to_cgroup(options);
         let restored = metered("restored", |progress| {
-            place.archive.restore(&catalog, at, (&StdFs::new(), dir), options, progress)
+            archive.restore(&catalog, at, (&StdFs::new(), dir), options, progress)
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,
@@ -228,7 +356,7 @@ impl<B: Backend> Session<'_, B> {
             }
             // The listing may not show the damage, so the full catalog decides which error to report.
             failed => {
-                let catalog = place.archive.catalog().map_err(fail)?;
+                let catalog = archive.catalog().map_err(fail)?;
                 return Err(match failed {
                     Err(RestoreError::Failed(error)) if catalog.plan.route(at).is_some() => fail(error),
                     _ => not_covered(&place, &catalog, at),
@@ -248,7 +376,7 @@ impl<B: Backend> Session<'_, B> {
         }
         self.done(
             text,
-            json!({"from": args.from, "to": dir, "seq": restored.seq, "at": moment, "host": restored.host}),
+            json!({"from": args.from, "to": dir, "seq": restored.seq, "at": moment, "host": restored.host, "history": archive.history()}),
         )
     }
 }

@@ -10,6 +10,7 @@ use crate::store::{Access, Backend, Exit, Failure, Result, Store};
 pub(crate) mod args;
 pub(crate) mod backup;
 pub(crate) mod flash;
+mod histories;
 pub(crate) mod offsite;
 #[cfg(feature = "redis")]
 pub(crate) mod redis_checkpoint;

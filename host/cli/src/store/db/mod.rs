@@ -114,8 +114,14 @@ pub(crate) fn private_temporary_dir() -> std::io::Result<tempfile::TempDir> {
 /// Lets the copy in `dir` replace its original. In a local cluster, it does so for each node.
 pub(crate) fn take_over(dir: &Path) -> Result<()> {
     if contents(dir) == Contents::LocalCluster {
-        let nodes = (1..).map(|id| dir.join(format!("node-{id}")));
-        return nodes.take_while(|node| node.is_dir()).try_for_each(|node| take_over(&node));
+        let name = text_of(dir)?;
+        let entries =
+            StdFs::new().list(name).map_err(|error| failure(name, &Error::io("list", name, error)))?;
+        let is_node = |name: &str| name.strip_prefix("node-").is_some_and(|id| id.parse::<u64>().is_ok());
+        let nodes = entries.iter().filter(|entry| is_node(&entry.name)).map(|entry| dir.join(&entry.name));
+        return nodes
+            .filter(|node| contents(node) != Contents::Nothing)
+            .try_for_each(|node| take_over(&node));
     }
 
     require_database(dir)?;
@@ -130,6 +136,10 @@ pub(crate) fn take_over(dir: &Path) -> Result<()> {
     let _lock = fs
         .lock(&path)
         .map_err(|error| failure(dir, &in_use(dir).unwrap_or_else(|| Error::io("lock", &path, error))))?;
+    // A copy that no server has seen yet gets its marker, so that it protects its replicas all the same.
+    if !failures::looks_like_node(dir) {
+        Origin::of(&fs, dir, "").map_err(|error| failure(dir, &error))?;
+    }
     Origin::Successor.record(&fs, dir, "").map_err(|error| failure(dir, &error))
 }
 

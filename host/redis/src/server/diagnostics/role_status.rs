@@ -8,6 +8,8 @@ use crate::server::state::State;
 /// The server's place in replication.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
+    /// The server runs, and has filled in the other fields.
+    pub is_known: bool,
     pub is_replica: bool,
     pub is_linked: bool,
     /// The present id, then the previous one. Empty if the data is not that of a stream.
@@ -28,6 +30,7 @@ impl State {
         let Some(shared) = &self.diagnostics.health.standing else { return };
         let standing = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
         let replication = &self.replication;
+        standing.is_known = true;
         standing.is_replica = self.is_replica();
         standing.is_linked = replication.link.state == LinkState::Up;
         standing.was_linked |= standing.is_linked;

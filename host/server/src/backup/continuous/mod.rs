@@ -121,7 +121,8 @@ impl Settings {
     }
 
     fn start_wait(&self, dir: &str) -> Duration {
-        if Destination::last_of(&StdFs::new(), dir) == Some(self.destination()) {
+        let is_same = |last: Destination| last.is_at(&self.address) && last.keys == self.destination().keys;
+        if Destination::last_of(&StdFs::new(), dir).is_some_and(is_same) {
             START_WAITS.1
         } else {
             START_WAITS.0
@@ -142,7 +143,7 @@ impl Settings {
             format!("run nokv restore {address} --workdir {}, or choose another address", dir.display());
         let checked = spawn(move || {
             loop {
-                break match clear.archive.has_base() {
+                break match clear.archive.has_any_base() {
                     Ok(true) if is_new => {
                         Err(Error::new("there is a backup, but no database", address, next))
                     }

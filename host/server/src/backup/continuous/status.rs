@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use nokv_backup_embedded::{Standing, Writer};
+use nokv_backup_embedded::{FIRST_HISTORY, Rivalry, Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
 use nokv_db::stats::{BackupFigures, Figures};
@@ -15,7 +15,7 @@ use nokv_redis::server::diagnostics::role_status::{self, SharedStanding};
 use serde_json::{Value as Json, json};
 
 use crate::Error;
-use crate::backup::{BackupTarget, now_unix_ms};
+use crate::backup::{BackupTarget, describe_rivalry, now_unix_ms};
 
 const LOG_TARGET: &str = "nokv::backup";
 /// A longer lag is a warning, even without an error.
@@ -44,6 +44,8 @@ struct Facts {
     prune_failure: Option<String>,
     loss: Option<String>,
     suspension: Option<&'static str>,
+    /// Why a restore without a flag would not give this server's data, and the step that changes it.
+    rivalry: Option<(String, String)>,
     logged_ms: u64,
     reporter: Reporter,
 }
@@ -79,9 +81,12 @@ impl Facts {
             let next = self.failure.as_ref().map(|failure| &failure.next);
             warning("backup", cause).about(format_args!("{next:?} {:?}", self.exclusion))
         });
-        self.reporter.report(
-            lag.into_iter().chain(self.prune_failure.clone().map(|cause| warning("backup_retention", cause))),
-        );
+        let retention = self.prune_failure.clone().map(|cause| warning("backup_retention", cause));
+        let rivalry = self
+            .rivalry
+            .clone()
+            .map(|(cause, next)| Condition::new("backup_history", Severity::Warning, cause, &next));
+        self.reporter.report([lag, retention, rivalry].into_iter().flatten());
     }
 
     fn error(&self) -> Option<String> {
@@ -121,9 +126,16 @@ impl Status {
     }
 
     pub(super) fn standing(&self) -> Standing {
-        let role_status::Standing { is_replica, is_linked, replication_ids, promotions, requests, .. } =
-            self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Standing { is_replica, is_linked, replication_ids, promotions, requests }
+        let role_status::Standing {
+            is_known,
+            is_replica,
+            is_linked,
+            replication_ids,
+            promotions,
+            requests,
+            ..
+        } = self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Standing { is_starting: !is_known, is_replica, is_linked, replication_ids, promotions, requests }
     }
 
     /// Whether this server leaves the address to its master. False as soon as it is promoted.
@@ -176,9 +188,30 @@ impl Status {
         facts.exclusion = None;
         facts.earlier_bytes += std::mem::take(&mut facts.written_bytes);
         Actor::new(Port::Redis, Some("(server)"), "").ran(&format!("backup to {address}"), Outcome::Started);
-        if writer.restorable_ms().is_none() {
+        if writer.restorable_ms().is_none() && writer.history() == FIRST_HISTORY {
             tracing::warn!(target: LOG_TARGET, address, "starting a new backup; if there should be one already, check the mount");
         }
+    }
+
+    /// Records that the writer has lost its history, which may have vanished. So no moment is known to be restorable.
+    pub(super) fn disconnect(&self) {
+        let facts = &mut *self.facts.lock();
+        facts.started_ms = facts.restorable_ms.take().unwrap_or(facts.started_ms);
+        facts.oldest_ms = None;
+        facts.is_continuous = false;
+        facts.base_progress = None;
+        facts.rivalry = None;
+    }
+
+    /// `address` is as written in the settings.
+    pub(super) fn note_rivalry(&self, rivalry: Option<&Rivalry>, address: &str) {
+        self.facts.lock().rivalry = rivalry.map(|rivalry| {
+            let next = format!(
+                "if this is the production server, stop the others that back up there, and send it CONFIG SET \
+                 nokv-backup {address}"
+            );
+            (describe_rivalry(rivalry), next)
+        });
     }
 
     pub(super) fn fail(&self, failure: &Error) {

@@ -1,11 +1,11 @@
-//! The thread that claims the backup's address, and writes to it while the server has it.
+//! The thread that claims a history at the backup's address, and writes to it while the server has it.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use nokv_backup_embedded::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
+use nokv_backup_embedded::{Claim, Outcome, Standing, Wait, Writer, is_taken};
 use nokv_db::origin::Origin;
 use nokv_db::{Db, StdFs};
 use nokv_location::Location;
@@ -22,12 +22,16 @@ const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
     .with_max_delay(PAUSE_MAX)
     .without_max_times();
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The same while the server waits for a lock or a change of roles, which it gives only a moment.
+const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How one attempt has ended.
 enum Ended {
     /// The server stops, and the backup has its last write.
     Complete,
     Waiting(Wait),
+    /// Another process has the history's lock.
+    LockedOut,
     Failed(Error),
     /// No further attempt would help, so this fails a start that is still waiting.
     Refused(Error),
@@ -72,7 +76,17 @@ impl Worker {
                 Ended::Complete => return true,
                 Ended::Waiting(wait) => {
                     self.status.wait(self.explain(wait));
-                    time = time.min(WATCH_PAUSE_MAX);
+                    time =
+                        time.min(if wait == Wait::ForRoles { HANDOVER_PAUSE_MAX } else { WATCH_PAUSE_MAX });
+                }
+                Ended::LockedOut => {
+                    let next = "this server goes on once that lets go, or else in a separate history";
+                    self.status.fail(&Error::new(
+                        "another process holds the address",
+                        &self.settings.address,
+                        next,
+                    ));
+                    time = time.min(HANDOVER_PAUSE_MAX);
                 }
                 Ended::Failed(failure) => self.status.fail(&failure),
                 Ended::Refused(failure) => {
@@ -101,27 +115,18 @@ impl Worker {
         let error = match polled {
             Ok(Outcome::Writer(writer)) => match self.follow(&place, *writer) {
                 Ok(()) => return Ended::Complete,
-                Err(error) => error,
+                Err(error) => {
+                    self.status.disconnect();
+                    error
+                }
             },
-            // A master that is starting refuses the backups of another database, unless a replica wrote them
-            // last.
-            Ok(Outcome::Wait(Wait::ForAnotherAddress))
-                if self.refuse.is_some()
-                    && !standing.is_replica
-                    && !self.claim.is_last_writer_a_replica() =>
-            {
-                of_another_database()
-            }
             Ok(Outcome::Wait(wait)) => return Ended::Waiting(wait),
             Err(error) => error,
         };
 
         match kind_of(&error) {
             None => Ended::Refused(place.fail(&error)),
-            _ if is_taken(&error) => {
-                let next = "this server keeps checking; stop the other one unless it is the master";
-                Ended::Failed(Error::new("another process holds the address", &self.settings.address, next))
-            }
+            _ if is_taken(&error) => Ended::LockedOut,
             _ => Ended::Failed(place.fail(&error)),
         }
     }
@@ -142,22 +147,17 @@ impl Worker {
 
     /// Returns the warning for an operator about why this server waits, if one is needed.
     fn explain(&self, wait: Wait) -> Option<String> {
-        let Settings { address, given_address, .. } = &self.settings;
+        let address = &self.settings.address;
         let writer = self.claim.last_writer().unwrap_or("another server").escape_debug();
-        let request = format!(
-            "unless that one is the master or the production server, stop it and run CONFIG SET nokv-backup {given_address}"
-        );
         match wait {
-            Wait::ForPromotion | Wait::ForData => None,
+            Wait::ForPromotion | Wait::ForData | Wait::ForStart => None,
             Wait::ForQuiet => Some(format!(
-                "{writer} wrote last to {address}; this server takes over once nothing is stored there for two minutes"
+                "{writer} wrote last to {address}; this server goes on once nothing is stored there for two minutes"
             )),
-            Wait::ForOperator => {
-                Some(format!("another copy of this database, {writer}, has the address {address}; {request}"))
-            }
-            Wait::ForAnotherAddress => {
-                Some(format!("{address} holds the backups of another database, of {writer}; {request}"))
-            }
+            Wait::ForRoles => Some(format!(
+                "{writer} wrote last to {address}; unless one follows the other within 30 seconds, this server begins \
+                 a separate history"
+            )),
         }
     }
 
@@ -187,7 +187,7 @@ impl Worker {
 
         loop {
             let before = writer.written_bytes();
-            let stepped = match self.claim.keep(&writer, &self.status.standing()) {
+            let stepped = match self.claim.keep(&place.archive, &writer, &self.status.standing()) {
                 Err(error) if writer.has_lost_address(&error) => Err(error),
                 // Step even if checking the claim has failed: a full destination needs the step's prune.
                 claim_check => match writer.step() {
@@ -200,6 +200,7 @@ impl Worker {
                 self.backoff = PAUSES.build();
             }
             self.status.update(place, &writer);
+            self.status.note_rivalry(self.claim.rivalry(), &self.settings.given_address);
             let time = match stepped {
                 Ok(true) => Duration::ZERO,
                 Ok(false) => {

@@ -8,7 +8,7 @@ use hyper::Uri;
 use hyper::header::HeaderValue;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use rustls_platform_verifier::Verifier;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,8 +20,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tower::{BoxError, ServiceExt, service_fn};
 
-use super::SILENCE;
 use super::socket::Socket;
+use super::{Proxies, SILENCE};
 
 /// While a response is awaited, probes at this interval find a server that has vanished.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -64,7 +64,7 @@ pub(in crate::s3) enum Trust {
 }
 
 pub(in crate::s3) struct Dialer {
-    proxies: Matcher,
+    proxies: Proxies,
     trust: Trust,
     /// For the TCP connection.
     timeout: Duration,
@@ -77,7 +77,7 @@ fn is_https(uri: &Uri) -> bool {
 }
 
 impl Dialer {
-    pub(in crate::s3) const fn new(proxies: Matcher, trust: Trust, timeout: Duration) -> Self {
+    pub(in crate::s3) const fn new(proxies: Proxies, trust: Trust, timeout: Duration) -> Self {
         Self { proxies, trust, timeout, tls: OnceLock::new() }
     }
 
@@ -86,7 +86,7 @@ impl Dialer {
         if is_https(uri) {
             return None;
         }
-        self.proxies.intercept(uri)?.basic_auth().cloned()
+        self.proxies.intercept(uri).ok()??.basic_auth().cloned()
     }
 
     pub(super) async fn dial(self: Arc<Self>, uri: Uri) -> Result<TokioIo<Box<dyn Stream>>> {
@@ -97,7 +97,7 @@ impl Dialer {
     }
 
     async fn open(&self, uri: Uri) -> Result<Box<dyn Stream>> {
-        let Some(proxy) = self.proxies.intercept(&uri) else { return self.connect(&uri, false).await };
+        let Some(proxy) = self.proxies.intercept(&uri)? else { return self.connect(&uri, false).await };
         if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
             return Err("only HTTP and HTTPS proxies are supported".into());
         }

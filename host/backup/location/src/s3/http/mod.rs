@@ -32,10 +32,12 @@ use tower_http::follow_redirect::FollowRedirect;
 
 use self::dial::Stream;
 pub(super) use self::dial::{Dialer, Trust};
+pub(super) use self::proxies::{MALFORMED_PROXY, Proxies};
 use self::redirect::Redirects;
 use self::socket::Socket;
 
 mod dial;
+mod proxies;
 mod redirect;
 mod socket;
 

@@ -1,6 +1,6 @@
 //! Which redirects are followed, and with which headers.
 
-use hyper::Uri;
+use hyper::{StatusCode, Uri};
 use object_store::client::{HttpError, HttpErrorKind};
 use tower_http::follow_redirect::policy::{Action, Attempt, Policy};
 
@@ -27,7 +27,10 @@ pub(super) struct Redirects {
 
 impl Policy<Body, HttpError> for Redirects {
     fn redirect(&mut self, attempt: &Attempt<'_>) -> Result<Action, HttpError> {
-        if !matches!(attempt.location().scheme_str(), Some("http" | "https")) {
+        // After any other status, the response may be that of a notice, which says nothing about a change.
+        let repeats_request = attempt.previous_method().is_safe()
+            || matches!(attempt.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+        if !repeats_request || !matches!(attempt.location().scheme_str(), Some("http" | "https")) {
             return Ok(Action::Stop);
         }
         if self.followed == REDIRECTS_MAX {

@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use nokv_backup_embedded::{
-    Archive, Claim, Outcome, Policy, Standing, Timeline, Wait, Writer, take_single_base,
-};
+use nokv_backup_embedded::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer, take_single_base};
 use nokv_core::clock::ManualClock;
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Options};
@@ -40,20 +38,31 @@ fn options(clock: &Arc<ManualClock>) -> Options {
 struct Server {
     disk: MemFs,
     db: Db<AnyFs>,
+    archive: Archive<Bucket>,
     claim: Claim<AnyFs>,
     writer: Writer<Bucket, AnyFs>,
 }
 
 impl Server {
-    /// `None` if it may not write.
+    /// `None` if it has to wait.
     fn start(disk: MemFs, bucket: Bucket, clock: &Arc<ManualClock>, policy: Policy) -> Option<Self> {
-        let db = open_db(disk.clone(), options(clock)).unwrap();
-        let mut claim =
-            Claim::new(db.clone(), Timeline::resume(&db).unwrap(), policy, 16 << 20, Origin::Original);
-        match claim.poll(&Archive::new(bucket, DIR), 0, &Standing::default()).unwrap() {
-            Outcome::Writer(writer) => Some(Self { disk, db, claim, writer: *writer }),
+        Self::start_as(Origin::Original, disk, bucket, clock, policy).unwrap()
+    }
+
+    fn start_as(
+        origin: Origin,
+        disk: MemFs,
+        bucket: Bucket,
+        clock: &Arc<ManualClock>,
+        policy: Policy,
+    ) -> nokv_db::Result<Option<Self>> {
+        let db = open_db(disk.clone(), options(clock))?;
+        let archive = Archive::new(bucket, DIR);
+        let mut claim = Claim::new(db.clone(), Timeline::resume(&db)?, policy, 16 << 20, origin);
+        Ok(match claim.poll(&archive, 0, &Standing::default())? {
+            Outcome::Writer(writer) => Some(Self { disk, db, archive, claim, writer: *writer }),
             Outcome::Wait(_) => None,
-        }
+        })
     }
 }
 
@@ -76,11 +85,11 @@ impl Life {
     }
 
     fn write_after(&mut self, ms: u64) {
-        let Server { db, claim, writer, .. } = &mut self.server;
+        let Server { db, archive, claim, writer, .. } = &mut self.server;
         self.clock.advance_ms(ms);
         let counter = self.moments.len() as u64;
         db.set(b"counter", counter.to_le_bytes()).unwrap();
-        claim.keep(writer, &Standing::default()).unwrap();
+        claim.keep(archive, writer, &Standing::default()).unwrap();
         while writer.step().unwrap() {}
         writer.catch_up().unwrap();
         assert!(writer.pruned().is_ok(), "{:?}", writer.pruned());
@@ -116,47 +125,38 @@ impl Life {
         self.mock.state.lock().objects.keys().filter(|key| key.ends_with(".base")).count()
     }
 
-    /// The master cannot upload, so a stale copy that was told to take over finds the address quiet. It has a
-    /// short retention period.
+    /// A stale copy that was told to take over has a short retention period. It makes no room at the master's cost.
     fn meet_copy_while_full(&mut self) {
         let stale = self.server.disk.kill_clone();
         (0..2).for_each(|_| self.write_after(PAST_BASE_MS));
         self.mock.switch_on(Quirk::Full);
         let before = self.mock.state.lock().objects.clone();
 
-        let db = open_db(stale, options(&self.clock)).unwrap();
         let short = Policy { retention_ms: Some(1000), ..POLICY };
-        let mut claim =
-            Claim::new(db.clone(), Timeline::resume(&db).unwrap(), short, 16 << 20, Origin::Successor);
-        let archive = Archive::new(self.mock.connect(), DIR);
-        let refusal = (0..6).find_map(|_| {
-            self.clock.advance_ms(30_000);
-            claim.poll(&archive, 0, &Standing::default()).err()
-        });
-        assert!(refusal.is_some_and(|error| error.is_no_space()));
+        let started = Server::start_as(Origin::Successor, stale, self.mock.connect(), &self.clock, short);
+        assert!(started.is_err_and(|error| error.is_no_space()));
         assert!(self.mock.state.lock().objects == before);
-
         self.mock.state.lock().quirks.remove(&Quirk::Full);
-        assert!(matches!(claim.poll(&archive, 0, &Standing::default()), Ok(Outcome::Wait(_))));
     }
 
-    /// A current copy of the files watches the address for five minutes, while the master is down.
+    /// A copy backs up in a separate history, which the operator removes afterwards.
+    fn meet_copy(mock: &Mock, origin: Origin, disk: MemFs, clock: &Arc<ManualClock>) {
+        let started = Server::start_as(origin, disk, mock.connect(), clock, POLICY);
+        let Server { archive, mut claim, mut writer, db, .. } = started.unwrap().unwrap();
+        writer.catch_up().unwrap();
+        let (name, now_ms) = (writer.history().to_owned(), db.engine().wall_ms());
+        assert!(archive.survey().unwrap().chosen().is_none());
+        assert!(archive.remove_history(&name, now_ms).is_err());
+
+        claim.release(writer).unwrap();
+        archive.remove_history(&name, now_ms).unwrap();
+        assert!(mock.state.lock().objects.keys().all(|key| !key.contains(&name)));
+    }
+
     fn meet_copy_while_down(self) -> Self {
         let (copy, clock) = (self.server.disk.kill_clone(), self.clock.clone());
         let is_clean = self.moments.len().is_multiple_of(2);
-        self.restart(is_clean, POLICY, |mock| {
-            let db = open_db(copy, options(&clock)).unwrap();
-            let mut claim =
-                Claim::new(db.clone(), Timeline::resume(&db).unwrap(), POLICY, 16 << 20, Origin::Copy);
-            let archive = Archive::new(mock.connect(), DIR);
-            for _ in 0..10 {
-                clock.advance_ms(30_000);
-                assert!(matches!(
-                    claim.poll(&archive, 0, &Standing::default()),
-                    Ok(Outcome::Wait(Wait::ForOperator))
-                ));
-            }
-        })
+        self.restart(is_clean, POLICY, |mock| Self::meet_copy(mock, Origin::Copy, copy, &clock))
     }
 
     fn step(mut self) -> Self {
@@ -165,7 +165,7 @@ impl Life {
             3 => {
                 let stale = self.server.disk.kill_clone();
                 self.write_after(2000);
-                assert!(Server::start(stale, self.mock.connect(), &self.clock, POLICY).is_none());
+                Self::meet_copy(&self.mock, Origin::Original, stale, &self.clock);
             }
             4 => {
                 self.mock.switch_on(self.rng.choose(&[Quirk::SlowListing, Quirk::LostListing]));

@@ -169,7 +169,7 @@ impl Mock {
         let usual =
             [("AWS_ENDPOINT_URL", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
         let all = usual.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Bucket::connect_with("s3://bucket/one", &Variables(all.collect())).unwrap()
+        Bucket::connect_with("s3://bucket/one", &Variables::of(all)).unwrap()
     }
 
     pub fn switch_on(&self, quirk: Quirk) {

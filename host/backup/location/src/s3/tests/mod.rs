@@ -228,7 +228,7 @@ fn a_write_whose_condition_is_refused_fails_and_names_the_setting() {
 fn ten_redirects_are_followed_with_the_method_and_the_body() {
     let mock = Mock::start(&[]);
     let bucket = mock.connect();
-    for status in [301, 302, 307, 308] {
+    for status in [307, 308] {
         mock.state.lock().redirects = (10, status, mock.port);
         write(&bucket, &status.to_le_bytes()).unwrap();
         mock.state.lock().redirects = (1, 303, mock.port);
@@ -238,6 +238,20 @@ fn ten_redirects_are_followed_with_the_method_and_the_body() {
 
     mock.state.lock().redirects = (11, 307, mock.port);
     assert_eq!(kind_of(read(&bucket)), IoErrorKind::InvalidInput);
+}
+
+#[test]
+fn an_upload_fails_at_a_redirect_that_does_not_ask_to_repeat_it() {
+    let mock = Mock::start(&[]);
+    let bucket = mock.connect();
+    write(&bucket, b"old").unwrap();
+    for status in [301, 302, 303] {
+        mock.state.lock().redirects = (1, status, mock.port);
+        let explained = bucket.explain(&write(&bucket, b"new").unwrap_err()).unwrap();
+        assert!(explained.next.contains("has not confirmed"), "{explained:?}");
+        mock.state.lock().redirects = (1, status, mock.port);
+        assert_eq!(read(&bucket).unwrap(), b"old");
+    }
 }
 
 #[test]
@@ -305,4 +319,28 @@ fn plain_http_goes_through_a_proxy() {
     write(&server.connect_with(&[("AWS_PROXY_URL", &url)]), b"data").unwrap();
     assert_eq!(proxy.state.lock().last_headers["proxy-authorization"], "Basic YW5uOnB3");
     assert_eq!([proxy, server].map(|mock| mock.state.lock().objects.len()), [1, 0]);
+}
+
+#[test]
+fn an_empty_proxy_variable_is_unset_and_a_malformed_one_fails_the_requests_that_it_applies_to() {
+    let (proxy, server) = (Mock::start(&[]), Mock::start(&[]));
+    let (good, bad) = (&*format!("127.0.0.1:{}", proxy.port), "http://ann:secret@a host");
+    for (variables, stored) in [
+        (&[("HTTP_PROXY", ""), ("http_proxy", good)][..], [1, 0]),
+        (&[("http_proxy", ""), ("all_proxy", ""), ("ALL_PROXY", good)], [1, 0]),
+        (&[("http_proxy", good), ("no_proxy", ""), ("NO_PROXY", "127.0.0.1")], [0, 1]),
+        (&[("http_proxy", good), ("all_proxy", bad)], [1, 0]),
+        (&[("https_proxy", bad)], [0, 1]),
+        (&[("http_proxy", bad), ("no_proxy", "127.0.0.1")], [0, 1]),
+        (&[("http_proxy", bad), ("all_proxy", good)], [0, 0]),
+        (&[("AWS_PROXY_URL", bad)], [0, 0]),
+    ] {
+        let bucket = server.connect_with(variables);
+        if let Err(error) = write(&bucket, b"data") {
+            let what = bucket.explain(&error).unwrap().what;
+            assert!(what.contains(variables[0].0) && !what.contains("secret"), "{what}");
+        }
+        let found = [&proxy, &server].map(|mock| std::mem::take(&mut mock.state.lock().objects).len());
+        assert_eq!(found, stored, "{variables:?}");
+    }
 }

@@ -310,7 +310,7 @@ impl<B: Backend> Session<'_, B> {
         let list = Vec::from_iter(catalog.backups.iter().flatten().cloned());
         let periods = catalog.periods();
         if list.is_empty()
-            && nokv_backup_embedded::Archive::new(place.location.clone(), dir).has_base() == Ok(true)
+            && nokv_backup_embedded::Archive::new(place.location.clone(), dir).has_any_base() == Ok(true)
         {
             return Err(Failure::new(
                 "these are the backups of a standalone server",

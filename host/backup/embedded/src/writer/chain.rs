@@ -1,4 +1,4 @@
-//! Turns the log and the timeline into the change files of one history.
+//! Turns the log and the timeline into the change files of one chain.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | c. release their part of the log | as after b |
 //!
 //! So the database knows every file that its log can have produced. Any other one is of a copy, and ends the
-//! history.
+//! chain.
 
 use nokv_core::engine::backup_notes::RETAINED_BYTES;
 use nokv_core::vfs::join;
@@ -37,7 +37,7 @@ const CATCH_UP_MS: u64 = 20_000;
 pub(super) const LOG_LACKS_WRITES: &str = "the log lacks some writes";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct History {
+pub(super) struct Chain {
     pub(super) id: u64,
     destination: Destination,
     /// The number of the next file.
@@ -109,12 +109,12 @@ fn kept_values(ops: &WriteBatch) -> Vec<u64> {
 }
 
 #[cfg(not(test))]
-pub(super) fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0)
 }
 
 #[cfg(test)]
-pub(super) use crate::tests::random;
+pub(crate) use crate::tests::random;
 
 pub(super) fn read_log<V: Vfs>(db: &Db<V>, since: u64, until: u64) -> Result<WriteBatch> {
     read_log_omitting(db, since, until, &|seq, pointer| db.engine().keeps_value(seq, pointer))
@@ -135,7 +135,7 @@ fn read_log_omitting<V: Vfs>(
     }
 }
 
-impl History {
+impl Chain {
     /// It continues a base that ends at `seq`, and has the time `base_ms`.
     pub(super) fn new(id: u64, destination: Destination, seq: Seq, base_ms: u64) -> Self {
         Self {
@@ -159,7 +159,7 @@ impl History {
         }
     }
 
-    /// The history in the timeline's position. It has ended unless the archive ends there too.
+    /// The chain in the timeline's position. It has ended unless the archive ends there too.
     pub(super) fn resume<D: Vfs, V: Vfs>(
         target: &Target<D, V>,
         timeline: &Timeline,
@@ -169,14 +169,14 @@ impl History {
         own.renewals = Renewals::resume(&target.db);
         own.cut = own.reconcile(target, bases)?;
         match own.cut {
-            None => own.base = bases.last().copied().filter(|base| base.history == own.id),
+            None => own.base = bases.last().copied().filter(|base| base.chain == own.id),
             Some(_) => own.unsent.clear(),
         }
         Ok(Some(own))
     }
 
     pub(super) fn noted(timeline: &Timeline) -> Option<Self> {
-        serde_json::from_slice(&timeline.0.lock().position.as_ref()?.history).ok()
+        serde_json::from_slice(&timeline.0.lock().position.as_ref()?.chain).ok()
     }
 
     /// The number of the first file that may not have arrived.
@@ -189,33 +189,33 @@ impl History {
             .changes_around(self.id, self.first_unsent().saturating_sub(1)..=self.files + UPLOADS_MAX as u64)
     }
 
-    /// Whether another server has stored something after this one. `changes` include the end of this history.
+    /// Whether another server has stored something after this one. `changes` include the end of this chain.
     fn is_overtaken(&self, bases: &[BaseName], changes: &[(ChangesName, u64)]) -> bool {
         let noted_ms = self.unsent.iter().map(|file| file.name.to_ms).fold(self.stored_ms + 1, u64::max);
-        let is_foreign = |name: &ChangesName| match name.history == self.id {
+        let is_foreign = |name: &ChangesName| match name.chain == self.id {
             true => name.number >= self.first_unsent() && self.unsent.iter().all(|own| own.name != *name),
-            false => name.history >> 32 > self.id >> 32 && name.to_ms > noted_ms,
+            false => name.chain >> 32 > self.id >> 32 && name.to_ms > noted_ms,
         };
         changes.iter().any(|(name, _)| is_foreign(name))
-            || bases.last().is_some_and(|base| base.history != self.id && base.history >> 32 >= self.id >> 32)
-            || bases.iter().any(|base| base.history == self.id && base.unix_ms > noted_ms)
+            || bases.last().is_some_and(|base| base.chain != self.id && base.chain >> 32 >= self.id >> 32)
+            || bases.iter().any(|base| base.chain == self.id && base.unix_ms > noted_ms)
     }
 
     pub(super) fn is_at(&self, archive: &Archive<impl Vfs>) -> bool {
         self.destination.address == archive.dir
     }
 
-    /// Whether the archive ends with this history. It takes no lock.
+    /// Whether the archive ends with this chain. It takes no lock.
     pub(super) fn is_latest(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
         if !self.is_at(archive) {
             return Ok(false);
         }
-        // Every history begins in the first shard.
+        // Every chain begins in the first shard.
         let changes = [self.list_end(archive)?, archive.changes_in([0])?].concat();
         Ok(!self.is_overtaken(bases, &changes))
     }
 
-    /// Fails if the history has gone on elsewhere under the same lock, as before a machine was reverted with
+    /// Fails if the chain has gone on elsewhere under the same lock, as before a machine was reverted with
     /// its memory. Returns whether its last file is there.
     pub(super) fn check_end(&self, archive: &Archive<impl Vfs>) -> Result<bool> {
         let changes = self.list_end(archive)?;
@@ -225,7 +225,7 @@ impl History {
         Ok(self.first_unsent() == 0 || changes.iter().any(|(name, _)| name.number + 1 == self.first_unsent()))
     }
 
-    /// Ends the history if a base would reach the present sooner than its changes.
+    /// Ends the chain if a base would reach the present sooner than its changes.
     fn end_if_far_behind<V: Vfs>(&mut self, db: &Db<V>, timeline: &Timeline) {
         let now_ms = db.engine().monotonic_ns() / 1_000_000;
         self.behind_since_ms = self.is_behind.then(|| self.behind_since_ms.unwrap_or(now_ms));
@@ -242,7 +242,7 @@ impl History {
         }
     }
 
-    /// Builds the unsent files that have not arrived. Returns why the history cannot continue.
+    /// Builds the unsent files that have not arrived. Returns why the chain cannot continue.
     fn reconcile<D: Vfs, V: Vfs>(
         &mut self,
         target: &Target<D, V>,
@@ -287,14 +287,14 @@ impl History {
     /// Step a.
     pub(super) fn save<V: Vfs>(&self, db: &Db<V>, states: &mut States) {
         let seqs = (self.unsent.first().map_or(self.seq, |first| first.header.since), self.seq);
-        states.position = Some(Position { seqs, history: to_json(self) });
+        states.position = Some(Position { seqs, chain: to_json(self) });
         states.save(db);
     }
 
-    /// Why the history has ended, once it has stored all that it can.
+    /// Why the chain has ended, once it has stored all that it can.
     pub(super) fn end(&self, timeline: &Timeline) -> Option<&'static str> {
         let states = timeline.0.lock();
-        // These files are already noted (step a), so the history lasts until they are uploaded.
+        // These files are already noted (step a), so the chain lasts until they are uploaded.
         if !self.unsent.is_empty() {
             return None;
         }
@@ -375,7 +375,7 @@ impl History {
         // The read stopped before `until` although the file had space, so the log lacks the next write.
         let is_cut = seq < until && bodies.len() == 1 && bodies[0].bytes() < FILE_BYTES;
 
-        // The history may have begun on another machine, or in another directory.
+        // The chain may have begun on another machine, or in another directory.
         let host = host_of(&target.db);
         if self.author.as_ref().is_none_or(|author| author.host != host) {
             self.author = Some(Author { host, first_file: self.files });
@@ -435,13 +435,8 @@ impl History {
             }
         };
 
-        let name = ChangesName {
-            history: self.id,
-            number: self.files,
-            from_ms,
-            to_ms,
-            has_base: self.base.is_some(),
-        };
+        let name =
+            ChangesName { chain: self.id, number: self.files, from_ms, to_ms, has_base: self.base.is_some() };
         self.files += 1;
         self.unsent.push(Unsent {
             name,
