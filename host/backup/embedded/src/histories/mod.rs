@@ -6,10 +6,10 @@
 //! HISTORY           in either: header `Lineage`; without it, a history has no advantage over any other
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use nokv_core::vfs::join;
-use nokv_db::{Result, Vfs};
+use nokv_core::vfs::{IoErrorKind, join};
+use nokv_db::{Error, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
 pub use self::survey::{Rivalry, Survey};
@@ -37,7 +37,7 @@ pub enum Cause {
     Stranger,
     /// It seemed to be the original, but another server had gone on without it.
     Overtaken,
-    /// It was promoted, and its old master kept the lock.
+    /// It was promoted, and its old master went on or kept the lock.
     Promoted,
 }
 
@@ -68,8 +68,10 @@ pub(crate) struct Lineage {
     fork: Option<Fork>,
     /// Orders the operator's take-overs at this address. 0 if this history has had none.
     rank: u64,
-    /// The other histories at that take-over. A rival comes with its extent, and is replaced only while that stays.
-    replaces: BTreeMap<String, Option<Extent>>,
+    /// The other histories at that take-over. Each is replaced while its extent stays.
+    replaces: BTreeMap<String, Extent>,
+    /// Those of them that were copies and already outranked. They may go on.
+    copies: BTreeSet<String>,
     /// The tenure that has ended in favour of a master, and the history of that master.
     closed: Option<(u64, String)>,
 }
@@ -81,6 +83,8 @@ pub struct History<D> {
     pub archive: Archive<D>,
     pub(crate) holder: Option<Holder>,
     lineage: Lineage,
+    /// It belongs to another user. It counts as a rival, and does not stop the other histories.
+    is_denied: bool,
     /// These two are known only in a [`Survey`] of several histories.
     extent: Extent,
     last_ms: Option<u64>,
@@ -88,7 +92,14 @@ pub struct History<D> {
 
 impl<D: Vfs> History<D> {
     fn unread(archive: Archive<D>) -> Self {
-        Self { archive, holder: None, lineage: Lineage::default(), extent: Extent::default(), last_ms: None }
+        Self {
+            archive,
+            holder: None,
+            lineage: Lineage::default(),
+            is_denied: false,
+            extent: Extent::default(),
+            last_ms: None,
+        }
     }
 
     fn read(archive: Archive<D>) -> Result<Self> {
@@ -171,12 +182,16 @@ impl<D: Vfs> Archive<D> {
             return Ok(vec![first]);
         }
 
-        let mut used = Vec::new();
-        let separate = names.iter().map(|name| History::read(self.of_history(name)));
-        for history in [Ok(first.clone())].into_iter().chain(separate) {
-            let history = history?;
-            if history.holder.is_some() || history.archive.has_base()? {
-                used.push(history);
+        let if_used = |history: History<D>| {
+            Ok((history.holder.is_some() || history.archive.has_base()?).then_some(history))
+        };
+        let mut used = Vec::from_iter(if_used(first.clone())?);
+        for name in names {
+            match History::read(self.of_history(&name)).and_then(if_used) {
+                Err(Error::Io { source, .. }) if source.kind == IoErrorKind::PermissionDenied => {
+                    used.push(History { is_denied: true, ..History::unread(self.of_history(&name)) });
+                }
+                read => used.extend(read?),
             }
         }
         used.sort_by_key(|history| history.fork().map(|fork| fork.unix_ms));

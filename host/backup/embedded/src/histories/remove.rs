@@ -53,7 +53,7 @@ impl<D: Vfs> Archive<D> {
     /// Removes the history `name` from this address, and returns its size.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if there is none, if a server writes to it, or if a restore would take it.
+    /// [`Error::InvalidArgument`] if there is none, if a server writes to it, or if a restore needs it.
     pub fn remove_history(&self, name: &str, now_ms: u64) -> Result<u64> {
         let refusal = |why: &str| Error::InvalidArgument(format!("history {} {why}", name.escape_debug()));
         let in_use = || refusal("is in use: stop its server first; after a crash, wait two minutes");
@@ -61,6 +61,11 @@ impl<D: Vfs> Archive<D> {
         let history = survey.find(name).ok_or_else(|| refusal("does not exist: nokv backups lists all"))?;
         if survey.chosen().is_some_and(|chosen| chosen.name() == name) {
             return Err(refusal("is the one that a restore takes: let another server take over first"));
+        }
+        let has_base = |history: &History<D>| history.extent.base.is_some();
+        let mut others = survey.histories().iter().filter(|other| other.name() != name);
+        if has_base(history) && !survey.chosen().map_or_else(|| others.any(has_base), has_base) {
+            return Err(refusal("is still needed: its successor has not finished a base"));
         }
 
         let Archive { fs, dir, .. } = &history.archive;

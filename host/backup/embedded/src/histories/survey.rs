@@ -3,7 +3,7 @@
 //! | a history | is outranked by |
 //! |---|---|
 //! | of a known copy | its parent, or the chosen history of that time, if that has stored something since the copy began |
-//! | that has stored nothing since a take-over, or was already outranked then | the history that took over |
+//! | that has stored nothing since a take-over, or was an outranked copy then | the history that took over |
 //! | that its writer has closed | the history of that writer's master |
 //!
 //! A history that has stored nothing does not count. The copy may have become the production server all the
@@ -50,16 +50,19 @@ impl<D: Vfs> History<D> {
         }
 
         let is_replaced = self.lineage.rank > other.lineage.rank
-            && (self.lineage.replaces.get(other.name()))
-                .is_some_and(|extent| extent.is_none_or(|extent| extent == other.extent));
+            && (self.has_replaced(other) || self.lineage.copies.contains(other.name()));
         let has_gone_on =
             |fork: &Fork| fork.originals.get(self.name()).is_some_and(|extent| self.extent > *extent);
         is_replaced || (other.is_of_copy() && other.fork().is_some_and(has_gone_on))
     }
 
+    fn has_replaced(&self, other: &Self) -> bool {
+        self.lineage.replaces.get(other.name()) == Some(&other.extent)
+    }
+
     fn has_outlived(&self, other: &Self) -> bool {
         self.is_of_copy()
-            && !other.lineage.replaces.contains_key(self.name())
+            && !other.has_replaced(self)
             && self.last_ms > other.last_ms.map(|ms| ms.saturating_add(OUTLIVED_MS))
     }
 }
@@ -67,6 +70,10 @@ impl<D: Vfs> History<D> {
 impl<D: Vfs> Survey<D> {
     pub(crate) fn of(mut histories: Vec<History<D>>) -> Result<Self> {
         for history in &mut histories {
+            if history.is_denied {
+                history.extent.files = 1;
+                continue;
+            }
             let base = history.archive.base_names()?.pop();
             let changes = history.archive.changes_after(base)?;
             history.extent = Extent { base, files: changes.len() };
@@ -108,7 +115,7 @@ impl<D: Vfs> Survey<D> {
         (!self.histories.iter().any(|other| other.has_outlived(only))).then_some(only)
     }
 
-    /// The chosen history, and then its ancestors. Each has the moments before the first base of the one before it.
+    /// The chosen history, and then its ancestors. Each has the moments before the fork of the one before it.
     pub fn line(&self) -> impl Iterator<Item = &History<D>> {
         // The parent of an overtaken server has the data of whoever went on in its name.
         let is_descent = |fork: &&Fork| !matches!(fork.cause, Cause::Overtaken | Cause::Stranger);
@@ -121,19 +128,31 @@ impl<D: Vfs> Survey<D> {
         let originals = self.find(parent).into_iter().chain(self.chosen());
         let originals = originals.map(|original| (original.name().to_owned(), original.extent)).collect();
         let fork = Fork { parent: parent.to_owned(), cause, unix_ms, originals };
-        Lineage { fork: Some(fork), ..Lineage::default() }
+        // A promoted replica goes on for its master, and so replaces what that has replaced.
+        let master = self.find(parent).filter(|_| cause == Cause::Promoted);
+        Lineage {
+            fork: Some(fork),
+            closed: None,
+            ..master.map(|master| master.lineage.clone()).unwrap_or_default()
+        }
     }
 
     /// Adds a take-over to `lineage`, which is that of the history `own`.
     pub(crate) fn take_over(&self, own: &str, lineage: Lineage) -> Lineage {
         let contenders = self.contenders();
-        let replaces = self.histories.iter().filter(|other| other.name() != own).map(|other| {
-            let is_outranked = other.extent != Extent::default()
-                && contenders.iter().all(|contender| contender.name() != other.name());
-            (other.name().to_owned(), (!is_outranked).then_some(other.extent))
+        let others = || self.histories.iter().filter(|other| other.name() != own);
+        let copies = others().filter(|other| {
+            other.is_of_copy()
+                && other.extent != Extent::default()
+                && contenders.iter().all(|contender| contender.name() != other.name())
         });
         let rank = self.histories.iter().map(|history| history.lineage.rank).max().unwrap_or(0);
-        Lineage { rank: rank.saturating_add(1), replaces: replaces.collect(), ..lineage }
+        Lineage {
+            rank: rank.saturating_add(1),
+            replaces: others().map(|other| (other.name().to_owned(), other.extent)).collect(),
+            copies: copies.map(|copy| copy.name().to_owned()).collect(),
+            ..lineage
+        }
     }
 
     /// For the writer of `own`, which is about to store more. With `takes_over`, it first records that.

@@ -10,10 +10,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nokv_core::clock::ManualClock;
+use nokv_core::vfs::IoErrorKind;
 use nokv_db::Error;
 use nokv_db::origin::Origin;
 use nokv_testkit::{Rng, sampled};
-use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 use super::bucket::Bucket;
 use super::process::Process;
@@ -462,4 +463,62 @@ fn a_take_over_of_a_current_copy_needs_no_new_base() {
             files(&world.bucket.files, "backup").iter().filter(|path| path.ends_with(".base")).count();
         assert_eq!(bases, 1);
     }
+}
+
+#[test]
+fn a_repeated_take_over_does_not_outrank_an_original_that_returns() {
+    let mut world = World::new(1);
+    let original = world.production.take().unwrap().stop();
+    world.production = Some(world.start(original.kill_clone(), Origin::Copy));
+    for _ in 0..2 {
+        world.production().standing.requests += 1;
+        world.await_backups();
+        world.assert_choice();
+    }
+    world.production = Some(world.start(original, Origin::Original));
+    world.await_backups();
+    assert!(world.survey().chosen().is_none());
+}
+
+#[test]
+fn a_test_copy_that_is_refreshed_as_a_replica_and_detached_displaces_no_live_master() {
+    for seed in 0..2 {
+        let mut world = World::new(seed);
+        let disk = world.production().disk.kill_clone();
+        world.add_other(disk, Origin::Copy);
+        world.await_backups();
+
+        let (ids, id) = (world.production().standing.replication_ids.clone(), world.draw_id());
+        let copy = &mut world.others[0].0;
+        copy.follow(ids);
+        (0..2).for_each(|_| copy.run(usize::MAX));
+        assert_eq!(copy.history(), None);
+        copy.promote(id);
+        world.await_backups();
+        assert_eq!(world.production().history(), Some("first"));
+        assert!(world.survey().chosen().is_none());
+    }
+}
+
+#[test]
+fn a_replaced_history_cannot_be_removed_before_its_successor_has_a_base() {
+    let mut world = moved(1);
+    world.production().standing.requests += 1;
+    world.tick();
+    let store = world.bucket.files.kill_clone();
+    for base in files(&store, "backup/histories").iter().filter(|path| path.ends_with(".base")) {
+        crate::files::remove(&store, base).unwrap();
+    }
+    let refusal = Archive::new(store, "backup").remove_history("first", 0).unwrap_err();
+    assert!(refusal.to_string().contains("has not finished a base"), "{refusal}");
+}
+
+#[test]
+fn a_history_that_cannot_be_read_is_a_rival_and_stops_no_other() {
+    let world = moved(1);
+    let store = FaultFs::new(world.bucket.files.clone());
+    store.add_rule(Rule::new(Op::Open, IoErrorKind::PermissionDenied).path("histories/").sticky());
+    let survey = Archive::new(store, "backup").survey().unwrap();
+    assert!(survey.chosen().is_none());
+    assert!(survey.select("first").unwrap().listing().unwrap().latest.is_some());
 }

@@ -5,7 +5,7 @@ use nokv_db::{Error, Options, Result, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use super::cases::{HOURLY, server};
+use super::cases::{HOURLY, server, write};
 use super::{Server, options, restore_to};
 use crate::{Archive, SingleBase, take_checkpoint, take_single_base};
 
@@ -102,6 +102,24 @@ fn a_killed_server_goes_on_at_once_after_a_single_backup() {
     let mut server = Server::start(disk, store, server.now() + 1000, HOURLY).unwrap();
     server.run_after(1000);
     assert!(server.writer.is_continuous());
+}
+
+#[test]
+fn an_older_snapshot_of_a_killed_server_hides_none_of_its_moments() {
+    let mut server = server(HOURLY);
+    let snapshot = server.disk.kill_clone();
+    write(&server);
+    server.run_after(1000);
+    assert!(is_separate(back_up(&server, &snapshot, &server.store.inner().kill_clone(), Origin::Original)));
+}
+
+#[test]
+fn copies_that_take_over_in_turn_share_a_history_without_changes() {
+    let (server, store) = (server(HOURLY), MemFs::new());
+    for _ in 0..3 {
+        back_up(&server, &server.disk.kill_clone(), &store, Origin::Successor).unwrap();
+    }
+    assert_eq!(Archive::new(store, "backup").catalog().unwrap().plan.bases.len(), 3);
 }
 
 fn checkpoint(server: &Server, disk: &MemFs, store: &MemFs) -> Result<u64> {

@@ -37,6 +37,9 @@ pub(crate) struct Holder {
     /// The ids of the databases that have had the address, the present one first.
     pub databases: Vec<u64>,
     pub is_replica: bool,
+    /// `nokv backup` has written last, so the notes of an earlier server prove nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_single: bool,
     /// The address holds a checkpoint, and the tenure is nobody's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_checkpoint: bool,
@@ -63,6 +66,9 @@ pub(crate) struct Membership {
     /// Its tenures and stops at other addresses, the latest last.
     #[serde(default)]
     others: Vec<(u64, Option<u64>)>,
+    /// It has begun a history as a copy, and has not replaced its original since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// The history that it was restored from, until it has a tenure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,

@@ -34,6 +34,7 @@ pub(super) fn home_among<'h, D: Vfs, V: Vfs>(
 
     let last = Destination::last_of(db.engine().fs(), db.engine().dir());
     let database = db.engine().database_id();
+    let is_own_id = |id: &String| standing.replication_ids.contains(id);
     let closeness = |history: &&History<D>| {
         let holder = history.holder.as_ref();
         let recency = holder.and_then(|holder| membership.recency_of(holder.tenure));
@@ -46,7 +47,8 @@ pub(super) fn home_among<'h, D: Vfs, V: Vfs>(
             // The record of its own history may be damaged.
             holder.is_none() && has_last_base,
             membership.restored_from.as_deref() == Some(history.name()),
-            stream.is_some_and(|id| standing.replication_ids.contains(id)),
+            stream.is_some_and(is_own_id),
+            holder.is_some_and(|holder| holder.replication_ids.iter().any(is_own_id)),
             has_last_base,
             holder.is_some_and(|holder| holder.databases.contains(&database)),
             history.prominence(),

@@ -13,7 +13,7 @@
 use nokv_db::origin::Origin;
 use nokv_db::{Db, Error, Result, Vfs};
 
-use super::chain::random;
+use super::chain::{Chain, random};
 use super::holder::{HOLDER_FILE, Holder, Membership, host_of};
 use super::home::home_among;
 use super::target::{Target, taken};
@@ -164,12 +164,20 @@ fn admit<D: Vfs, V: Vfs>(
     let last = home.holder.clone();
     membership.turn_to(last.as_ref());
 
-    // Only the token of the last stop shows that a successor has all that its original has stored.
+    let archive = &home.archive;
+    let is_overtaken = match Chain::noted(&Timeline::noted(db)?) {
+        Some(own) if own.is_at(archive) => !own.is_latest(archive, &archive.base_names()?)?,
+        _ => false,
+    };
+    // No server writes a history without changes, so the operator's word is enough to continue it. That lets
+    // each night's checkpoint add a base.
+    let takes_over = origin == Origin::Successor && archive.shards()?.is_empty();
     let is_own = home.closed_for().is_none()
         && last.as_ref().is_some_and(|last| match (origin, last.stop) {
+            (_, Some(_)) if takes_over => true,
             _ if last.tenure != membership.tenure => false,
             (Origin::Original | Origin::Successor, Some(stop)) => Some(stop) == membership.stop,
-            (origin, _) => origin == Origin::Original,
+            (origin, _) => origin == Origin::Original && (last.is_single || !is_overtaken),
         });
     let is_free = match origin {
         Origin::Original => last.is_none() || !home.archive.has_base()?,
@@ -188,6 +196,7 @@ fn admit<D: Vfs, V: Vfs>(
         host: host_of(db),
         unix_ms,
         awaits_lock: false,
+        is_single: true,
         stop: None,
         end_at_stop: None,
         databases,

@@ -150,6 +150,12 @@ impl Timeline {
         Ok(Self(Arc::new(Mutex::new(states))))
     }
 
+    /// What the database has noted, for a look only.
+    pub(super) fn noted<V: Vfs>(db: &Db<V>) -> Result<Self> {
+        let notes = backup_notes::read(db.engine().fs(), db.engine().dir(), NOTES_FILE)?;
+        Ok(Self(Arc::new(Mutex::new(States::decode(&notes).unwrap_or_default()))))
+    }
+
     /// Ends the chain, and releases the log that was kept for it.
     pub(super) fn abandon<V: Vfs>(&self, db: &Db<V>, cause: &'static str) {
         let states = &mut *self.0.lock();

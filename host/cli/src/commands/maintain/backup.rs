@@ -112,7 +112,7 @@ fn describe(catalog: &Catalog, name: &str, flag: &str) -> (Vec<String>, Json) {
 }
 
 /// What a restore without a flag can reach. `line` has the descriptions of its histories, the latest first. Each
-/// counts until the first base of the one before it.
+/// counts until the one before it began, if that has a base.
 fn join_line<'j>(line: impl Iterator<Item = &'j Json>) -> Json {
     let mut joined = json!({"backups": [], "periods": [], "hosts": [], "repeated_periods": []});
     let mut end_ms = u64::MAX;
@@ -133,8 +133,9 @@ fn join_line<'j>(line: impl Iterator<Item = &'j Json>) -> Json {
             earlier.extend(joined[list].as_array().into_iter().flatten().cloned());
             joined[list] = earlier.into();
         }
-        let bases = history["backups"].as_array().into_iter().flatten();
-        end_ms = bases.filter_map(|base| base["unix_ms"].as_u64()).fold(end_ms, u64::min);
+        if history["backups"].get(0).is_some() {
+            end_ms = end_ms.min(history["since_unix_ms"].as_u64().unwrap_or(0));
+        }
     }
     joined
 }
@@ -274,7 +275,7 @@ impl<B: Backend> Session<'_, B> {
     fn find_moment(
         &mut self,
         place: &BackupTarget,
-        line: Vec<Archive<Location>>,
+        line: Vec<(Archive<Location>, u64)>,
         moment: Moment,
     ) -> Result<(Archive<Location>, Catalog, u64)> {
         let wanted = match moment {
@@ -286,19 +287,17 @@ impl<B: Backend> Session<'_, B> {
             }
         };
 
-        // A history has no moment before its first base, and none at all until that is finished.
+        // The parent has the moments before a history began, and all until that has finished a base.
         let mut found = None;
         let mut has_unfinished_base = false;
-        for archive in line {
+        for (archive, since_ms) in line {
             let catalog = archive.listing().map_err(|error| place.fail(&error))?;
             let Some(latest) = catalog.latest else {
                 has_unfinished_base |= found.is_none();
                 continue;
             };
             has_unfinished_base |= found.is_none() && catalog.has_unfinished_base;
-            let bases = &catalog.plan.bases;
-            let is_earlier =
-                !bases.is_empty() && wanted.is_some_and(|at| bases.iter().all(|base| at < base.at));
+            let is_earlier = wanted.is_some_and(|at| at < since_ms && catalog.plan.route(at).is_none());
             found = Some((archive, catalog, latest));
             if !is_earlier {
                 break;

@@ -15,6 +15,10 @@ use crate::store::{Backend, Exit, Failure, Result};
 pub(super) const SETTLE: &str = "to settle it, stop the other servers, and send CONFIG SET nokv-backup ADDRESS to the \
                                  production server, or run nokv take-over on its directory before its next backup";
 
+fn since_ms(history: &History<Location>) -> u64 {
+    history.fork().map_or(0, |fork| fork.unix_ms)
+}
+
 fn origin_of(history: &History<Location>) -> String {
     let Some(fork) = history.fork() else { return "the original".to_owned() };
     let parent = fork.parent.escape_debug();
@@ -49,6 +53,7 @@ pub(super) fn summarize(
     json["host"] = host.into();
     json["origin"] = origin.into();
     json["parent"] = json!(history.fork().map(|fork| &fork.parent));
+    json["since_unix_ms"] = json!(history.fork().map(|fork| fork.unix_ms));
     json["last_write"] = last.into();
     json["last_write_unix_ms"] = history.last_ms().into();
     json["bytes"] = bytes.into();
@@ -64,15 +69,16 @@ pub(super) fn select(survey: &Survey<Location>, name: &str) -> Result<Archive<Lo
 }
 
 impl<B: Backend> Session<'_, B> {
-    /// The archives that a restore may use: that of the latest moments, and then those of earlier ones.
+    /// The archives that a restore may use: that of the latest moments, and then those of earlier ones. Each
+    /// comes with the time at which its history began.
     pub(super) fn choose_history(
         &mut self,
         place: &BackupTarget,
         name: Option<&str>,
-    ) -> Result<Vec<Archive<Location>>> {
+    ) -> Result<Vec<(Archive<Location>, u64)>> {
         let survey = place.archive.survey().map_err(|error| place.fail(&error))?;
         if let Some(name) = name {
-            return Ok(vec![select(&survey, name)?]);
+            return Ok(vec![(select(&survey, name)?, 0)]);
         }
 
         let Some(chosen) = survey.chosen() else {
@@ -89,7 +95,7 @@ impl<B: Backend> Session<'_, B> {
                 chosen.name()
             ))?;
         }
-        Ok(survey.line().map(|history| history.archive.clone()).collect())
+        Ok(survey.line().map(|history| (history.archive.clone(), since_ms(history))).collect())
     }
 
     pub(super) fn remove_history(&mut self, place: &BackupTarget, name: &str) -> Result<()> {

@@ -8,7 +8,7 @@ use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use nokv_backup_embedded::{Claim, Outcome, Standing, Wait, Writer, is_taken};
 use nokv_db::origin::Origin;
 use nokv_db::{Db, StdFs};
-use nokv_location::Location;
+use nokv_location::{Location, is_url};
 
 use super::status::Status;
 use super::{SAMPLE_INTERVAL, Settings, kind_of, sleep_while_running};
@@ -155,7 +155,7 @@ impl Worker {
                 "{writer} wrote last to {address}; this server goes on once nothing is stored there for two minutes"
             )),
             Wait::ForRoles => Some(format!(
-                "{writer} wrote last to {address}; unless one follows the other within 30 seconds, this server begins \
+                "{writer} wrote last to {address}; unless one follows the other soon, this server begins \
                  a separate history"
             )),
         }
@@ -210,7 +210,9 @@ impl Worker {
                 Err(error) if writer.has_lost_address(&error) => return Err(error),
                 Err(error) => {
                     self.status.fail(&place.fail(&error));
-                    self.next_pause()
+                    // A successor waits only a moment for the lock of a directory.
+                    let pause = self.next_pause();
+                    if is_url(place.address.as_ref()) { pause } else { pause.min(WATCH_PAUSE_MAX) }
                 }
             };
 

@@ -16,10 +16,11 @@ use crate::writer::rule::{Activity, LastWriter, Role};
 
 impl<V: Vfs> Claim<V> {
     pub(super) fn role(&self, standing: &Standing) -> Role {
+        let is_copy = self.origin.is_copy() || (self.membership.is_copy && !self.has_word());
         match standing.is_replica {
             true if standing.replication_ids.is_empty() => Role::EmptyReplica,
             true => Role::Replica,
-            false if standing.promotions != self.promotions && self.origin.is_copy() => Role::PromotedCopy,
+            false if standing.promotions != self.promotions && is_copy => Role::PromotedCopy,
             false if standing.promotions != self.promotions => Role::Promoted,
             false => Role::Master,
         }

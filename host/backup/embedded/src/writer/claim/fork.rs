@@ -9,7 +9,7 @@
 use nokv_db::origin::Origin;
 use nokv_db::{Result, Vfs};
 
-use super::{Claim, OVERTAKEN, Outcome, Standing, has_true_lock};
+use super::{Claim, LOCK_WAIT_MS, OVERTAKEN, Outcome, Standing, has_true_lock};
 use crate::format::Archive;
 use crate::histories::{Cause, History, Survey, draw_name};
 use crate::writer::home::is_master;
@@ -50,6 +50,9 @@ impl<V: Vfs> Claim<V> {
                 LastWriter::Partner => (Wait::ForPromotion, QUIET_MS + 2 * ROLES_MS),
                 _ => (Wait::ForPromotion, ROLES_MS),
             }
+        } else if self.is_beside_old_master(last, standing) {
+            // In a failover, that is about to follow this server.
+            (Wait::ForRoles, LOCK_WAIT_MS)
         } else {
             // The writer may turn out to follow this server. Or this is a former master, which is about to follow.
             let is_idle_partner = last == LastWriter::Partner && self.db.published_seq() == self.kept_seq;
@@ -65,9 +68,15 @@ impl<V: Vfs> Claim<V> {
         Ok((now_ms - since_ms < patience_ms).then_some(wait))
     }
 
+    /// A promoted copy cannot tell a failover from a test, so neither it nor its old master outranks the other.
+    fn is_beside_old_master(&self, last: LastWriter, standing: &Standing) -> bool {
+        self.role(standing) == Role::PromotedCopy && last == LastWriter::Partner
+    }
+
     pub(super) fn cause_of_fork(&self, last: LastWriter, standing: &Standing) -> Cause {
         match () {
             () if self.given_up.as_ref() == Some(&self.home) => Cause::Promoted,
+            () if self.is_beside_old_master(last, standing) => Cause::Promoted,
             () if last == LastWriter::Stranger => Cause::Stranger,
             () if standing.is_replica => Cause::Replica,
             () if self.origin != Origin::Original => Cause::Copy,
@@ -97,6 +106,7 @@ impl<V: Vfs> Claim<V> {
 
         // Whatever this database has written to its home, it no longer has a right to that.
         self.membership.forget(self.holder.as_ref());
+        self.membership.is_copy = !self.has_word() && (self.membership.is_copy || self.origin.is_copy());
         self.holder.take_if(|_| cause == Cause::Stranger);
         let holder = self.as_holder(standing, LastWriter::Nobody, None);
         self.announce(&writer.target.archive, holder, standing)?;
@@ -157,7 +167,9 @@ impl<V: Vfs> Claim<V> {
             return Err(taken(&own.dir));
         }
         self.rivalry = survey.review(own, self.db.engine().wall_ms(), self.is_requested)?;
-        self.is_requested = false;
+        if std::mem::take(&mut self.is_requested) && std::mem::take(&mut self.membership.is_copy) {
+            self.membership.save(&self.db);
+        }
         Ok(())
     }
 

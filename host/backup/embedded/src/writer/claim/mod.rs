@@ -456,6 +456,8 @@ impl<V: Vfs> Claim<V> {
         if last != LastWriter::Itself || self.holder.is_none() || self.origin != Origin::Original {
             self.has_new_tenure = true;
             self.membership.draw_tenure(self.origin);
+            // A copy that succeeds a writer has become that writer.
+            self.membership.is_copy &= last == LastWriter::Nobody;
             self.membership.save(&self.db);
         }
 
@@ -471,6 +473,7 @@ impl<V: Vfs> Claim<V> {
             end_at_stop: None,
             databases,
             is_replica: standing.is_replica,
+            is_single: false,
             is_checkpoint: false,
             replication_ids: standing.replication_ids.clone(),
         }
