@@ -13,7 +13,7 @@ use crate::store::{Backend, Exit, Failure, Result};
 
 /// How the operator answers the question of a restore for good.
 pub(super) const SETTLE: &str = "to settle it, stop the other servers, and send CONFIG SET nokv-backup ADDRESS to the \
-                                 production server, or run nokv take-over on its directory before its next backup";
+                                 production server, or run nokv take-over on its directory before it starts";
 
 fn since_ms(history: &History<Location>) -> u64 {
     history.fork().map_or(0, |fork| fork.unix_ms)
@@ -26,7 +26,7 @@ fn origin_of(history: &History<Location>) -> String {
         Cause::Copy => format!("a copied, moved or restored directory of history {parent}"),
         Cause::Replica => format!("a replica beside history {parent}"),
         Cause::Stranger => format!("another database than history {parent}"),
-        Cause::Overtaken => format!("a server that found history {parent} ahead of it"),
+        Cause::Overtaken => format!("a server that could not continue history {parent}"),
         Cause::Promoted => format!("a promoted replica of history {parent}"),
     };
     format!("{what}, since {}", exact_date(fork.unix_ms))
@@ -86,26 +86,31 @@ impl<B: Backend> Session<'_, B> {
                 self.note(&summarize(place, history, &mut Json::Null)?)?;
             }
             let what = "several servers have backed up here, and any of their histories may be the one that you want";
-            let failure = Failure::new(what, &place.address, "pick one with --history NAME");
+            let failure =
+                Failure::new(what, &place.address, format!("pick one with --history NAME; {SETTLE}"));
             return Err(failure.with_exit(Exit::Negative));
         };
-        if survey.histories().len() > 1 {
+        for later in survey.histories().iter().filter(|other| other.last_ms() > chosen.last_ms()) {
+            let summary = summarize(place, later, &mut Json::Null)?;
             self.note(&format!(
-                "this restore follows history {}; nokv backups lists the others",
-                chosen.name()
+                "this restore leaves out later writes, which --history {} has: {summary}",
+                later.name()
             ))?;
         }
         Ok(survey.line().map(|history| (history.archive.clone(), since_ms(history))).collect())
     }
 
     pub(super) fn remove_history(&mut self, place: &BackupTarget, name: &str) -> Result<()> {
+        let survey = place.archive.survey().map_err(|error| place.fail(&error))?;
+        let summary =
+            survey.find(name).map(|history| summarize(place, history, &mut Json::Null)).transpose()?;
         let bytes = place.archive.remove_history(name, now_unix_ms()).map_err(|error| place.fail(&error))?;
         let address = std::path::Path::new(&place.address);
         if !is_url(address) {
             nokv_db::internal::remove_empty_tree(&address.join(HISTORIES_DIR).join(name));
         }
         self.done(
-            format!("removed history {name}: {}", output::bytes(bytes)),
+            format!("removed {}", summary.unwrap_or_default()),
             json!({"removed": name, "bytes": bytes}),
         )
     }

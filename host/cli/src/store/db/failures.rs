@@ -147,6 +147,14 @@ pub(crate) fn advise_live_copy(mut failure: Failure) -> Failure {
     failure
 }
 
+/// Adapts that hint to `nokv take-over`.
+pub(super) fn advise_live_take_over(mut failure: Failure) -> Failure {
+    if failure.next.starts_with(HELD_BY_REDIS) {
+        failure.next = format!("{HELD_BY_REDIS}: send it CONFIG SET nokv-backup ADDRESS, or stop it");
+    }
+    failure
+}
+
 /// Returns the `redis-cli` command line for a server at `HOST:PORT`.
 fn redis_cli(at: &str, tls: &str) -> String {
     let (host, port) = at.rsplit_once(':').unwrap_or(("", at));

@@ -135,7 +135,8 @@ pub(crate) fn take_over(dir: &Path) -> Result<()> {
     let path = nokv_core::vfs::join(dir, "LOCK");
     let _lock = fs
         .lock(&path)
-        .map_err(|error| failure(dir, &in_use(dir).unwrap_or_else(|| Error::io("lock", &path, error))))?;
+        .map_err(|error| failure(dir, &in_use(dir).unwrap_or_else(|| Error::io("lock", &path, error))))
+        .map_err(failures::advise_live_take_over)?;
     // A copy that no server has seen yet gets its marker, so that it protects its replicas all the same.
     if !failures::looks_like_node(dir) {
         Origin::of(&fs, dir, "").map_err(|error| failure(dir, &error))?;

@@ -139,8 +139,10 @@ impl Settings {
         let Self { address, key_file, .. } = self.clone();
         // A replica gets its data from its master.
         let is_new = !self.is_replica && !is_database(dir);
-        let next =
-            format!("run nokv restore {address} --workdir {}, or choose another address", dir.display());
+        let next = format!(
+            "run nokv restore {address} --workdir {0} and nokv take-over --workdir {0}, or choose another address",
+            dir.display()
+        );
         let checked = spawn(move || {
             loop {
                 break match clear.archive.has_any_base() {

@@ -208,7 +208,7 @@ impl Status {
         self.facts.lock().rivalry = rivalry.map(|rivalry| {
             let next = format!(
                 "if this is the production server, stop the others that back up there, and send it CONFIG SET \
-                 nokv-backup {address}"
+                 nokv-backup {address}; start a test copy with --nokv-backup \"\""
             );
             (describe_rivalry(rivalry), next)
         });

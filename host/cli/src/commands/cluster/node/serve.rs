@@ -11,6 +11,7 @@ use nokv_db::{Error, Options, StdFs};
 use nokv_node::internal::secret;
 use nokv_node::{NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
+use nokv_server::directory::{Contents, contents};
 use nokv_server::memory::Budget;
 use nokv_server::node::Plan;
 use nokv_server::settings::{Settings, resolve};
@@ -56,8 +57,11 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         }
         NodeError::Repaired => Failure::new(error.to_string(), place, NODE_DAMAGE_ADVICE),
         NodeError::Copy => {
+            let parent = std::path::Path::new(&place).parent();
+            let cluster = parent.filter(|parent| contents(parent) == Contents::LocalCluster);
+            let dir = cluster.map_or_else(|| place.to_string(), |cluster| cluster.display().to_string());
             let next = format!(
-                "if the original will never run again, run nokv take-over --workdir {place}; to look at the data, \
+                "if the original will never run again, run nokv take-over --workdir {dir}; to look at the data, \
                  use nokv get, scan or export"
             );
             Failure::new(error.to_string(), place, next)
