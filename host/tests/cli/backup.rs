@@ -174,17 +174,33 @@ fn copies_back_up_in_separate_histories_and_a_restore_asks_until_the_operator_de
     );
 }
 
+#[cfg(unix)]
 #[test]
 fn a_backup_whose_directory_was_renamed_claims_no_moment() {
     let temp = tempfile::tempdir().unwrap();
-    let (_server, mut client) = serve(temp.path(), "--workdir db --nokv-backup bk");
-    assert!(await_status(&mut client, "ok").contains("nokv_backup_age_seconds:0"));
+    let metrics = nokv_testkit::reserve_address();
+    let (_server, mut client) =
+        serve(temp.path(), &format!("--workdir db --nokv-backup bk --metrics-addr {metrics}"));
+    let claims_moment = || page(metrics, "/metrics").contains("\nnokv_backup_oldest_timestamp_seconds ");
+    until(|| claims_moment().then_some(()));
     std::fs::rename(temp.path().join("bk"), temp.path().join("elsewhere")).unwrap();
-    let info = await_status(&mut client, "err");
-    assert!(!info.contains("nokv_backup_age_seconds:0"), "{info}");
+    await_status(&mut client, "err");
+    assert!(!claims_moment());
 
     std::fs::rename(temp.path().join("elsewhere"), temp.path().join("bk")).unwrap();
     await_status(&mut client, "ok");
+
+    // The files move to another disk, which takes the name. The server follows the name.
+    let moved =
+        Command::new("sh").args(["-c", "mv bk old; cp -a old new; mv new bk"]).current_dir(&temp).status();
+    assert!(moved.unwrap().success());
+    assert_eq!(client.ask("SET order paid"), "+OK");
+    until(|| {
+        let _ = std::fs::remove_dir_all(temp.path().join("restored"));
+        run(temp.path(), "restore bk --workdir restored")
+            .and_then(|_| run(temp.path(), "get order --workdir restored"))
+            .ok()
+    });
 }
 
 #[test]

@@ -16,7 +16,7 @@
 
 use std::collections::VecDeque;
 
-use nokv_backup_embedded::files::idle_interval_ms;
+use nokv_backup_embedded::files::{idle_interval_ms, require_locked};
 use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
 use nokv_core::vfs::{Anchor, Vfs, join};
 use nokv_db::Error;
@@ -35,6 +35,8 @@ const EXTENDED_BYTES_MAX: usize = 128 << 10;
 pub struct Follower<'a, V: Vfs, N: BlockingNet> {
     /// The backup directory. It is boxed, so that `Unpin` does not depend on `V`.
     backups: Box<Backups<V>>,
+    /// Finds the directory by its name, as a restore does.
+    address: &'a Backups<V>,
     client: &'a Client<N>,
     backup: Backup,
     /// See `gap_since_unix_ms`.
@@ -139,6 +141,7 @@ impl<V: Vfs> Backups<V> {
 
         Ok(Follower {
             backups: Box::new(this),
+            address: self,
             client,
             backup,
             gap,
@@ -223,6 +226,9 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
                     || since(self.stored_at) >= idle_interval_ms(since(self.changed_at))
                 {
                     self.store()?;
+                }
+                if !self.is_object_store() {
+                    require_locked(&self.address.fs, &self.address.changes_dir())?;
                 }
                 return Ok(self.segment.to.timestamp());
             }

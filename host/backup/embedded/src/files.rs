@@ -34,6 +34,22 @@ pub fn lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
     fs.lock(&path).map_err(|e| Error::io("lock", &path, e))
 }
 
+/// Fails unless the name `dir` still means a locked directory. A writer's own handle follows its directory through
+/// a rename, but a restore looks for the name. So `fs` must not be anchored, nor an object store.
+pub fn require_locked(fs: &impl Vfs, dir: &str) -> Result<()> {
+    let path = join(dir, "LOCK");
+    // Trying the lock would create its file, perhaps in an empty mount point. Only its absence matters here: in an
+    // encrypted backup, that file has no size, because it is not encrypted.
+    if fs.size(&path).is_err_and(|error| error.kind == IoErrorKind::NotFound) {
+        return Err(missing("open", dir.to_owned()));
+    }
+    match fs.lock(&path) {
+        Err(error) if error.kind == IoErrorKind::WouldBlock => Ok(()),
+        Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("lock", &path, error)),
+        _ => Err(missing("open", dir.to_owned())),
+    }
+}
+
 /// Reads the first `most` bytes of a file, or the whole file if it is shorter.
 pub fn read_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
     let read = fs.open(path, OpenMode::Read).and_then(|file| {

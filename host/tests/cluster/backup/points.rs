@@ -182,6 +182,18 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
     assert!(notes.contains("backup 2 cannot be restored") && !out.contains("restore --at"), "{out}{notes}");
 }
 
+#[cfg(unix)]
+#[test]
+fn a_follower_whose_directory_was_renamed_claims_no_moment() {
+    let world = World::for_copies(1);
+    let dir = world.path("backups");
+    let backups = Backups::new(&dir);
+    let mut follower = backups.follow(&world.client, false, &mut |_| {}).unwrap();
+    follower.catch_up().unwrap();
+    std::fs::rename(&dir, world.path("elsewhere")).unwrap();
+    assert!(matches!(follower.catch_up(), Err(BackupError::Files(_))));
+}
+
 #[test]
 fn a_crash_of_the_follower_loses_no_change_and_damage_is_found() {
     let (source, fs) = (World::for_copies(1), MemFs::new());

@@ -35,16 +35,11 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
         Ok(Self { archive, db, destination, window: Window::new(1), written_bytes: 0, _lock, anchor })
     }
 
-    /// Fails if the archive's directory was removed, renamed or unmounted.
-    pub(super) fn check_anchor(&self) -> Result<()> {
-        self.anchor.check().map_err(|_| missing("open", self.archive.dir.clone()))
-    }
-
     /// Takes directories, names and contents.
     pub(super) fn write(&mut self, files: &[(String, String, &[u8])]) -> Result<()> {
         let bytes = files.iter().map(|(_, _, bytes)| bytes.len() as u64).sum();
         let Archive { fs, dir: root, .. } = &self.archive;
-        self.check_anchor()?;
+        self.anchor.check().map_err(|_| missing("open", root.clone()))?;
         if !self.db.engine().has_room_for_copy(fs.free_space(root).unwrap_or(u64::MAX), bytes) {
             return Err(Error::io("write to", root, IoError::new(IoErrorKind::NoSpace)));
         }

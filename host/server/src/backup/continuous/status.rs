@@ -193,10 +193,11 @@ impl Status {
         }
     }
 
-    /// Records that the writer has lost its history, which may have vanished. So no moment is known to be restorable.
-    pub(super) fn disconnect(&self) {
+    /// Records that the writer has lost its history, so that no moment is known to be restorable. Unless another
+    /// server has taken it, it has vanished, and the lag counts from the start.
+    pub(super) fn disconnect(&self, is_taken: bool) {
         let facts = &mut *self.facts.lock();
-        facts.started_ms = facts.restorable_ms.take().unwrap_or(facts.started_ms);
+        facts.started_ms = facts.restorable_ms.take().filter(|_| is_taken).unwrap_or(facts.started_ms);
         facts.oldest_ms = None;
         facts.is_continuous = false;
         facts.base_progress = None;

@@ -116,7 +116,7 @@ impl Worker {
             Ok(Outcome::Writer(writer)) => match self.follow(&place, *writer) {
                 Ok(()) => return Ended::Complete,
                 Err(error) => {
-                    self.status.disconnect();
+                    self.status.disconnect(is_taken(&error));
                     error
                 }
             },

@@ -10,7 +10,7 @@ use super::home::home_among;
 use super::rule::{Activity, LastWriter, Role, Verdict, Wait, decide};
 use super::target::taken;
 use super::{Destination, Policy, QUIET_MS, Timeline, UNMOUNTED, Writer, is_taken};
-use crate::files::{list, missing};
+use crate::files::{list, missing, require_locked};
 use crate::format::{Archive, BaseName};
 use crate::histories::{FIRST_HISTORY, HISTORIES_DIR, Rivalry};
 
@@ -372,7 +372,7 @@ impl<V: Vfs> Claim<V> {
         let is_due = !is_current || seems_quiet || self.promotions != standing.promotions;
         let is_due = is_due || self.is_record_overwritten(archive)?;
         if has_true_lock(archive) && (is_due || self.now_ms() >= self.read_ms + SUCCESSOR_POLL_MS) {
-            writer.target.check_anchor()?;
+            require_locked(&address.fs, &archive.dir)?;
             self.check_for_successor(archive)?;
         }
         self.kept_seq = self.db.published_seq();
