@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
 
+use super::points::pause_after;
 use crate::store::backend::Backend;
 
 /// A writer that asks the backend for disk space before each write, so it belongs behind a buffer.
@@ -18,6 +20,8 @@ pub(crate) struct Admitted<'a, W> {
     pub exempt_bytes: u64,
     /// After [`Admitted::yield_to_writers`], the bytes that were written.
     yielding_bytes: Option<u64>,
+    /// When its last pause ended.
+    resumed: Instant,
     backend: Arc<dyn Backend>,
     dir: PathBuf,
     stop: &'a AtomicBool,
@@ -29,6 +33,7 @@ impl<'a, W> Admitted<'a, W> {
             out,
             exempt_bytes: 0,
             yielding_bytes: None,
+            resumed: Instant::now(),
             backend: backend.clone(),
             dir: dir.to_owned(),
             stop,
@@ -45,7 +50,8 @@ impl<'a, W> Admitted<'a, W> {
         }
     }
 
-    /// Makes it fail before writers would have to wait for space: it leaves them half as much as it takes.
+    /// Makes it fail before writers would have to wait for space: it leaves them half as much as it takes. A large
+    /// file also pauses between its writes.
     pub const fn yield_to_writers(&mut self) {
         self.yielding_bytes = Some(0);
     }
@@ -59,6 +65,9 @@ impl<W: Write> Write for Admitted<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(written) = &mut self.yielding_bytes {
             *written += bytes.len() as u64;
+            std::thread::sleep(pause_after(*written, self.resumed.elapsed()));
+            self.resumed = Instant::now();
+
             // A cluster's backend knows nothing of this disk.
             let free = StdFs::new().free_space(&self.dir.to_string_lossy()).unwrap_or(u64::MAX);
             if self.backend.spare_bytes().min(free) < *written / 2 + bytes.len() as u64 {

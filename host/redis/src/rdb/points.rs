@@ -13,6 +13,18 @@ const REST_FACTOR: u32 = 9;
 /// Redis's pause after a failed dump.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// A smaller dump is over before clients notice it.
+const UNPACED_BYTES: u64 = 64 << 20;
+/// A larger one pauses this many times as long as it works. At full speed, clients would queue for the disk.
+const PAUSE_FACTOR: u32 = 4;
+/// Bounds the time that a cancelled dump takes to end.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// How long an automatic dump pauses, when it has `written` so many bytes, and `worked` since its last pause.
+pub(super) fn pause_after(written: u64, worked: Duration) -> Duration {
+    if written < UNPACED_BYTES { Duration::ZERO } else { PAUSE_MAX.min(worked * PAUSE_FACTOR) }
+}
+
 /// What has happened since the last dump.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Since {
@@ -39,6 +51,14 @@ mod tests {
     fn after(seconds: u64, changes: u64) -> Since {
         let time = Duration::from_secs(seconds);
         Since { changes, success: time, attempt: time }
+    }
+
+    #[test]
+    fn only_a_large_dump_pauses_and_never_for_long() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause_after(1 << 20, ms(2)), ms(0));
+        assert_eq!(pause_after(1 << 30, ms(2)), ms(8));
+        assert_eq!(pause_after(1 << 30, ms(2000)), ms(50));
     }
 
     #[test]
