@@ -247,8 +247,12 @@ impl Plan {
     /// The times of each chain that a later one has too, because the clock has stepped back. Only a plan without the
     /// later chains has a route to them.
     pub fn repeated(&self) -> Vec<(u64, RangeInclusive<u64>)> {
+        if !self.chains_overlap() {
+            return Vec::new();
+        }
+
         let mut repeated = Vec::new();
-        for bases in self.bases.chunk_by(|a, b| a.chain == b.chain).filter(|_| self.chains_overlap()) {
+        for bases in self.bases.chunk_by(|a, b| a.chain == b.chain) {
             let chain = bases[0].chain;
             let changes = self.changes.iter().filter(|file| file.chain == chain).copied().collect();
             let alone = Self { bases: bases.to_vec(), changes };

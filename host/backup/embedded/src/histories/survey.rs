@@ -117,7 +117,7 @@ impl<D: Vfs> Survey<D> {
 
     /// The chosen history, and then its ancestors. Each has the moments before the fork of the one before it.
     pub fn line(&self) -> impl Iterator<Item = &History<D>> {
-        // The parent of an overtaken server has the data of whoever went on in its name.
+        // The parent of an overtaken server has the data of another server, which continued that history.
         let is_descent = |fork: &&Fork| !matches!(fork.cause, Cause::Overtaken | Cause::Stranger);
         std::iter::successors(self.chosen(), move |child| self.find(&child.fork().filter(is_descent)?.parent))
             .take(self.histories.len())
@@ -129,7 +129,7 @@ impl<D: Vfs> Survey<D> {
         let originals = originals.map(|original| (original.name().to_owned(), original.extent)).collect();
         let fork = Fork { parent: parent.to_owned(), cause, unix_ms, originals };
         // A promoted replica goes on for its master, and so replaces what that has replaced.
-        let master = self.find(parent).filter(|_| cause == Cause::Promoted);
+        let master = if cause == Cause::Promoted { self.find(parent) } else { None };
         Lineage {
             fork: Some(fork),
             closed: None,

@@ -133,10 +133,15 @@ impl<V: Vfs> Claim<V> {
 
     /// A replica whose master writes `home` ends its own histories. It has that master's data now.
     pub(super) fn make_way<D: Vfs>(&self, home: &History<D>, histories: &[History<D>]) -> Result<()> {
+        // The tenures of a copy are those of its original.
+        if self.origin != Origin::Original {
+            return Ok(());
+        }
+
         let is_own = |holder: &&Holder| self.membership.recency_of(holder.tenure).is_some();
         let others =
             histories.iter().filter(|other| other.name() != home.name() && other.closed_for().is_none());
-        for other in others.filter(|_| self.origin == Origin::Original) {
+        for other in others {
             if let Some(holder) = other.holder.as_ref().filter(is_own) {
                 other.close(holder.tenure, home.name())?;
             }

@@ -167,7 +167,8 @@ impl<V: Vfs> Claim<V> {
     ) -> Result<Outcome<D, V>> {
         self.note_request(standing);
         // Both waits begin again unless this poll ends in the same one.
-        let (unsettled, locked_out_ms) = (self.unsettled.take(), self.locked_out_ms.take());
+        let unsettled = self.unsettled.take();
+        let locked_out_ms = self.locked_out_ms.take();
 
         self.check_mounted(address)?;
         let first_bases = address.checked_base_names()?;
