@@ -22,6 +22,14 @@ impl CfId {
     pub const WRITE: Self = Self(2);
 }
 
+/// Is `name` fit for a family: a letter, digit, `_` or `-`, then up to 127 of those or `.`?
+pub fn is_family_name(name: &[u8]) -> bool {
+    let mut bytes = name.iter().copied();
+    let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
+    let first = bytes.next().is_some_and(plain);
+    first && name.len() <= 128 && bytes.all(|b| plain(b) || b == b'.')
+}
+
 impl fmt::Display for CfId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -1,5 +1,27 @@
-//! The distributed database. An application that only uses a cluster needs [`Client`], from the feature
-//! `client`.
+//! The distributed database. An application that only uses a cluster needs the feature `client`, and either the
+//! blocking [`Client`] or [`AsyncClient`]:
+//!
+//! ```no_run
+//! use nokv::CfId;
+//! use nokv::cluster::{AsyncClient, ClusterOptions};
+//!
+//! async fn rename() -> nokv::Result<()> {
+//!     let db = AsyncClient::new(&["127.0.0.1:20161"], ClusterOptions::default())?;
+//!     db.set(CfId::DEFAULT, "draft", "Dear Ada").await?;
+//!     // The closure runs again if another client has changed what it read.
+//!     db.transaction(async |mut tx| {
+//!         if let Some(draft) = tx.get(CfId::DEFAULT, "draft").await? {
+//!             tx.set(CfId::DEFAULT, "letter", &draft.value)?;
+//!             tx.del(CfId::DEFAULT, "draft")?;
+//!         }
+//!         Ok(())
+//!     })
+//!     .await?;
+//!     Ok(())
+//! }
+//! ```
+//! Both take plain keys. Below them is [`Cluster`], which administers a cluster and works on the stored
+//! [cluster keys](space).
 //!
 //! The feature `cluster` adds the server: a `Node` is one server process, and `local` runs a whole cluster on
 //! this machine.
@@ -7,7 +29,10 @@
 #[cfg(feature = "cluster")]
 #[doc(inline)]
 pub use nokv_backup_cluster as backup;
-pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};
+pub use nokv_client::{
+    AsyncClient, AsyncTransaction, Change, Client, ClockOffset, Cluster, ClusterError, ClusterOptions, Event,
+    Feed, Mutation, NextStep, Page, Position, ReadFrom, Span, Txn, Watch, Wire, space,
+};
 pub use nokv_net::{CredentialFiles, Credentials};
 #[cfg(feature = "cluster")]
 #[doc(inline)]

@@ -73,7 +73,6 @@ pub use background::Work;
 pub use background::stall::Stall;
 pub use check::CheckReport;
 pub use families::Families;
-pub(crate) use families::is_family_name;
 pub use gc::GcReport;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};

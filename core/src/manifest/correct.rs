@@ -13,10 +13,10 @@ use nokv_formats::bytes::Reader;
 use nokv_formats::crc::crc32c;
 use nokv_formats::walfs::{FRAME_HEAD_BYTES, TRAILER, frame_len};
 
-use crate::engine::is_family_name;
 use crate::error::Result;
 use crate::frames::Frames;
 use crate::vfs::VfsFile;
+use nokv_formats::key::is_family_name;
 
 /// The most bytes that are read after the offset of the damage.
 const READ_BYTES_MAX: usize = 64 << 20;

@@ -174,6 +174,12 @@ pub trait CoreTransaction: Send {
     /// As [`Transaction::set`].
     fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()>;
 
+    /// Sets `key` with an expiry time when the transaction commits. A TTL counts from this call.
+    ///
+    /// # Errors
+    /// As [`Transaction::set`].
+    fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()>;
+
     /// Removes `key` when the transaction commits.
     ///
     /// # Errors
@@ -281,6 +287,10 @@ impl<V: Vfs, I: MemIndex> CoreTransaction for DbTransaction<'_, V, I> {
 
     fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.0.set(cf, key, value)
+    }
+
+    fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
+        self.0.set_with_ttl(cf, key, value, expiry)
     }
 
     fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()> {

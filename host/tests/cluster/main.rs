@@ -1,6 +1,7 @@
 //! `nokv cluster` as people run it: real processes, real files, nodes that are killed.
 #![allow(missing_docs)]
 
+mod api;
 mod audit;
 mod backup;
 #[cfg(target_os = "linux")]

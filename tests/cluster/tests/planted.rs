@@ -52,6 +52,9 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::LostTablesGoUnseen => cases::a_store_with_a_truncated_manifest_does_not_count_for_a_quorum,
         Bug::ReadsPassProposals => cases::a_read_waits_for_a_write_below_its_timestamp,
         Bug::NewLeadersServeAtOnce => cases::a_new_leader_applies_before_it_evaluates,
+        Bug::ReceiptsGoEarly => cases::a_receipt_outlives_a_short_gc_lifetime_and_then_goes,
+        Bug::ProposedReceiptsAreUnseen => cases::two_attempts_in_one_raft_entry_commit_once,
+        Bug::FeedsTrustANewIndex => cases::a_feed_that_pauses_misses_nothing,
         Bug::TimeLimitIsForgotten => cases::a_new_leader_hands_out_higher_timestamps,
         Bug::SnapshotsLackLocks | Bug::OldRowsStay => cases::a_snapshot_brings_all_rows_and_leaves_no_others,
         Bug::SnapshotFilesStay => cases::an_uninstalled_snapshot_is_deleted,
@@ -94,6 +97,7 @@ const fn parts_for(bug: Bug) -> &'static [Part] {
         Bug::SweepsTakeTheNewest | Bug::OldReadsAreServed => &[Transfers, ShortHistory, Backups],
         Bug::NewLeadersFollowWallClocks => &[Leases, LeaderMoves, Kill, ClockStep],
         Bug::ClockCorrectionsAreIgnored => &[Leases, ClockStep],
+        Bug::PrewritesIgnoreReceipts => &[Keys, Splits],
         Bug::ExpiredKeysAreRenewed => &[Leases],
         _ => &[Keys, Feed, Delay],
     }
@@ -112,6 +116,7 @@ fn found(bug: Bug) -> Option<String> {
             Plan::run_with_lasting_faults
         }
         Bug::LateWritesPassTheFence | Bug::PartialDataIsRead | Bug::GetsAreUnordered => Plan::run_with_loads,
+        Bug::PrewritesIgnoreReceipts => Plan::run_through_api,
         _ => Plan::run,
     };
     let swarm = std::env::var("NOKV_SWARM").ok().map(|count| count.parse().expect("a number"));

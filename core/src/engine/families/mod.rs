@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 
+use nokv_formats::key::is_family_name;
 use nokv_formats::manifest::Edit;
 use nokv_formats::{CfId, Seq, TableProps};
 
@@ -78,14 +79,6 @@ impl Families {
     pub(crate) fn dropped_within(&self, props: &TableProps) -> impl Iterator<Item = CfId> {
         self.dropped.range(props.smallest.cf..=props.largest.cf).map(|(cf, _)| *cf)
     }
-}
-
-/// Is `name` fit for a family: a letter, digit, `_` or `-`, then up to 127 of those or `.`?
-pub(crate) fn is_family_name(name: &[u8]) -> bool {
-    let mut bytes = name.iter().copied();
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
-    let first = bytes.next().is_some_and(plain);
-    first && name.len() <= 128 && bytes.all(|b| plain(b) || b == b'.')
 }
 
 fn check_name(name: &str) -> Result<()> {

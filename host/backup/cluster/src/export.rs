@@ -24,7 +24,7 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, pin, scan};
 /// the snapshot's timestamp.
 ///
 /// The elements of a Redis key are exported with it, even if they are stored outside `span`. Column families
-/// keep their ids; those with id 3 or higher are named `family-N`.
+/// keep their ids and names; one without a name is called `family-N`.
 ///
 /// # Errors
 /// Returns [`BackupError::Unfit`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during
@@ -175,13 +175,15 @@ impl Export<'_, '_> {
     /// Creates the destination column families. Ids are assigned in creation order, so unused ids are skipped
     /// by creating and dropping a family.
     fn create_families(&mut self, span: &Span) -> Result<()> {
+        let names = self.client.wait(self.client.cluster().family_names(self.at))?;
         let mut last = CfId::WRITE;
         for (family, space) in numbered() {
             if !self.has_keys(within(span, space))? {
                 continue;
             }
             while last < family {
-                let name = format!("family-{}", last.0 + 1);
+                let next = CfId(last.0 + 1);
+                let name = names.get(&next).cloned().unwrap_or_else(|| format!("family-{next}"));
                 last = self.db.create_cf(&name)?;
                 if last < family {
                     self.db.drop_cf(&name)?;

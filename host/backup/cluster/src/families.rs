@@ -3,8 +3,9 @@
 //! A column family is mapped by its id. The Redis server's families are mapped by name, to the key spaces
 //! that the Redis gateway uses.
 
+use nokv_client::Bytes;
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, NOTES, SCORES, SYSTEM};
-use nokv_client::space::{FAMILIES, Space};
+use nokv_client::space::{FAMILIES, FAMILY_NAMES, Space, builtin_family};
 use nokv_core::formats::redis;
 use nokv_db::CfId;
 
@@ -25,6 +26,15 @@ pub(super) fn numbered() -> impl Iterator<Item = (CfId, Space)> {
 pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
     let of_redis = REDIS.iter().find(|(redis, _)| *redis == name);
     of_redis.map_or_else(|| Space::of_family(family), |(_, space)| Ok(*space))
+}
+
+/// Returns the key and the value of the row that names a family in a cluster, if the family needs one.
+pub(super) fn name_row(name: &str, family: CfId) -> Option<(Bytes, u8)> {
+    let is_of_redis = REDIS.iter().any(|(redis, _)| *redis == name);
+    if is_of_redis || builtin_family(name).is_some() || family.0 >= FAMILIES {
+        return None;
+    }
+    Some((FAMILY_NAMES.key(name.as_bytes()).ok()?, family.0 as u8))
 }
 
 /// Returns whether this is a bookkeeping row that a Redis server writes on its own, and can do without.

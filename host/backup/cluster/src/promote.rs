@@ -28,7 +28,7 @@ use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};
 use nokv_redis_cluster::internal::check_row;
 
-use super::families::{is_server_metadata, space_of};
+use super::families::{is_server_metadata, name_row, space_of};
 use super::role::is_role;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 
@@ -149,6 +149,12 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     families.sort_by_key(|(_, cf)| *cf);
 
     for (name, cf) in families {
+        if let Some((key, id)) = name_row(&name, cf) {
+            row.clear();
+            cluster::Version::Value { value: &[id], expires_at: 0 }.encode(&mut row);
+            batch.put_versioned(CfId::DEFAULT, &key, COMMIT, &row, 0)?;
+        }
+
         // Include expired keys, because other Redis rows may refer to them.
         let mut iter = source.iter_stored(IterOptions { cf, no_cache: true, ..IterOptions::default() })?;
         iter.rewind()?;

@@ -134,7 +134,9 @@ fn check_empty<N: BlockingNet>(client: &Client<N>, txn: &Txn<N>, users: &mut Use
     let own_rows = [RESTORE_MARK, SYSTEM.key(SharedRow::RESTORING)?];
     let mut replaced = Vec::new();
     scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-        if is_server_metadata(&pair.key) || users.replaces(&pair.key) {
+        // The name of a family without keys is no data.
+        let is_name = nokv_client::space::FAMILY_NAMES.strip(&pair.key).is_some();
+        if is_name || is_server_metadata(&pair.key) || users.replaces(&pair.key) {
             replaced.push(pair.key);
         } else if !own_rows.contains(&pair.key) && !users.keep(&pair.key) {
             return Err(BackupError::HasData(describe(&pair.key)));

@@ -55,6 +55,11 @@ impl Chunks {
         Some(Self { len, stored, span: Span { start, end, with_attached: true, ..Span::default() } })
     }
 
+    /// Returns the length of the string; 0 if the head is corrupt.
+    pub(crate) fn string_bytes(&self) -> usize {
+        self.len.map_or(0, |len| usize::try_from(len).unwrap_or(usize::MAX))
+    }
+
     /// Returns whether any of the values of `keys` is a head.
     pub(crate) fn are_among(keys: &[Bytes], values: &[Option<Value>]) -> bool {
         keys.iter()

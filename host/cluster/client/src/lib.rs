@@ -2,9 +2,11 @@
 //!
 //! [`Cluster`] is the asynchronous core. All of its I/O, time and randomness go through a [`Net`], so a
 //! simulator can run many clients deterministically in one thread. The `wire` feature adds the gRPC
-//! implementation of `Net` and the blocking `Client`.
+//! implementation of `Net`, and two clients with plain keys: the blocking `Client` and `AsyncClient`.
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "wire")]
+mod asynchronous;
 mod backoff;
 #[cfg(feature = "wire")]
 mod blocking;
@@ -19,6 +21,8 @@ pub mod space;
 #[cfg(feature = "wire")]
 mod wire;
 
+#[cfg(feature = "wire")]
+pub use asynchronous::{AsyncClient, AsyncTransaction, Event, Watch};
 #[cfg(feature = "wire")]
 pub use blocking::{BlockingNet, Client};
 pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};

@@ -5,7 +5,7 @@
 //! cluster key = space u8, user key
 //! space         0  the control region
 //!          1..=200  column family 0..=199
-//!        201..=255  tables of the Redis server, and the restore marker
+//!        201..=255  tables of the Redis server, the names of column families, and the restore marker
 //! ```
 //! 1. Within a column family, cluster keys sort in the same order as user keys.
 //! 2. A range built here never extends beyond its column family.
@@ -31,6 +31,10 @@ pub const FIRST_KEY: Bytes = Bytes::from_static(&[1]);
 
 /// This key exists while a backup is being restored.
 pub const RESTORE_MARK: Bytes = Bytes::from_static(nokv_proto::RESTORE_MARK);
+
+/// The names of column families. A row's key is a name, and its value one byte: the family's id.
+#[doc(hidden)]
+pub const FAMILY_NAMES: Space = Space::of_front(6);
 
 /// The part of the key space, identified by a one-byte prefix, that holds one column family or Redis table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +81,11 @@ impl Space {
         Ok(key.into())
     }
 
+    /// Returns the id of the column family whose space this is.
+    pub(crate) const fn family(self) -> u8 {
+        self.0 - 1
+    }
+
     /// Returns the user key of a cluster key in this space; `None` for any other key.
     pub fn strip(self, key: &[u8]) -> Option<&[u8]> {
         key.strip_prefix(&[self.0])
@@ -112,6 +121,17 @@ pub mod front {
     pub const NOTES: Space = Space::of_front(5);
 }
 
+/// Returns the column family that has `name` in every cluster: `default`, `lock`, `write` or `family-N`.
+#[doc(hidden)]
+pub fn builtin_family(name: &str) -> Option<CfId> {
+    match name {
+        "" | "default" => Some(CfId::DEFAULT),
+        "lock" => Some(CfId::LOCK),
+        "write" => Some(CfId::WRITE),
+        _ => name.strip_prefix("family-")?.parse().ok().filter(|id| *id < FAMILIES).map(CfId),
+    }
+}
+
 /// Returns the cluster key for a user key in a column family.
 ///
 /// # Errors
@@ -145,6 +165,7 @@ pub fn describe(key: &[u8]) -> String {
         0 => "control".to_owned(),
         1 => String::new(),
         space if u32::from(space) <= FAMILIES => format!("family {}", space - 1),
+        space if space == FAMILY_NAMES.0 => "family name".to_owned(),
         _ => "redis".to_owned(),
     };
     if !text.is_empty() && !rest.is_empty() {

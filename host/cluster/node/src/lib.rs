@@ -1,5 +1,6 @@
 //! A complete cluster node. [`Node`] joins the Raft store with what needs a cluster client: joining, lock
-//! resolution and the gRPC services of the Go original. [`local`] runs a whole cluster on this machine.
+//! resolution, the gRPC API for applications and that of the Go original.
+//! [`local`] runs a whole cluster on this machine.
 //!
 //! Programs use this package as `nokv::cluster`.
 #![forbid(unsafe_code)]
@@ -9,6 +10,7 @@ compile_error!(
     "the feature `cluster` needs Linux or another Unix; the default features build on this system"
 );
 
+mod api;
 #[doc(hidden)]
 pub mod erase;
 mod fence;
@@ -16,6 +18,7 @@ mod join;
 pub mod local;
 mod node;
 mod own_store;
+mod reflection;
 mod resolver;
 mod secret;
 mod survey;

@@ -304,7 +304,12 @@ impl Node {
             let client = Cluster::new(wire(), &all, ClusterOptions::default());
             runtime.spawn(super::fence::run(client.clone(), fence_doubts));
             runtime.spawn(resolver::run(client, locks));
-            super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
+
+            let api = super::api::Api::new(Cluster::new(wire(), &all, ClusterOptions::default()));
+            let mut services = super::tinykv::serve(wire(), own, all, db.clone(), options.first_id);
+            services.push(Box::new(api));
+            services.extend(super::reflection::services());
+            services
         })?;
 
         let own = self_address(server.address());

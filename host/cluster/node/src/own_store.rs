@@ -1,4 +1,4 @@
-//! Connects the clients inside a node (its Redis gateway, lock resolver and the Go original's services) to
+//! Connects the clients inside a node (its Redis gateway, lock resolver and gRPC services) to
 //! the node's own store, without the network.
 
 use std::net::SocketAddr;

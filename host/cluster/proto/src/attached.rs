@@ -5,6 +5,7 @@
 //! attached row := owner MARK 'e' row           an element; `row` is its key in the Redis server's table
 //!               | owner MARK 's' row           a sorted-set score
 //!               | owner MARK 'x' unix_ms u64   the owner's expiry
+//!               | owner MARK 'r' digest        a [receipt](crate::receipt), which is never stored as a row
 //! hint         := expiry index key, MARK       an expiry index entry that refers to a co-located expiry
 //! homed value  := 0x80 value | 0x81 length u16, key, value
 //! ```

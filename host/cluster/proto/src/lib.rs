@@ -1,7 +1,7 @@
 //! The cluster's wire protocol: protobuf messages and gRPC services.
 //!
-//! The `.proto` files in `proto/` are the source, also for clients in other languages. The code generated
-//! from them is checked in under `src/generated`, so building needs neither `protoc` nor a generator.
+//! The `.proto` files in `proto/` are the source. The code generated from them is checked in
+//! under `src/generated`, so building needs neither `protoc` nor a generator.
 //! `NOKV_BLESS=1 cargo test -p nokv-proto` regenerates it; without the variable, the test fails if the code
 //! is out of date.
 //!
@@ -20,10 +20,20 @@ pub mod features;
 pub mod internal;
 #[doc(hidden)]
 mod meanings;
+pub mod receipt;
 pub mod spaces;
 pub mod weight;
 
-/// Version 1 of the native protocol.
+/// The API for applications, `nokv_api.v1`.
+#[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
+pub mod api {
+    include!("generated/nokv_api.v1.rs");
+
+    /// The descriptors of the API and of the health service, for server reflection.
+    pub const DESCRIPTORS: &[u8] = include_bytes!("generated/reflection.binpb");
+}
+
+/// The internal protocol of stores and the Rust client.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files have the comments")]
 pub mod v1 {
     include!("generated/nokv.v1.rs");

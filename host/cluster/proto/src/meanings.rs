@@ -1,7 +1,19 @@
 //! Names for the values of generated messages that have a special meaning.
 
 use crate::v1::refusal::Why;
-use crate::v1::{FenceMode, Region};
+use crate::v1::{FenceMode, Mutation, MutationKind, Region};
+
+impl Mutation {
+    /// Returns whether committing this gives its key a new version.
+    pub fn writes(&self) -> bool {
+        matches!(self.kind(), MutationKind::Put | MutationKind::Delete)
+    }
+
+    /// Returns whether this is a [receipt](crate::receipt).
+    pub fn is_receipt(&self) -> bool {
+        self.kind() == MutationKind::Receipt
+    }
+}
 
 impl Region {
     /// Returns whether this describes a replica with data. One that was created for a Raft message knows only

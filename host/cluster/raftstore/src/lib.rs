@@ -30,6 +30,8 @@
 //! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
 //! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows. A leader answers small cached reads itself. | `group/reads/cold_reads.rs` |
 //! | Shared ReadIndex | A question lists regions and terms. Each region counts its own voters, and asks only the fastest quorum. | `group/reads/confirm.rs`, `store/reads/confirm.rs` |
+//! | Change feeds | A store indexes its recent writes while feeds use it, and tells a waiting feed when to read. | `recent_writes.rs`, `store/reads/waiting_feeds.rs` |
+//! | Repeated commits | A receipt is a primary key with which only one transaction commits. | `group/txn/receipts.rs` |
 //! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/network/failover.rs`, `group/contact.rs` |
 //! | Idle regions | One heartbeat per pair of stores replaces the regions' Raft heartbeats. | `store/replicas/idle.rs` |
 //! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc/mod.rs` |
@@ -67,6 +69,7 @@ mod log_retention;
 pub mod memory;
 pub mod planted;
 pub mod read;
+pub mod recent_writes;
 mod refusal;
 mod region;
 pub mod rows;

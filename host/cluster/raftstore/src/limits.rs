@@ -93,6 +93,9 @@ pub const RAFT_BYTES_WAITING: usize = 256 << 20;
 pub const READS_AT_ONCE: usize = 16;
 /// Upper limit on a request's timeout, in milliseconds.
 pub const TIMEOUT_MS_MAX: u64 = 600_000;
+/// The bound on issued timestamps is less than this far ahead of cluster time.
+pub(crate) const TIME_LIMIT_LEAD_MS: u64 = 10_000;
+
 /// Default GC lifetime: how long an unpinned snapshot stays readable. It exceeds [`LOCK_MS_MAX`].
 pub const GC_LIFETIME: Duration = Duration::from_secs(900);
 /// Maximum age in milliseconds up to which a pinned snapshot holds back garbage collection.

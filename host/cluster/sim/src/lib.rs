@@ -9,6 +9,8 @@
 //! 2. Nothing sleeps: simulated time jumps to the next event.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod api_clients;
 mod clients;
 mod faults;
 pub mod history;

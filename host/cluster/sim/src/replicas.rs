@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use nokv_db::core::formats::cluster::Version;
 use nokv_db::{CfId, Db, Vfs};
+use nokv_proto::receipt::is_receipt;
 use nokv_proto::v1::Region;
 use nokv_raftstore::internal::check_counters;
 use nokv_raftstore::snapshot::Export;
@@ -198,7 +199,11 @@ pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>,
     for store in world.running() {
         let id = store.info().id;
         let db = store.db();
-        if let Some(row) = rows(db, families, (&[0], &[]), 1)?.pop().or(stray_row(store)?) {
+        // Receipts stay for longer than a run waits.
+        let left = rows(db, families, (&[0], &[]), usize::MAX)?;
+        let mut left =
+            left.into_iter().filter(|(family, key, ..)| *family != CfId::WRITE.0 || !is_receipt(key));
+        if let Some(row) = left.next().or(stray_row(store)?) {
             return Ok(Some(format!("store {id} still has {}", shown(Some(&row)))));
         }
         if let Some(lock) =

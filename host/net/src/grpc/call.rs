@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -142,6 +143,7 @@ pub struct Call {
     /// The sender as its connection identifies it, without a token.
     peer: Arc<Actor>,
     account: Account,
+    deadline: Option<Instant>,
     inbound: Mutex<Inbound>,
     outbound: Mutex<Outbound>,
     _charge: MemoryCharge,
@@ -161,6 +163,7 @@ impl Call {
             caller,
             peer,
             account: account.clone(),
+            deadline: None,
             inbound: Mutex::new(Inbound::new(request, service.message_bytes_max(), account)),
             outbound: Mutex::new(Outbound { respond, stream: None }),
             _charge: account.charge(CALL_BYTES),
@@ -168,7 +171,8 @@ impl Call {
     }
 
     /// Runs the service's handler for this call until `deadline`, and sends the final status.
-    pub(super) async fn run(self, service: &dyn Service, deadline: Option<Instant>) {
+    pub(super) async fn run(mut self, service: &dyn Service, deadline: Option<Instant>) {
+        self.deadline = deadline;
         let method = self.path.splitn(3, '/').nth(2).unwrap_or_default();
         let Some(mut serving) = service.serve(method, &self) else {
             return self.outbound.lock().end(Status::unimplemented("there is no such method"));
@@ -207,6 +211,11 @@ impl Call {
     /// Returns the request path, `/SERVICE/METHOD`.
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    /// Returns the time until the client's deadline, if it has set one.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Returns the authenticated caller.

@@ -5,6 +5,7 @@
 //!    stored.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 
 use nokv_client::space::front;
 use nokv_client::{Bytes, Cluster, ClusterError, Feed, Net, Position, Span, Value};
@@ -139,5 +140,9 @@ impl<N: Net> RedisFeed<N> {
 impl<N: Net> KeyFeed for RedisFeed<N> {
     fn next(&mut self) -> NextChanges<'_> {
         Box::pin(self.next_batch())
+    }
+
+    fn wait(&mut self, ms_max: u64) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.feed.wait(ms_max))
     }
 }

@@ -149,6 +149,9 @@ pub trait KeyFeed {
     /// Returns the next changes without waiting for new ones. Fails with [`nokv_db::Error::Conflict`] if they
     /// were garbage-collected. After any error, or if the future is dropped, the feed must not be used again.
     fn next(&mut self) -> NextChanges<'_>;
+
+    /// Waits until there probably are changes, or for `ms_max` milliseconds.
+    fn wait(&mut self, ms_max: u64) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
 /// The result of [`KeyFeed::next`].

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::fixture::{addresses_of, init, start_nodes, with_network};
 
+mod api;
 mod applications;
 mod certificates;
 mod closed;

@@ -13,6 +13,8 @@ use nokv_raftstore::store::Store;
 use nokv_sim::{Clients, Disk, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
+#[path = "api.rs"]
+mod api;
 #[path = "catch_up.rs"]
 mod catch_up;
 #[path = "copies.rs"]
@@ -50,6 +52,7 @@ mod time;
 #[path = "untimed_reads.rs"]
 mod untimed_reads;
 
+pub use self::api::*;
 pub use self::catch_up::*;
 pub use self::copies::*;
 pub use self::fence::*;
@@ -582,7 +585,11 @@ pub fn a_reader_that_passed_a_lock_keeps_its_snapshot() -> Outcome {
     let check = CheckTxn { primary: KEY, start, now: at, push: at, ttl_ms: 60_000 };
     lab.ask(leader, DATA, Command::CheckTxn(check)).ok_or("nobody knows the transaction")?;
     let read = |lab: &mut Lab| {
-        lab.ask(leader, DATA, Command::Get(Get { keys: vec![KEY], at, pushed: vec![start], ordered: false }))
+        lab.ask(
+            leader,
+            DATA,
+            Command::Get(Get { keys: vec![KEY], at, pushed: vec![start], ..Get::default() }),
+        )
     };
     let first = read(&mut lab);
     let keys = vec![KEY];

@@ -156,6 +156,12 @@ scenarios! {
     a_writer_yields_to_an_older_transaction_whose_primary_key_it_holds
     concurrent_commits_share_timestamps_and_send_two_requests_per_region
     a_failed_commit_rolls_back_all_regions_at_once
+    a_receipt_outlives_a_short_gc_lifetime_and_then_goes
+    the_first_commit_at_a_new_leader_is_not_taken_for_a_repeat
+    two_attempts_in_one_raft_entry_commit_once
+    a_feed_that_pauses_misses_nothing
+    a_waiting_feed_gets_a_change_at_once_and_costs_little_while_idle
+    idle_watchers_cost_no_more_requests_than_one
 }
 
 #[test]
@@ -194,6 +200,21 @@ fn simulations_keep_other_clients_out_of_restores_and_syncs() {
     for counter in ["restores", "full syncs", "reads refused", "writes refused", "feeds refused"] {
         let counter = format!("loads: {counter}");
         assert!(seeds == 1 || reports.iter().any(|report| report.tally.get(&counter) > 0), "{counter}");
+    }
+}
+
+/// `NOKV_API` sets the number of seeds.
+#[test]
+fn simulations_pass_through_the_grpc_api() {
+    let seeds = std::env::var("NOKV_API").map_or(sampled(1, 6), |seeds| seeds.parse().expect("a number"));
+    let run = |seed| {
+        Plan::from_seed(seed, sampled(200, 500)).run_through_api().unwrap_or_else(|what| panic!("{what}"))
+    };
+    let reports = Vec::from_iter((1..=seeds).map(run));
+    for counter in
+        ["commits that were refused", "commits that were repeated", "watches that changed their node"]
+    {
+        assert!(reports.iter().any(|report| report.tally.get(&format!("api: {counter}")) > 0), "{counter}");
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{delete, put};
 
 type Result<T> = nokv_db::Result<T>;
 
-fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
+pub(crate) fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
     Entry {
         value: Value::owned(found.value.into()),
         version: Version(found.version),
@@ -57,14 +57,19 @@ fn mutations_of(batch: &WriteBatch) -> Result<Vec<Mutation>> {
     mutations.collect()
 }
 
+/// Converts `expiry` to the value of [`Mutation::expires_at`], for a write at cluster time `now_ms`.
+pub(crate) fn expires_at(expiry: Expiry, now_ms: u64, offset: ClockOffset) -> u64 {
+    match expiry {
+        Expiry::At(unix_ms) => offset.to_cluster(unix_ms),
+        Expiry::In(time) => now_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+    }
+}
+
 impl Client {
     /// Converts `expiry` to the value of [`Mutation::expires_at`], for a write at cluster time `now_ms`.
     #[doc(hidden)]
     pub fn expires_at(&self, expiry: Expiry, now_ms: u64) -> u64 {
-        match expiry {
-            Expiry::At(unix_ms) => self.cluster.clock_offset().to_cluster(unix_ms),
-            Expiry::In(time) => now_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-        }
+        expires_at(expiry, now_ms, self.cluster.clock_offset())
     }
 
     fn write_one(&self, mutation: Mutation) -> Result<()> {

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
+use nokv_formats::CfId;
 use nokv_net::Credentials;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -23,9 +24,9 @@ use crate::net::Net;
 use crate::options::ClusterOptions;
 use crate::wire::Wire;
 
-mod api;
-mod snapshot;
-mod transaction;
+pub(crate) mod api;
+pub(crate) mod snapshot;
+pub(crate) mod transaction;
 
 /// One I/O thread is enough: it only forwards messages, and more threads would add wake-ups.
 const THREADS: usize = 1;
@@ -39,8 +40,8 @@ pub trait BlockingNet: Net {
 /// A blocking cluster client. Clones share their state and connections, which close when the last clone is
 /// dropped.
 ///
-/// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. For
-/// the full API, see [`Client::cluster`].
+/// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. In
+/// asynchronous code, use [`AsyncClient`](crate::AsyncClient).
 pub struct Client<N: Net = Wire> {
     cluster: Cluster<N>,
     closed: Arc<AtomicBool>,
@@ -132,9 +133,17 @@ impl<N: BlockingNet> Client<N> {
         Self { cluster, closed: Arc::default(), threads: Arc::new(Threads(None)) }
     }
 
-    /// Returns the full asynchronous API. Pass its futures to [`Client::wait`].
+    /// Returns the client core, for administration and stored rows. Pass its futures to [`Client::wait`].
     pub const fn cluster(&self) -> &Cluster<N> {
         &self.cluster
+    }
+
+    /// Returns the id of the column family `name`: see [`Cluster::family`].
+    ///
+    /// # Errors
+    /// As [`Cluster::family`].
+    pub fn family(&self, name: &str) -> Result<CfId> {
+        self.wait(self.cluster.family(name))
     }
 
     /// Returns a clone on [`Cluster::unfenced`].

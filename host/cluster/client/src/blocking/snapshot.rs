@@ -10,14 +10,14 @@ use crate::cluster::{Page, SnapshotPin, Span};
 use crate::space::{cluster_key, family_span, redis_collection, user_key};
 
 /// Passes on the value of the cluster key `key`, unless it is the header of a Redis collection.
-pub(super) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
+pub(crate) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
     match found.as_ref().and_then(|found| redis_collection(key, found)) {
         Some(name) => Err(Error::RedisCollection(name)),
         None => Ok(found),
     }
 }
 
-pub(super) fn span_of(options: &IterOptions) -> Result<Span> {
+pub(crate) fn span_of(options: &IterOptions) -> Result<Span> {
     let [prefix, lower] = [&options.prefix, &options.lower].map(|bound| bound.as_deref().unwrap_or_default());
     let span = family_span(options.cf, prefix, lower, options.upper.as_deref())?;
     Ok(Span { reverse: options.reverse, keys_only: options.key_only, ..span })

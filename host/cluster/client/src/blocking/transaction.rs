@@ -3,16 +3,16 @@
 //! that it fetched.
 
 use nokv_db::internal::{ScannedRange, TransactionState};
-use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, IterOptions, Result, Seq, Value};
+use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, Expiry, IterOptions, Result, Seq, Value};
 
 use super::Client;
 use super::snapshot::{ClusterSnapshot, plain, span_of};
 use crate::backoff::Backoff;
 use crate::space::{cluster_key, family_span};
-use crate::{ClusterError, Txn, Wire};
+use crate::{ClusterError, Mutation, Txn, Wire, put, unix_ms};
 
 /// How often a transaction's closure runs before its conflict is returned.
-const ATTEMPTS_MAX: usize = 100;
+pub(crate) const ATTEMPTS_MAX: usize = 100;
 
 pub(super) struct ClusterTransaction<'c> {
     client: &'c Client,
@@ -67,6 +67,16 @@ impl CoreTransaction for ClusterTransaction<'_> {
     fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.txn.put(cluster_key(cf, key)?, value.to_vec().into());
         self.state.write(cf, key, Some(value));
+        Ok(())
+    }
+
+    fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
+        let now_ms = self.txn.now_ms();
+        let expires_at = self.client.expires_at(expiry, now_ms);
+        self.txn.write(Mutation { expires_at, ..put(cluster_key(cf, key)?, value.to_vec()) });
+        // The transaction's own reads judge the expiry as of its snapshot.
+        let is_live = expires_at == 0 || expires_at > unix_ms(self.txn.start());
+        self.state.write(cf, key, is_live.then_some(value));
         Ok(())
     }
 

@@ -10,6 +10,8 @@
 //! routing/           finds a key's region and leader, sends one attempt and classifies its result
 //! tso                batches timestamp requests
 //! feed/              the change feed
+//! families           the names of column families
+//! service/           the gRPC API for applications, without its transport
 //! fence              what requests say about restores and masters; reads the rows that record those
 //! gateway/           for Redis gateways: coprocessor requests, the message bus, flushes and counts
 //! admin, bootstrap   administrative operations; cluster initialisation
@@ -32,11 +34,13 @@ use crate::options::ClusterOptions;
 mod admin;
 mod bootstrap;
 mod commit;
+mod families;
 mod feed;
 mod fence;
 pub(crate) mod gateway;
 mod reads;
 pub(crate) mod routing;
+pub(crate) mod service;
 mod tso;
 mod txn;
 
@@ -82,9 +86,15 @@ struct Inner<N> {
     probes: routing::reach::Probes,
 }
 
-/// An asynchronous cluster client. Clones share the region cache and the TSO client.
+/// The client core, for administration and for programs that need the stored rows. Clones share the region
+/// cache and the TSO client.
+///
+/// Its keys are [cluster keys](crate::space), which start with a byte for their column family. For plain keys,
+/// use `AsyncClient` or `Client`.
 pub struct Cluster<N: Net> {
     inner: Arc<Inner<N>>,
+    /// The time that one operation may take, in milliseconds.
+    operation_ms: u64,
     /// The time of [`Net::now_ms`] at which operations give up at the latest. See [`Cluster::until`].
     until_ms: u64,
     /// The shared-state version that operations depend on. See [`Cluster::under`].
@@ -114,6 +124,7 @@ impl<N: Net> std::fmt::Debug for Cluster<N> {
 impl<N: Net> Cluster<N> {
     /// Creates a client from the `addresses` of one or more stores. It connects on the first operation.
     pub fn new<A: AsRef<str>>(net: N, addresses: &[A], options: ClusterOptions) -> Self {
+        let operation_ms = options.deadline_ms;
         let inner = Inner {
             net,
             addresses: addresses.iter().map(|address| Arc::from(address.as_ref())).collect(),
@@ -136,6 +147,7 @@ impl<N: Net> Cluster<N> {
         };
         Self {
             inner: Arc::new(inner),
+            operation_ms,
             is_fenced: true,
             until_ms: u64::MAX,
             under: None,
@@ -149,6 +161,7 @@ impl<N: Net> Cluster<N> {
     fn detached(&self) -> Self {
         Self {
             inner: self.inner.clone(),
+            operation_ms: self.inner.options.deadline_ms,
             is_fenced: self.is_fenced,
             until_ms: u64::MAX,
             under: None,
@@ -178,7 +191,13 @@ impl<N: Net> Cluster<N> {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(&self.inner.net, self.inner.options.deadline_ms).until(self.until_ms)
+        Backoff::new(&self.inner.net, self.operation_ms).until(self.until_ms)
+    }
+
+    /// Returns a clone whose operations together may take `ms` milliseconds from now, also if that is longer
+    /// than usual.
+    fn for_call(&self, ms: u64) -> Self {
+        Self { operation_ms: ms, ..self.until(self.inner.net.now_ms().saturating_add(ms)) }
     }
 }
 

@@ -34,7 +34,7 @@ const EXPIRING_MAX: usize = 65_536;
 /// twice.
 const SCANNED_RANGES_MAX: usize = 4096;
 
-/// An optimistic transaction. Start one with [`Cluster::begin`] or [`Cluster::begin_serializable`].
+/// An optimistic transaction on [cluster keys](crate::space). Start one with [`Cluster::begin`] or [`Cluster::begin_serializable`].
 pub struct Txn<N: Net> {
     cluster: Cluster<N>,
     reader: Reader,
@@ -109,6 +109,13 @@ impl<N: Net> Txn<N> {
         self.reader.at
     }
 
+    /// Estimates the cluster time in milliseconds, from the start timestamp and the time since its request. It
+    /// is never early, so a TTL that counts from it is never cut short.
+    #[cfg(feature = "wire")]
+    pub(crate) fn now_ms(&self) -> u64 {
+        unix_ms(self.start()) + self.cluster.net().now_ms().saturating_sub(self.begun_ms)
+    }
+
     /// Applies [`Txn::check`] to every key that later point reads access. Scans are not checked: see
     /// [`Cluster::begin_serializable`].
     pub const fn check_reads(&mut self) {
@@ -135,6 +142,12 @@ impl<N: Net> Txn<N> {
         self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(deadline_ms.max(1)));
     }
 
+    pub(super) fn add_range_check(&mut self, check: RangeCheck) {
+        if !check.span.is_empty() && !self.ranges.contains(&check) {
+            self.ranges.push(check);
+        }
+    }
+
     /// Checks the range that a page of `span` has covered. A page that continues an earlier one extends its
     /// range.
     fn check_page(&mut self, span: &Span, start: &Bytes, end: &Bytes) -> Result<()> {
@@ -155,7 +168,7 @@ impl<N: Net> Txn<N> {
                 format!("a serializable transaction can scan at most {SCANNED_RANGES_MAX} separate ranges");
             return Err(ClusterError::Invalid(what));
         }
-        self.ranges.push(RangeCheck { span: page, read_at });
+        self.ranges.push(RangeCheck { span: page, read_at, expiry_is_change: false });
         Ok(())
     }
 
@@ -336,10 +349,7 @@ impl<N: Net> Txn<N> {
     /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have
     /// been issued before the commit begins, and must not be below the start timestamp.
     pub fn check_range_at(&mut self, span: Span, read_at: u64) {
-        let check = RangeCheck { span, read_at };
-        if !check.span.is_empty() && !self.ranges.contains(&check) {
-            self.ranges.push(check);
-        }
+        self.add_range_check(RangeCheck { span, read_at, expiry_is_change: false });
     }
 
     /// Makes the commit wait with its keys locked, and take effect at the cluster time `time_ms`. If that has

@@ -10,7 +10,9 @@ impl ClusterError {
     /// What a program should do about this error, in the terms of the embedded database.
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) => ErrorKind::Conflict,
+            Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) | Self::Repeated(_) => {
+                ErrorKind::Conflict
+            }
             Self::Unreachable { .. }
             | Self::NoLeader(_)
             | Self::NoTime(_)

@@ -1,7 +1,7 @@
 //! Client errors, and how a caller should react to each.
 
 use nokv_proto::Bytes;
-use nokv_proto::v1::FenceMode;
+use nokv_proto::v1::{FenceMode, Repeated};
 
 #[cfg(feature = "wire")]
 mod kind;
@@ -129,6 +129,10 @@ pub enum ClusterError {
     /// The caller's deadline had passed before the write was sent. Nothing was written.
     #[error("the deadline has passed")]
     DeadlinePassed,
+    /// Another transaction with the same receipt has committed, so this one has no effect.
+    #[doc(hidden)]
+    #[error("this commit repeats the one at timestamp {}", .0.commit)]
+    Repeated(Repeated),
     /// The client is closed.
     #[error("the client is closed")]
     Closed,
@@ -193,7 +197,9 @@ impl ClusterError {
             | Self::Syncing
             | Self::DeadlinePassed
             | Self::Locked { .. } => NextStep::TryAgain,
-            Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) => NextStep::BeginAgain,
+            Self::Conflict { .. } | Self::RolledBack | Self::StaleState(_) | Self::Repeated(_) => {
+                NextStep::BeginAgain
+            }
             Self::OutcomeUnknown { .. } => NextStep::Look,
             Self::NoCluster(_)
             | Self::OtherCluster { .. }

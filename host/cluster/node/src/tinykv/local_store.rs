@@ -398,7 +398,7 @@ impl RequestContext<'_> {
                 }
                 Some(Why::TimeAhead(_) | Why::Deadline(_) | Why::StaleTime(_)) => {}
                 Some(Why::UnknownOutcome(_)) => why_not = "the region has no majority",
-                Some(Why::StaleState(_)) | None => {
+                Some(Why::StaleState(_) | Why::Repeated(_)) | None => {
                     return Err(Status::internal("unexpected response from the node").into());
                 }
             }

@@ -87,6 +87,15 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (2, Field::Items(size_of::<crate::v1::CollectedRegion>(), &[
                     (1, Field::Items(0, &[
                         (6, Field::Items(size_of::<crate::v1::Peer>(), &[])),])),])),])),] },
+        "/nokv_api.v1.KvService/Get" => const { &[
+            (2, Field::Items(size_of::<crate::Bytes>(), &[])),] },
+        "/nokv_api.v1.KvService/Scan" => const { &[] },
+        "/nokv_api.v1.KvService/Commit" => const { &[
+            (2, Field::Items(size_of::<crate::api::Put>(), &[])),
+            (3, Field::Items(size_of::<crate::api::Delete>(), &[])),
+            (4, Field::Items(size_of::<crate::api::KeyCondition>(), &[])),
+            (5, Field::Items(size_of::<crate::api::RangeCondition>(), &[])),] },
+        "/nokv_api.v1.KvService/Watch" => const { &[] },
         "/pb.TinyKv/KvGet" => const { &[] },
         "/pb.TinyKv/KvBatchGet" => const { &[
             (2, Field::Items(0, &[

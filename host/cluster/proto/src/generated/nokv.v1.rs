@@ -1370,6 +1370,28 @@ pub struct ReplicaMark {
     #[prost(uint64, tag = "4")]
     pub index: u64,
 }
+/// Waits until any replica of the store applies a change in a key range. The answer only tells a feed when to read, and
+/// proves nothing. Older stores refuse the command.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitChange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Exclusive end key; empty = the end of the key space.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+    /// The store answers at once if it has applied such a change above this timestamp.
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
+    /// The longest wait, in milliseconds.
+    #[prost(uint32, tag = "4")]
+    pub ms: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Awaited {
+    /// The commit timestamp of a change. 0 if there was none, and the highest number if the store cannot tell.
+    #[prost(uint64, tag = "1")]
+    pub commit: u64,
+}
 /// A committed write of one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {
@@ -1484,7 +1506,7 @@ pub struct Request {
     pub unfenced: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200, 201"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1569,6 +1591,8 @@ pub mod request {
         Erase(super::Erase),
         #[prost(message, tag = "200")]
         Poll(super::Poll),
+        #[prost(message, tag = "201")]
+        AwaitChange(super::AwaitChange),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1577,7 +1601,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171, 180, 182, 200"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171, 180, 182, 200, 201"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -1629,6 +1653,8 @@ pub mod response {
         Copies(super::Copies),
         #[prost(message, tag = "200")]
         Polled(super::Polled),
+        #[prost(message, tag = "201")]
+        Awaited(super::Awaited),
     }
 }
 /// The answer to a request with `take_timestamps`.
@@ -1670,7 +1696,7 @@ pub struct Done {}
 pub struct Refusal {
     #[prost(
         oneof = "refusal::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19, 70, 71"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 60, 18, 19, 70, 71, 72"
     )]
     pub why: ::core::option::Option<refusal::Why>,
 }
@@ -1744,7 +1770,18 @@ pub mod refusal {
         /// A restore or a Redis master is replacing the data. No copy of a refused write can commit.
         #[prost(enumeration = "super::FenceMode", tag = "71")]
         Fenced(i32),
+        /// Another transaction with the same receipt has committed. No copy of this one can commit.
+        #[prost(message, tag = "72")]
+        Repeated(super::Repeated),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Repeated {
+    #[prost(uint64, tag = "1")]
+    pub commit: u64,
+    /// The value of that transaction's receipt.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub note: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotLeader {
@@ -1810,6 +1847,9 @@ pub struct Get {
     /// admit that answers `rolled_back`. With another `at`: asks whether it would.
     #[prost(bool, tag = "4")]
     pub ordered: bool,
+    /// Leaves the values empty. Older stores ignore this field.
+    #[prost(bool, tag = "5")]
+    pub keys_only: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Values {
@@ -2477,6 +2517,9 @@ pub enum MutationKind {
     Delete = 1,
     /// Writes nothing, but conflicts with any write to the key after the start timestamp.
     Check = 2,
+    /// A check on the primary key, of which only one transaction can commit: see `nokv_proto::receipt`. A one-phase commit
+    /// keeps the value in its status record. Older stores refuse this kind.
+    Receipt = 3,
 }
 impl MutationKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2488,6 +2531,7 @@ impl MutationKind {
             Self::Put => "PUT",
             Self::Delete => "DELETE",
             Self::Check => "CHECK",
+            Self::Receipt => "RECEIPT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2496,6 +2540,7 @@ impl MutationKind {
             "PUT" => Some(Self::Put),
             "DELETE" => Some(Self::Delete),
             "CHECK" => Some(Self::Check),
+            "RECEIPT" => Some(Self::Receipt),
             _ => None,
         }
     }
@@ -2585,7 +2630,11 @@ pub mod store_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The gRPC service of a store, for other stores and for clients.
+    /// The internal protocol of a store, for other stores and for the Rust client. Any release may change it.
+    /// Applications use `nokv_api.v1.KvService`.
+    ///
+    /// A key starts with a byte for its column family. Reads return rows as they are stored, also expired ones and the heads of
+    /// chunked strings.
     #[derive(Debug, Clone)]
     pub struct StoreClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2773,7 +2822,11 @@ pub mod store_server {
             request: tonic::Request<tonic::Streaming<super::Request>>,
         ) -> std::result::Result<tonic::Response<Self::CallsStream>, tonic::Status>;
     }
-    /// The gRPC service of a store, for other stores and for clients.
+    /// The internal protocol of a store, for other stores and for the Rust client. Any release may change it.
+    /// Applications use `nokv_api.v1.KvService`.
+    ///
+    /// A key starts with a byte for its column family. Reads return rows as they are stored, also expired ones and the heads of
+    /// chunked strings.
     #[derive(Debug)]
     pub struct StoreServer<T> {
         inner: Arc<T>,

@@ -155,6 +155,10 @@ impl Data for CachedRows {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
     }
 
+    fn status_row(&self, key: &[u8], version: Version) -> Result<Option<Entry>> {
+        self.entry(CfId::WRITE, key, version)
+    }
+
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
         let mut page = Page { found: Vec::new(), work: 0, next: None };
         self.scan(CfId::LOCK, (start, end), false, &mut |key, entry| {

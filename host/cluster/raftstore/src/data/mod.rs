@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use nokv_db::core::formats::KeyRef;
-use nokv_db::{CfId, Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
+use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{FinalStatus, Lock, MutationKind};
-use nokv_proto::Message;
 use nokv_proto::v1::{OldLock, StoredLock};
+use nokv_proto::{Bytes, Message};
 
-use crate::group::coprocessor::Applied;
+use crate::group::coprocessor::{Applied, outcome_of};
 use crate::rows;
 
 mod cached;
@@ -48,6 +48,30 @@ pub trait Data {
     /// See [`Data::lock`].
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>>;
 
+    /// Returns the row of the column family `write` that `key` has at or below `version`.
+    ///
+    /// # Errors
+    /// See [`Data::lock`].
+    fn status_row(&self, key: &[u8], version: Version) -> Result<Option<Entry>>;
+
+    /// Returns the status record of the latest committed transaction with this primary key, if any.
+    ///
+    /// # Errors
+    /// See [`Data::lock`].
+    fn committed_outcome(&self, primary: &[u8]) -> Result<Option<StatusRecord>> {
+        let mut newest = Some(Version::MAX);
+        while let Some(version) = newest
+            && let Some(row) = self.status_row(primary, version)?
+        {
+            let start = row.version.0;
+            if let Some((status @ FinalStatus::Committed(_), reply)) = outcome_of(Some(row), start)? {
+                return Ok(Some(StatusRecord { start, status, reply }));
+            }
+            newest = start.checked_sub(1).map(Version);
+        }
+        Ok(None)
+    }
+
     /// Returns one page of the locks in `start..end`.
     ///
     /// # Errors
@@ -82,6 +106,17 @@ pub trait Data {
     fn counters(&self, _region: u64) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
+}
+
+/// What the primary key records about a finished transaction.
+#[derive(Debug)]
+pub struct StatusRecord {
+    /// The transaction's start timestamp.
+    pub start: u64,
+    /// How it has ended.
+    pub status: FinalStatus,
+    /// The reply to its coprocessor request, or the value of its receipt.
+    pub reply: Bytes,
 }
 
 /// One page of results from a range scan that does a bounded amount of work.
@@ -120,6 +155,10 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
         Ok(self.outcome_with_reply(first_key, start)?.map(|(outcome, _)| outcome))
+    }
+
+    fn status_row(&self, key: &[u8], version: Version) -> Result<Option<Entry>> {
+        self.get_versioned_entry(CfId::WRITE, key, version)
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {

@@ -49,6 +49,8 @@ pub(crate) struct GarbageScan<'a> {
     /// Only keys with a version in `since..=upto` are examined.
     pub since: u64,
     pub upto: u64,
+    /// The status records of [receipts](nokv_proto::receipt) stay above this timestamp, whatever `upto` is.
+    pub receipts_upto: u64,
     /// The page ends when it has cost this many deletes.
     pub budget: usize,
     /// The number of times that the cost of deletes is halved, to speed up a GC that is behind. The cost of
@@ -70,6 +72,8 @@ pub(crate) struct Findings {
     /// The keys whose newest version is garbage because it has expired, in order. The region's counters
     /// include them.
     pub expired_keys: Vec<Vec<u8>>,
+    /// Whether a status record has stayed only because of [`GarbageScan::receipts_upto`].
+    pub has_kept_receipts: bool,
     pub seqs: SeenSeqs,
 }
 
@@ -81,6 +85,7 @@ impl Findings {
             expires_at,
             expiring: ExpiringKeys::Anywhere,
             expired_keys: Vec::new(),
+            has_kept_receipts: false,
             seqs: SeenSeqs { known: Seq(0), next: Seq::MAX, next_since: 0 },
         }
     }
@@ -259,10 +264,15 @@ impl GarbageScan<'_> {
         let mut is_visible = self.family == CfId::DEFAULT;
         let mut highest = None;
         let mut value_bytes = 0;
+        let is_receipt = self.family == CfId::WRITE && nokv_proto::receipt::is_receipt(key.user_key);
 
         all.visit(key, |entry| {
             let is_newest = std::mem::take(&mut is_newest);
             if entry.version.0 > self.upto {
+                return Ok(());
+            }
+            if is_receipt && entry.version.0 > self.receipts_upto && !planted::is(Bug::ReceiptsGoEarly) {
+                findings.has_kept_receipts = true;
                 return Ok(());
             }
 

@@ -115,7 +115,9 @@ impl Group {
                 let scan = self.skip_dead_keys(scan);
                 self.read(ticket, scan.at, Read::Scan(scan));
             }
-            Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
+            Command::Changes(changes) => {
+                self.read(ticket, changes.at, Read::Changes(changes, ctx.recent_writes.clone()));
+            }
             Command::CountCopies(count) => {
                 let index = if count.index == 0 { self.raft.committed() } else { count.index };
                 self.reads.queue.push(ticket, 0, AfterReadIndex::Copies(index));

@@ -35,6 +35,7 @@
 //!    coprocessor request counts as a read at its start timestamp.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nokv_db::{Error, Result};
 use nokv_proto::v1::group_message::Note;
@@ -47,6 +48,7 @@ use self::placement::load::Load;
 use self::raft::{BadMessage, LogPosition, Raft, Role};
 use crate::data::Data;
 use crate::limits;
+use crate::recent_writes::RecentWrites;
 use crate::refusal::refused;
 
 pub(crate) mod background;
@@ -98,6 +100,8 @@ pub struct StoreContext<'a> {
     pub time_limit: u64,
     /// The newest fence that this store knows.
     pub fence: &'a v1::Fence,
+    /// The store's index of recent writes, for change feeds.
+    pub recent_writes: &'a Arc<RecentWrites>,
     /// The cluster version. Formats and messages of a higher version must not be written or sent.
     pub level: u32,
     /// Read access to the applied data.
@@ -146,7 +150,7 @@ pub enum Read {
     /// A range scan.
     Scan(v1::Scan),
     /// One page of the change feed of a key range. Only the leader serves it.
-    Changes(v1::Changes),
+    Changes(v1::Changes, Arc<RecentWrites>),
 }
 
 /// The action to take once ReadIndex has confirmed the leader.

@@ -49,7 +49,7 @@ impl Group {
     /// earlier proposals.
     pub(super) fn wrong_leader_read(&mut self, ticket: Ticket, at: u64, read: Read) {
         let is_unrecorded = match read {
-            Read::Changes(_) => is(Bug::FeedsAreNoReaders),
+            Read::Changes(..) => is(Bug::FeedsAreNoReaders),
             Read::Scan(_) => is(Bug::ScansAreNoReaders),
             Read::Get(_) => false,
         };

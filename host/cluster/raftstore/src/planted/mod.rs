@@ -20,6 +20,16 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// Injected bug: only one-phase writes look for an earlier commit with their receipt, so a repeated commit
+    /// across regions takes effect twice.
+    PrewritesIgnoreReceipts,
+    /// Injected bug: the status record of a receipt counts only once it is applied, so two attempts in one Raft
+    /// entry both commit.
+    ProposedReceiptsAreUnseen,
+    /// Injected bug: a receipt goes with the GC lifetime, however short that is.
+    ReceiptsGoEarly,
+    /// Injected bug: a feed trusts the index of recent writes for a time before that index began.
+    FeedsTrustANewIndex,
     /// Injected bug: a leader serves any get without a timestamp, so a write that it has missed commits below
     /// an earlier snapshot.
     GetsAreUnordered,

@@ -1,7 +1,7 @@
 //! Serves one page of a change feed: the oldest versions in a key range, in commit order.
 //!
 //! Versions are stored in key order, so the leader scans the whole range and keeps the oldest versions that
-//! fit in the page. The store keeps no state between pages.
+//! fit in the page. For a feed that is nearly caught up, it reads only the keys in [`RecentWrites`].
 //!
 //! 1. An SSTable is skipped if all its versions are too old, or if the client's hint shows that its entries
 //!    were already seen.
@@ -28,6 +28,7 @@ use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, 
 use nokv_proto::{Bytes, attached};
 
 use super::{SnapshotReader, VERSION_HEAD_BYTES, is_hidden, value_of};
+use crate::recent_writes::RecentWrites;
 use crate::refusal::refused;
 use crate::tombstones::selection_of;
 use crate::{limits, rows};
@@ -132,6 +133,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     pub(super) fn changes(
         &self,
         asked: &Changes,
+        recent: &RecentWrites,
         region: &Region,
         state: &v1::PeerState,
         peer: u64,
@@ -180,7 +182,13 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let mut end = end.cloned().unwrap_or_default();
         // Skip the scan if the replica has applied nothing since the client's hint.
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
-            end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
+            let ranges = match recent.keys_above(from.after, seen, &asked.start, &end) {
+                Some(keys) => {
+                    keys.into_iter().map(|key| (key.clone(), [&key[..], &[0]].concat().into())).collect()
+                }
+                None => vec![(asked.start.clone(), end.clone())],
+            };
+            end = self.walk(&view, &ranges, seen, &mut page)?.unwrap_or(end);
         }
         if let Some(stop) = self.add_flushed((&asked.start, &end), &mut page)? {
             page.versions.retain(|(_, key), _| *key < stop);
@@ -208,54 +216,57 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         }))
     }
 
-    /// Scans the range and fills the page. If the scan reaches its step limit, returns the key at which it
-    /// stopped.
+    /// Scans the sorted `ranges` and fills the page. If the scan reaches its step limit, returns the key at
+    /// which it stopped.
     fn walk(
         &self,
         view: &View<V, I>,
-        (start, end): (&[u8], &[u8]),
+        ranges: &[(Bytes, Bytes)],
         seen: Seq,
         page: &mut Page,
     ) -> Result<Option<Bytes>> {
-        let mut entries = Entries::new(MergeCursor::new(sources(view, (start, end), page.from.0, seen)));
+        let (Some((first, _)), Some((_, last))) = (ranges.first(), ranges.last()) else { return Ok(None) };
+        let mut entries = Entries::new(MergeCursor::new(sources(view, (first, last), page.from.0, seen)));
         // Data left by an earlier replica on this store is covered by a range tombstone, and must be skipped.
         let cleared = view.ranges()?;
         let now = self.snapshot.seq();
-
         let mut steps = 0;
-        let mut old = 0;
-        let mut is_new_key = true;
-        entries.seek(KeyRef::new(CfId::DEFAULT, start))?;
 
-        while let Some((entry, _)) = entries.entry() {
-            let key = entries.key();
-            if key.cf != CfId::DEFAULT || (!end.is_empty() && key.user_key >= end) {
-                break;
-            }
-            if is_new_key {
-                if steps >= limits::SCAN_STEPS_MAX {
-                    return Ok(Some(Bytes::copy_from_slice(key.user_key)));
+        for (start, end) in ranges {
+            let mut old = 0;
+            let mut is_new_key = true;
+            entries.seek(KeyRef::new(CfId::DEFAULT, start))?;
+
+            while let Some((entry, _)) = entries.entry() {
+                let key = entries.key();
+                if key.cf != CfId::DEFAULT || (!end.is_empty() && *key.user_key >= **end) {
+                    break;
                 }
-                old = 0;
-            }
+                if is_new_key {
+                    if steps >= limits::SCAN_STEPS_MAX {
+                        return Ok(Some(Bytes::copy_from_slice(key.user_key)));
+                    }
+                    old = 0;
+                }
 
-            let cleared_at = || cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, now));
-            if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..])
-                || is_hidden(key.user_key, page.with_attached)
-            {
-                old += 1;
-            } else if entry.kind.has_value() && entry.seq <= now && cleared_at() < Some(entry.seq) {
-                page.offer(key.user_key, &entry);
-            }
+                let cleared_at = || cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, now));
+                if (entry.version.0, key.user_key) < (page.from.0, &page.from.1[..])
+                    || is_hidden(key.user_key, page.with_attached)
+                {
+                    old += 1;
+                } else if entry.kind.has_value() && entry.seq <= now && cleared_at() < Some(entry.seq) {
+                    page.offer(key.user_key, &entry);
+                }
 
-            steps += 1;
-            is_new_key = if old < OLD_VERSIONS {
-                entries.next()?
-            } else {
-                let behind = [key.user_key, &[0]].concat();
-                entries.seek(KeyRef::new(CfId::DEFAULT, &behind))?;
-                true
-            };
+                steps += 1;
+                is_new_key = if old < OLD_VERSIONS {
+                    entries.next()?
+                } else {
+                    let behind = [key.user_key, &[0]].concat();
+                    entries.seek(KeyRef::new(CfId::DEFAULT, &behind))?;
+                    true
+                };
+            }
         }
         Ok(None)
     }

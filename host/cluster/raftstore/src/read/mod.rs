@@ -70,7 +70,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
             point::get(get, permit.handed, &state, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
         }
         Read::Scan(scan) => look.scan(scan, &region),
-        Read::Changes(changes) => look.changes(changes, &region, &state, permit.peer),
+        Read::Changes(changes, recent) => look.changes(changes, recent, &region, &state, permit.peer),
     }
 }
 
@@ -81,7 +81,7 @@ fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
         // Use at least 1, because timestamp 0 would mean "latest" and skip the safe point check.
-        Read::Changes(changes) => changes.from.as_ref().map_or(0, |from| from.after).max(1),
+        Read::Changes(changes, _) => changes.from.as_ref().map_or(0, |from| from.after).max(1),
     };
     if at != 0
         && state.as_ref().is_some_and(|state| at < state.readable_from)

@@ -33,12 +33,12 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {
                 precedes_restore(*at, || self.restore_mark())?
             }
-            Read::Changes(Changes { from: None, .. }) => false,
+            Read::Changes(Changes { from: None, .. }, _) => false,
             // A change feed consumer at position 0 has no state yet, so its position is valid in any cluster.
-            Read::Changes(Changes { from: Some(FeedPosition { cluster: 0, after, .. }), .. }) => {
+            Read::Changes(Changes { from: Some(FeedPosition { cluster: 0, after, .. }), .. }, _) => {
                 *after != 0 && self.restore_mark()?.is_some_and(|mark| *after < mark.version)
             }
-            Read::Changes(Changes { from: Some(from), .. }) => from.cluster != self.cluster()?,
+            Read::Changes(Changes { from: Some(from), .. }, _) => from.cluster != self.cluster()?,
         })
     }
 

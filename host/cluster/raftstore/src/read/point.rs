@@ -132,7 +132,7 @@ pub(super) fn get(
         }
 
         let value = lookup(CfId::DEFAULT, key, bound(get.at))?.map(value_of_entry).transpose()?;
-        let value =
+        let mut value =
             value.map(|value| Tombstones(&state.tombstones).apply(key, value, get.at)).unwrap_or_default();
         // The leader may have chosen a commit timestamp that the TSO has not issued. The client must advance
         // the TSO first.
@@ -141,6 +141,9 @@ pub(super) fn get(
         }
 
         bytes += limits::ROW_BYTES + value.value.len();
+        if get.keys_only {
+            value.value = Default::default();
+        }
         values.values.push(value);
     }
     Ok(Answer::Values(values))

@@ -246,6 +246,7 @@ fn the_cluster_version_rises_once_every_store_supports_it_or_was_removed() {
             now: crate::group::Now { mono_ms: model.now_ms, unix_ms: 0 },
             time_limit: 0,
             fence: &Default::default(),
+            recent_writes: &Default::default(),
             level: 8,
             data: &db,
             evaluator: None,

@@ -28,6 +28,7 @@ fn name(command: &Command) -> &'static str {
         Command::LeaseRanges(_) => "lease-ranges",
         Command::DeferPushes(_) => "defer-pushes",
         Command::Poll(_) => "poll",
+        Command::AwaitChange(_) => "await-change",
         Command::CountKeys(_) => "count-keys",
         Command::CountCopies(_) => "count-copies",
         Command::PrepareFlush(_) => "prepare-flush",

@@ -41,6 +41,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Scan(scan) => caller.require_range(Read, &scan.start, &scan.end),
         Command::Changes(changes) => caller.require_range(Read, &changes.start, &changes.end),
         Command::Poll(poll) => caller.require_range(Read, &poll.start, &poll.end),
+        Command::AwaitChange(wait) => caller.require_range(Read, &wait.start, &wait.end),
         // A check-only mutation needs write access too: it can lock the key and leave a status record there.
         Command::Write(write) => require_keys(caller, Write, write.mutations.iter().map(|m| &m.key)),
         Command::Prewrite(prewrite) => {

@@ -6,14 +6,13 @@ use nokv_proto::v1::group_message::Note;
 use super::reporting::heartbeat::HEARTBEAT_TICKS;
 use super::{Outbox, Reclaim, Store};
 use crate::group::Now;
+use crate::limits::TIME_LIMIT_LEAD_MS;
 use crate::planted::{self, Bug};
 
 /// Ticks between disk health checks.
 const HEALTH_TICKS: u64 = 4;
 /// The number of regions that count their Redis keys or look for flushed rows at once.
 const SPACE_SCANS_MAX: usize = 4;
-/// The bound on issued timestamps is less than this far ahead of cluster time.
-const TIME_LIMIT_LEAD_MS: u64 = 10_000;
 /// Ticks between log truncations.
 const LOG_TICKS: u64 = 64;
 /// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after
@@ -30,6 +29,7 @@ pub(crate) const LOGS_KEPT: usize = 4;
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.watch_log(now);
+        self.feeds.tick(now, &mut out.replies);
         if self.is_silenced() {
             return Ok(());
         }

@@ -34,6 +34,7 @@
 //! | network | which links work; their backlogs | `network/connectivity.rs`, `network/lanes.rs` |
 //! | reports | what the next heartbeat needs | `reporting/reports.rs` |
 //! | load | the event loop's utilization; split thresholds | `reporting/utilization.rs`, `replicas/split_policy.rs` |
+//! | feeds | recent writes; feeds that wait for one | `reads/waiting_feeds.rs` |
 //! | time | the estimate of cluster time | `time/clock.rs` |
 //! | disk | health; running reads; space to free | `disk/health.rs`, `reads/read_watch.rs`, `disk/reclaim.rs` |
 //! | resources | the memory budget and read pool of the groups | `resources.rs` |
@@ -66,6 +67,7 @@ macro_rules! shared {
             now: $now,
             time_limit: $store.clock.command_limit($now.mono_ms),
             fence: &$store.fence,
+            recent_writes: &$store.feeds.recent,
             cluster_version: $store.cluster_version,
         }
     };
@@ -125,6 +127,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     clock: time::clock::Clock,
     stamps: time::stamps::Stamps,
     marks: reads::poll::Marks,
+    feeds: reads::waiting_feeds::Feeds,
     health: disk::health::Health,
     space: disk::reclaim::Space,
     erasing: Option<disk::erase::Erasing>,

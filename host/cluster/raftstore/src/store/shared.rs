@@ -1,6 +1,7 @@
 //! The store's state that groups and workers may read.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nokv_db::{Db, MemIndex, Vfs};
 use nokv_proto::v1::Fence;
@@ -8,6 +9,7 @@ use nokv_proto::v1::Fence;
 use super::StoreOptions;
 use super::disk::health::Health;
 use crate::group::{Now, StoreContext};
+use crate::recent_writes::RecentWrites;
 
 /// The store-wide state that groups read. Unlike a [`StoreContext`], it can be shared between threads.
 pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
@@ -18,6 +20,7 @@ pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
     pub now: Now,
     pub time_limit: u64,
     pub fence: &'a Fence,
+    pub recent_writes: &'a Arc<RecentWrites>,
     pub cluster_version: u32,
 }
 
@@ -27,6 +30,7 @@ impl<'a, V: Vfs, I: MemIndex> Shared<'a, V, I> {
             now: self.now,
             time_limit: self.time_limit,
             fence: self.fence,
+            recent_writes: self.recent_writes,
             level: self.cluster_version,
             full: &self.health.full,
             heard: self.heard,

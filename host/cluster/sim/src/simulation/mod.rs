@@ -9,6 +9,7 @@
 //! | no acknowledged write is lost or applied twice | a final read of all data; a counter of transfers |
 //! | leases are exclusive and keys expire on time | client observations, against true time |
 //! | a change feed delivers every change in order | against the acknowledged writes |
+//! | the gRPC API keeps its contract | see `api_clients` |
 //! | replicas are equal at the same applied index | their rows, during and after fault injection |
 //! | no lock, transaction status, row, replica or snapshot file leaks | the disks, once the cluster is idle |
 //! | liveness | requests succeed within a deadline after the last fault, and under lasting faults |
@@ -28,6 +29,7 @@ use crate::faults::Faults;
 use crate::replicas;
 use crate::world::{World, WorldOptions};
 
+pub(crate) mod api;
 mod checker;
 mod client;
 mod cold_start;

@@ -31,8 +31,8 @@ use super::signals::Signal;
 use super::{Frontend, Task};
 use crate::services::{KeyChanges, KeyFeed};
 
-/// The pause between two polls of the feed: twice the duration of the last one, within these bounds.
-const PAUSE_MS_MIN: u64 = 20;
+/// The longest time between two polls of the feed. A change ends the pause, but only after twice the duration of the
+/// last poll.
 const PAUSE_MS_MAX: u64 = 250;
 /// The longest time that one poll may take.
 const LAG_MS_MAX: u64 = 3000;
@@ -229,10 +229,10 @@ impl Task {
         while self.server().state.clients.tracking.is_on() {
             let began_ms = self.router.now_ms();
             let polled = self.router.within(LAG_MS_MAX, self.poll_changes(&mut feed, after.take())).await;
-            if matches!(polled, Some(Ok(()))) {
-                self.router
-                    .sleep((2 * (self.router.now_ms() - began_ms)).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX))
-                    .await;
+            if let (Some(Ok(())), Some(feed)) = (&polled, &mut feed) {
+                let rest_ms = (2 * (self.router.now_ms() - began_ms)).min(PAUSE_MS_MAX);
+                self.router.sleep(rest_ms).await;
+                feed.wait(PAUSE_MS_MAX - rest_ms).await;
                 continue;
             }
             tracing::debug!(result = ?polled, "a poll of the change feed failed");

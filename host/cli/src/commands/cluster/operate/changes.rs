@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use nokv_client::space::user_key;
-use nokv_client::{Change, ClockOffset, ClusterError, NextStep, Position};
+use nokv_client::{BlockingNet, Change, ClockOffset, ClusterError, NextStep, Position};
 use serde_json::{Value as Json, json};
 
 use super::Admin;
@@ -138,7 +138,7 @@ impl<B: Backend> Session<'_, B> {
 
             self.out.flush().map_err(|error| Failure::output(&error))?;
             match (feed.is_caught_up(), args.follow) {
-                (true, true) => std::thread::sleep(args.interval),
+                (true, true) => client.cluster().net().block_on(feed.wait(args.interval.as_millis() as u64)),
                 (true, false) => return Ok(()),
                 (false, _) => {}
             }

@@ -152,7 +152,7 @@ Example:
     /// and all Redis data.
     ///
     /// A Redis collection is included whole if its key is in the range. With tokens, even a partial export
-    /// needs read for all keys. Column families from 3 on are named family-N. The directory is created by a
+    /// needs read for all keys. A column family without a name becomes family-N. The directory is created by a
     /// rename, so it cannot be a mount point.
     Export {
         /// Directory of the new database; must be empty or not exist
@@ -245,8 +245,8 @@ pub struct ChangesArgs {
     #[arg(long)]
     pub follow: bool,
 
-    /// Polling interval of --follow
-    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = interval)]
+    /// How often --follow reads while no node reports a change
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval)]
     pub interval: Duration,
 
     /// The key range.

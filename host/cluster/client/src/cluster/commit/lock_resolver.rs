@@ -38,17 +38,19 @@ pub(in crate::cluster) struct Reader {
     validates: Option<u64>,
     /// Whether to ask the leaders if later reads may go without a timestamp.
     pub(in crate::cluster) asks_for_untimed: bool,
+    /// Whether point reads may leave out the values.
+    pub(in crate::cluster) keys_only: bool,
 }
 
 impl Reader {
     pub(in crate::cluster) const fn at(at: u64) -> Self {
-        Self { at, bypassed: Vec::new(), validates: None, asks_for_untimed: false }
+        Self { at, bypassed: Vec::new(), validates: None, asks_for_untimed: false, keys_only: false }
     }
 
     /// Creates a reader for the prewritten transaction `start`. It waits for older transactions instead of
     /// pushing them, so that two validating transactions cannot push each other forever.
     pub(super) const fn validating(at: u64, start: u64) -> Self {
-        Self { at, bypassed: Vec::new(), validates: Some(start), asks_for_untimed: false }
+        Self { at, bypassed: Vec::new(), validates: Some(start), asks_for_untimed: false, keys_only: false }
     }
 
     /// Returns the start timestamps of all transactions whose locks the read ignores, including the one that

@@ -6,7 +6,8 @@
 //! 1. The second scan is a read: nothing can commit in the range at or below the commit timestamp afterwards.
 //! 2. The transaction commits at exactly that timestamp. If a reader has pushed it higher, it validates
 //!    again.
-//! 3. A key that is created and deleted between the two timestamps is no conflict, and neither is expiry.
+//! 3. A key that is created and deleted between the two timestamps is no conflict. Neither is expiry, unless
+//!    the check asks for that.
 //! 4. A serializable transaction also reads its checked keys at the commit timestamp. Their locks exclude
 //!    writers only until the commit; without the read, an older store could then commit a delayed write below
 //!    that timestamp.
@@ -19,7 +20,7 @@ use nokv_proto::attached;
 use nokv_proto::v1::{MutationKind, Pair};
 
 use super::lock_resolver::Reader;
-use super::write::PendingWrite;
+use super::write::{Conditions, PendingWrite};
 use crate::backoff::Backoff;
 use crate::cluster::reads::point::is_visible;
 use crate::cluster::routing::send::run_all;
@@ -32,6 +33,8 @@ use crate::net::Net;
 pub(in crate::cluster) struct RangeCheck {
     pub(in crate::cluster) span: Span,
     pub(in crate::cluster) read_at: u64,
+    /// Whether a key that expires in between is a change. Otherwise the transaction has a deadline for that.
+    pub(in crate::cluster) expiry_is_change: bool,
 }
 
 impl RangeCheck {
@@ -59,7 +62,10 @@ impl RangeCheck {
             && (self.span.with_attached || attached::split(&pair.key).is_none())
     }
 
-    fn is_unchanged(&self, old: &Pair, new: &Pair) -> bool {
+    fn is_unchanged(&self, old: &Pair, new: &Pair, now: u64) -> bool {
+        if self.expiry_is_change && has_expired_by(old, unix_ms(now)) {
+            return false;
+        }
         let traits = |pair: &Pair| {
             let value = pair.value.as_ref()?;
             Some((value.expires_at, value.meta, if self.span.keys_only { 0 } else { value.version }))
@@ -112,8 +118,10 @@ impl<N: Net> Cluster<N> {
         }
         let net = &self.inner.net;
         let cluster = self.until(net.now_ms().saturating_add(backoff.left_ms(net)));
+        let reader = Reader::validating(commit, pending.start);
+        let Conditions { ranges, earliest_ms, .. } = &pending.conditions;
         let checks: Vec<_> =
-            pending.conditions.ranges.iter().map(|check| cluster.compare(check, pending, commit)).collect();
+            ranges.iter().map(|check| cluster.compare(check, &reader, *earliest_ms)).collect();
         let ranges = async { run_all(checks).await.into_iter().collect::<Result<()>>() };
         try_join(ranges, cluster.read_checked_keys(pending, commit)).await.map(drop)
     }
@@ -127,23 +135,24 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Scans the range at `check.read_at` and at `commit`, and fails with a conflict at the first key that
-    /// differs.
-    async fn compare(&self, check: &RangeCheck, pending: &PendingWrite, commit: u64) -> Result<()> {
+    /// Scans the range at `check.read_at` and with the new reader `now`, and fails with a conflict at the first key
+    /// that differs. See [`Cursor`] for `ahead_ms`.
+    pub(in crate::cluster) async fn compare(
+        &self,
+        check: &RangeCheck,
+        now: &Reader,
+        ahead_ms: u64,
+    ) -> Result<()> {
         let span = Span { reverse: false, keys_only: true, with_expired: true, ..check.span.clone() };
-        let cursor = |at| Cursor {
-            reader: Reader::validating(at, pending.start),
-            pairs: VecDeque::new(),
-            rest: Some(span.clone()),
-            ahead_ms: pending.conditions.earliest_ms,
-        };
-        let mut old = cursor(check.read_at);
-        let mut new = cursor(commit);
+        let cursor = |reader| Cursor { reader, pairs: VecDeque::new(), rest: Some(span.clone()), ahead_ms };
+        let mut old = cursor(now.clone());
+        old.reader.at = check.read_at;
+        let mut new = cursor(now.clone());
         loop {
             try_join(old.fill(self, check), new.fill(self, check)).await?;
             let key = match (old.pairs.pop_front(), new.pairs.pop_front()) {
                 (None, None) => return Ok(()),
-                (Some(old), Some(new)) if check.is_unchanged(&old, &new) => continue,
+                (Some(old), Some(new)) if check.is_unchanged(&old, &new, now.at) => continue,
                 (Some(old), Some(new)) => old.key.min(new.key),
                 (Some(pair), None) | (None, Some(pair)) => pair.key,
             };

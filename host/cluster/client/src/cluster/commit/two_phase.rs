@@ -15,7 +15,7 @@ use nokv_percolator::unix_ms;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Commit, Mutation, MutationKind, Prewrite, TxnStatus};
+use nokv_proto::v1::{Commit, Mutation, Prewrite, TxnStatus};
 use nokv_proto::{Bytes, SECONDARIES_BYTES_MAX};
 
 use super::finished::Resolution;
@@ -172,7 +172,7 @@ impl<N: Net> Cluster<N> {
             for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
                 match answer {
                     Ok(_) => {
-                        let written = group.into_iter().find(|m| m.kind() != MutationKind::Check);
+                        let written = group.into_iter().find(Mutation::writes);
                         bytes += written.as_ref().map_or(0, |m| m.key.len() + 2);
                         if bytes <= SECONDARIES_BYTES_MAX {
                             prewritten.extend(written.map(|m| m.key));

@@ -59,8 +59,8 @@ pub(in crate::cluster) struct PendingWrite {
     /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from
     /// this time.
     pub(in crate::cluster) begun_ms: u64,
-    /// The write's mutations, without duplicate keys. Never empty. They are sorted by key, but see
-    /// [`PendingWrite::lead_with`].
+    /// The write's mutations, without duplicate keys. Never empty. They are sorted by key, except that a receipt
+    /// or the key of [`PendingWrite::lead_with`] comes first.
     pub(in crate::cluster) mutations: Vec<Mutation>,
     bytes: usize,
     pub(in crate::cluster) conditions: Conditions,
@@ -106,6 +106,10 @@ impl PendingWrite {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
 
+        if let Some(at) = mutations.iter().position(Mutation::is_receipt) {
+            mutations[..=at].rotate_right(1);
+        }
+
         let conditions = Conditions::default();
         Ok(Self {
             start,
@@ -141,9 +145,11 @@ impl PendingWrite {
     }
 
     fn fits_one_phase(&self, route: &Route) -> bool {
-        let last = self.mutations.last().is_some_and(|mutation| route.covers(&mutation.key));
-        last && !self.conditions.need_validation()
-            && (self.bytes <= ONE_PHASE_BYTES || self.mutations.len() == 1)
+        // The route is that of the primary key, and the other keys are sorted.
+        let others = &self.mutations[1..];
+        let is_in_region = others.first().into_iter().chain(others.last()).all(|m| route.covers(&m.key));
+        let is_single = self.mutations.iter().filter(|mutation| !mutation.is_receipt()).nth(1).is_none();
+        is_in_region && !self.conditions.need_validation() && (self.bytes <= ONE_PHASE_BYTES || is_single)
     }
 }
 
@@ -176,8 +182,20 @@ impl<N: Net> Cluster<N> {
         if mutations.is_empty() {
             return Ok(start);
         }
+        self.write_at(start, begun_ms, mutations, &mut backoff).await
+    }
+
+    /// Commits a blind write that owns the timestamps `start` and `start` + 1, which were requested at
+    /// `begun_ms`.
+    pub(in crate::cluster) async fn write_at(
+        &self,
+        start: u64,
+        begun_ms: u64,
+        mutations: Vec<Mutation>,
+        backoff: &mut Backoff,
+    ) -> Result<u64> {
         let pending = PendingWrite::new(start, begun_ms, mutations, true)?;
-        self.execute_write(PendingWrite { uses_reserve: self.uses_reserve, ..pending }, &mut backoff).await
+        self.execute_write(PendingWrite { uses_reserve: self.uses_reserve, ..pending }, backoff).await
     }
 
     /// Commits the mutations of a transaction. `begun_ms` is the time before its `start` timestamp was

@@ -1,6 +1,6 @@
 //! The change feed: all committed changes in a key range, ordered by commit timestamp and then by key.
 //!
-//! The feed polls. Each polling round takes a new timestamp and reads every part (subrange) up to it, slowest
+//! The feed reads in rounds, and [waits](waiting) for a change between them. Each round takes a new timestamp and reads every part (subrange) up to it, slowest
 //! parts first. A part lies within one region; it is split when a store's response covers only some of its
 //! keys. Parts whose regions are [unchanged](super::reads::poll) are not read.
 //!
@@ -14,8 +14,11 @@
 //! 5. A round never ends during a restore or a full sync: the fence refuses its timestamp.
 
 pub(super) mod position;
+pub(super) mod shared;
+mod waiting;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -47,6 +50,8 @@ struct Part {
     /// All changes of this subrange before this position have been read.
     next: Position,
     hint: FeedHint,
+    /// The address of the store that has served the last read.
+    address: Option<Arc<str>>,
     /// The state of the region at the last read. While the region stays in it, the subrange has no further
     /// changes.
     mark: Option<RegionMark>,
@@ -78,7 +83,7 @@ impl Part {
     }
 }
 
-/// A change feed over a key range. Open one with [`Cluster::changes_since`].
+/// A change feed over a range of [cluster keys](crate::space). Open one with [`Cluster::changes_since`].
 pub struct Feed<N: Net> {
     cluster: Cluster<N>,
     position: Position,
@@ -90,13 +95,16 @@ pub struct Feed<N: Net> {
     /// them.
     buffered: BTreeMap<Position, Change>,
     pin: SnapshotPin<N>,
+    /// The size budget for pages, as in [`PAGES_BYTES`].
+    pages_bytes: usize,
+    waits: waiting::Waits,
 }
 
 impl<N: Net> Cluster<N> {
     /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds
     /// back garbage collection at its position, like [`Cluster::pin_snapshot`].
     ///
-    /// A feed polls the nodes of its range, reads the regions that have changed, and buffers about 64 MiB. A
+    /// A feed reads the regions of its range that have changed, and buffers about 64 MiB. A
     /// new export is faster than catching up on many GiB.
     ///
     /// For a Redis collection or chunked string, `Span::with_attached` delivers the stored rows.
@@ -119,6 +127,7 @@ impl<N: Net> Cluster<N> {
             end,
             next: from.clone(),
             hint: FeedHint::default(),
+            address: None,
             mark: None,
             has_answered: false,
             with_attached: span.shows_attached(),
@@ -127,7 +136,16 @@ impl<N: Net> Cluster<N> {
         };
         let parts = if all.end.is_empty() || all.start < all.end { vec![all] } else { Vec::new() };
         let pin = self.pin_snapshot(from.after);
-        Ok(Feed { cluster: self.clone(), position: from, at, parts, buffered: BTreeMap::new(), pin })
+        Ok(Feed {
+            cluster: self.clone(),
+            position: from,
+            at,
+            parts,
+            buffered: BTreeMap::new(),
+            pin,
+            pages_bytes: PAGES_BYTES,
+            waits: waiting::Waits::default(),
+        })
     }
 
     /// Rejects a change feed position that comes from another cluster. Returns this cluster's id if the
@@ -188,6 +206,7 @@ impl<N: Net> Cluster<N> {
                         end: list.end,
                         next,
                         hint,
+                        address: Some(route.address.clone()),
                         mark: list.mark,
                         has_answered: true,
                         timeout_doublings,
@@ -231,7 +250,7 @@ impl<N: Net> Feed<N> {
     }
 
     /// Returns whether all changes up to the last polled timestamp have been emitted. The next call to
-    /// [`Feed::next`] then polls again, so sleep before making it.
+    /// [`Feed::next`] then starts a new round, so call [`Feed::wait`] first.
     pub const fn is_caught_up(&self) -> bool {
         self.position.after >= self.at
     }
@@ -307,7 +326,7 @@ impl<N: Net> Feed<N> {
     async fn read_slowest_parts(&mut self) -> Result<()> {
         let cluster = &self.cluster;
         let at = self.at;
-        let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
+        let share = (self.pages_bytes / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
         let mut reads = Vec::new();
         for (index, part) in self.parts.iter().enumerate() {
             if part.next == self.position {

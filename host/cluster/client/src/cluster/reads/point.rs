@@ -170,6 +170,7 @@ impl<N: Net> Cluster<N> {
                 at: reader.at,
                 pushed: reader.bypassed(),
                 ordered: reader.asks_for_untimed,
+                keys_only: reader.keys_only,
             });
             let answer = match self.try_command(&route, get, 0, backoff).await {
                 // To limit the response size, a store may return values for only the first few requested

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use nokv_proto::Bytes;
+use nokv_proto::receipt::is_receipt;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -297,6 +298,7 @@ impl<N: Net> Cluster<N> {
             Some(Why::CommitTooLow(least)) => return AttemptError::Refused(TxnRefusal::CommitTooLow(least)),
             Some(Why::Forgotten(start)) => return AttemptError::Refused(TxnRefusal::Forgotten(start)),
             Some(Why::StaleState(version)) => return AttemptError::Fatal(ClusterError::StaleState(version)),
+            Some(Why::Repeated(earlier)) => return AttemptError::Fatal(ClusterError::Repeated(earlier)),
             Some(Why::Fenced(mode)) => return AttemptError::Fatal(ClusterError::of_fence(mode)),
             Some(Why::DisksFull(_)) => return AttemptError::Fatal(ClusterError::DisksFull(route.region.id)),
             Some(Why::TooLarge(bytes)) => return AttemptError::Fatal(ClusterError::TooLarge(bytes)),
@@ -320,8 +322,13 @@ impl<N: Net> Cluster<N> {
     /// that was already sent.
     async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &Backoff) -> Result<()> {
         let start = self.get_timestamps(2, 0, backoff).await?;
-        let nothing =
-            Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
+        // The write leaves a status record. Under a receipt, that would look like the commit that it stands for.
+        let key = if is_receipt(&challenge.key) {
+            [&challenge.key[..], &[0]].concat().into()
+        } else {
+            challenge.key.clone()
+        };
+        let nothing = Mutation { kind: MutationKind::Check.into(), key, ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
         let route = self.locate(&challenge.key, &mut backoff.clone()).await?;
         // Ignore the result. If this no-op write is lost, the leader asks for a timestamp again when the

@@ -26,7 +26,7 @@ use std::task::Poll;
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Seq, Version};
-use nokv_percolator::{Rows, unix_ms};
+use nokv_percolator::{Rows, first_timestamp_of, unix_ms};
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
@@ -40,7 +40,7 @@ use super::writes::evaluate::{Evaluation, push_op};
 use super::{Group, StoreContext};
 use crate::flush_locks::FlushLocks;
 use crate::garbage::{ExpiringKeys, Findings, Sampler};
-use crate::limits::ENTRY_BYTES;
+use crate::limits::{ENTRY_BYTES, TIME_LIMIT_LEAD_MS};
 use crate::planted::{self, Bug};
 
 mod pass;
@@ -56,6 +56,8 @@ const FULL_PASSES_MAX: u64 = 5;
 const REPORT_BYTES_MIN: u64 = 256 << 10;
 /// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
+/// The age at which a receipt may go. It is measured from the bound on issued timestamps, which runs ahead.
+const RECEIPTS_KEPT_MS: u64 = nokv_proto::receipt::KEPT_MS + TIME_LIMIT_LEAD_MS;
 /// The earliest expiry time of a pass that has found no expiring key.
 const NO_EXPIRY: u64 = u64::MAX;
 
@@ -315,6 +317,10 @@ impl Group {
 
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
+            // A later pass must return for the receipts, and an erasure must wait for it.
+            if pass.findings.has_kept_receipts {
+                self.gc.collected.outcomes = pass.receipts_upto;
+            }
             if !self.gc.is_due {
                 self.gc.speedup_shift = self.gc.speedup_shift.saturating_sub(1);
             }
@@ -380,6 +386,7 @@ impl Group {
         let region = self.region();
         let mut pass = GcPass {
             to,
+            receipts_upto: ctx.time_limit.saturating_sub(first_timestamp_of(RECEIPTS_KEPT_MS)),
             start: region.start.clone(),
             end: region.end.clone(),
             families: self.gc.families(to, finds_expired),

@@ -24,6 +24,8 @@ pub(super) struct Bounds {
 #[derive(Debug)]
 pub(crate) struct GcPass {
     pub(super) to: Bounds,
+    /// See [`GarbageScan::receipts_upto`].
+    pub(super) receipts_upto: u64,
     /// The region's key range.
     pub(super) start: Bytes,
     pub(super) end: Bytes,
@@ -89,6 +91,7 @@ impl GcPass {
                     end,
                     since,
                     upto,
+                    receipts_upto: self.receipts_upto,
                     budget: GC_PAGE_DELETES - cost,
                     speedup_shift,
                 };

@@ -2,8 +2,9 @@
 
 use nokv_db::internal::ClientKeys;
 use nokv_proto::attached;
+use nokv_proto::receipt::is_receipt;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{Mutation, MutationKind, Prewrite, Write};
+use nokv_proto::v1::{Mutation, Prewrite, Write};
 
 use super::load::Load;
 use crate::affinity::Detector;
@@ -23,7 +24,7 @@ fn client_key(row: &[u8]) -> Option<&[u8]> {
 /// The client keys that `mutations` write. Each change of a collection writes its key, so its
 /// elements do not count: a large transaction would throttle itself.
 pub(in crate::group) fn written_keys(mutations: &[Mutation]) -> impl Iterator<Item = &[u8]> + Clone {
-    let written = mutations.iter().filter(|mutation| mutation.kind() != MutationKind::Check);
+    let written = mutations.iter().filter(|mutation| mutation.writes());
     written.filter_map(|mutation| client_key(&mutation.key).filter(|key| key.len() == mutation.key.len()))
 }
 
@@ -48,7 +49,8 @@ impl Statistics {
             _ => {}
         }
         if !matches!(command, Command::Run(_)) {
-            self.load.count_keys(keys_of(command));
+            // A region must not start at a receipt, because clients of 0.9.0 send no-op writes to that key.
+            self.load.count_keys(keys_of(command).filter(|key| !is_receipt(key)));
         }
         if let Command::Write(Write { mutations, .. }) | Command::Prewrite(Prewrite { mutations, .. }) =
             command

@@ -73,6 +73,9 @@ impl RowRead {
             // requesting their blocks.
             let outcome = data.outcome(key, start);
             let lock = data.lock(key);
+            if nokv_proto::receipt::is_receipt(key) {
+                data.committed_outcome(key)?;
+            }
             if counts && nokv_proto::spaces::key_of(key).is_some() {
                 data.value_head(key)?;
             } else if needs_versions {

@@ -17,7 +17,7 @@ use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Conflict, DeferPushes, Done, KeyRange, LeaseRanges, Mutation, MutationKind};
+use nokv_proto::v1::{Conflict, DeferPushes, Done, KeyRange, LeaseRanges, Mutation};
 
 use crate::group::mailbox::Mailbox;
 use crate::group::{Group, Ticket};
@@ -188,7 +188,7 @@ impl Group {
             return None;
         }
         let is_written = |range: &&KeyRange| {
-            let mut writes = writes.iter().filter(|write| write.kind() != MutationKind::Check);
+            let mut writes = writes.iter().filter(|write| write.writes());
             writes.any(|write| write.key >= range.start && is_before_end(&write.key, range))
         };
         self.leader.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).find(is_written)

@@ -5,6 +5,7 @@
 
 pub(super) mod leases;
 pub(super) mod linking;
+mod receipts;
 mod refuse;
 pub(super) mod resolve_locks;
 pub(super) mod timestamps;
@@ -53,7 +54,7 @@ impl Group {
             Command::CountKeys(count) => return self.count_keys(count, ctx),
             Command::PrepareFlush(prepare) => return self.prepare_flush(prepare, ctx),
             Command::Write(write) => {
-                let written = write.mutations.iter().filter(|m| m.kind() != v1::MutationKind::Check);
+                let written = write.mutations.iter().filter(|m| m.writes());
                 self.prepare_counters(Vec::new(), written.map(|m| &m.key), ctx)?;
             }
             Command::Commit(commit) => self.prepare_counters(Vec::new(), commit.keys.iter(), ctx)?,
@@ -108,6 +109,10 @@ impl Group {
             index,
             reply: Bytes::new(),
         };
+
+        if let Some(repeated) = receipts::check(rows, command)? {
+            return Ok(refused(Why::Repeated(repeated)));
+        }
 
         let timestamps = &mut self.timestamps;
         match command {
@@ -167,13 +172,16 @@ fn write_in_one_phase(
     let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { timestamps.max_read_ts() };
     let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
     let above = if blind { write.start.max(max_read_ts) } else { write.start };
+    if let Some(receipt) = write.mutations.first().filter(|first| first.is_receipt()) {
+        rows.reply = receipt.value.clone();
+    }
     let writing = &mut Writing::new(rows, write.start, &write.mutations, above);
     let written = rules::write_before(writing, write.start, &list, blind, (max_read_ts, deadline_ms))?;
     let Some(rules::Written { commit, .. }) = written else {
         return expire(rows, write.start, list[0].key);
     };
 
-    if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
+    if !write.blind && write.mutations.iter().any(|m| m.kind() == v1::MutationKind::Check) {
         timestamps.count_as_read(commit);
     }
 
@@ -240,7 +248,7 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
         let kind = match v1::MutationKind::try_from(m.kind) {
             Ok(v1::MutationKind::Put) => MutationKind::Put,
             Ok(v1::MutationKind::Delete) => MutationKind::Delete,
-            Ok(v1::MutationKind::Check) => MutationKind::Check,
+            Ok(v1::MutationKind::Check | v1::MutationKind::Receipt) => MutationKind::Check,
             Err(_) => return Err("unknown mutation kind: upgrade the nodes"),
         };
         Ok((kind, u8::try_from(m.meta).map_err(|_| "meta must fit in one byte")?))
@@ -255,6 +263,8 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
 
 /// Rolls back a transaction that missed its deadline, so that a duplicate of the request cannot commit it.
 fn expire(rows: &mut Evaluation<'_>, start: u64, primary: &[u8]) -> TxnResult {
+    // Only the record of a commit can have a reply.
+    rows.reply = Bytes::new();
     rules::rollback(rows, start, &[primary])?;
     Err(Refusal::RolledBack)
 }

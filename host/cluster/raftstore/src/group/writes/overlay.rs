@@ -15,6 +15,7 @@ use nokv_proto::Bytes;
 use nokv_proto::internal::Arena;
 use nokv_proto::v1::{FlushLock, SpaceTombstone, Value};
 
+use crate::data::StatusRecord;
 use crate::group::coprocessor::{Applied, LeaderCache};
 use crate::group::redis::flush::RowsSinceFlush;
 use crate::group::redis::tally::Tally;
@@ -142,6 +143,13 @@ impl Overlay {
         let outcomes = &self.keys.get(first_key)?.outcomes;
         let record = outcomes.iter().find(|record| record.start == start)?;
         Some((record.status, record.reply.clone()))
+    }
+
+    /// Like [`Data::committed_outcome`](crate::data::Data::committed_outcome), among the proposed records.
+    pub fn committed_outcome(&self, primary: &[u8]) -> Option<StatusRecord> {
+        let outcomes = &self.keys.get(primary)?.outcomes;
+        let record = outcomes.iter().find(|record| record.status != FinalStatus::RolledBack)?;
+        Some(StatusRecord { start: record.start, status: record.status, reply: record.reply.clone() })
     }
 
     /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that

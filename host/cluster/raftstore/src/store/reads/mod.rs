@@ -1,7 +1,8 @@
-//! The store's part in reads: shared ReadIndex rounds, polls and the read pool.
+//! The store's part in reads: shared ReadIndex rounds, polls, waiting feeds and the read pool.
 
 pub(super) mod confirm;
 pub(super) mod idle_reads;
 pub(super) mod poll;
 pub(super) mod read_pool;
 pub(crate) mod read_watch;
+pub(super) mod waiting_feeds;

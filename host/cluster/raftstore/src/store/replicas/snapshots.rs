@@ -40,6 +40,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.tombstone_replaced(&range);
         }
 
+        // The snapshot's versions have bypassed the index.
+        self.feeds.recent.stop();
         self.reports.forget_size(region);
         let work = self.snapshots.installed(region, self.log.progress().next);
         let (Some(work), Some(group)) = (work, self.groups.get_mut(&region)) else {

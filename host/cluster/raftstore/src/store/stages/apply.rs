@@ -82,6 +82,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
         }
 
         if !included.is_empty() {
+            self.shared.recent_writes.record(&batch);
             // If the engine is stalled or the disk is full, the entries stay in the log, and the next tick
             // retries.
             let written = try_write(db, &batch)?;
@@ -135,6 +136,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.run_apply_stage(&mut Inline, now, out)?;
         }
+        self.feeds.on_applied(&mut out.replies);
         self.advance_stamped(now, 0, out);
         for (_, reply) in &mut out.replies {
             self.report_skews(now, reply);
@@ -208,6 +210,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 None => {}
             }
 
+            self.feeds.recent.record(&batch);
             let written = self.try_write(&batch)?;
             self.health.applied(written.is_some(), now.mono_ms);
             let Some(seq) = written else { return Ok(()) };
@@ -227,6 +230,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let leads = group.leader_term().is_some();
             let gc_follows = group.state().readable_from > readable_from;
             let is_purged = group.state().tombstones.len() < tombstones;
+            if group.state().tombstones.len() > tombstones {
+                self.feeds.wake_all(&mut out.replies);
+            }
             if epoch(group.region()) != before {
                 self.reports.forget_size(region);
                 self.reports.send_soon();

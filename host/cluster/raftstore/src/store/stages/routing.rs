@@ -25,6 +25,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
         }
         request.any_replica &= !self.health.is_unreadable;
+        if matches!(request.command, Some(Command::Changes(_))) {
+            self.note_feed(now);
+        }
 
         let answer = match &request.command {
             Some(Command::Status(_)) if request.with_details => {
@@ -40,6 +43,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             Some(Command::Erase(erase)) => Answer::EraseProgress(self.erase(erase, now)),
             Some(Command::Poll(poll)) => self.poll(poll, &request, now),
+            Some(Command::AwaitChange(wait)) => {
+                self.await_change(now, ticket, wait.clone(), out);
+                return Ok(());
+            }
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
             _ => match self.admit(&mut request) {
                 Ok(()) if request.take_timestamps > 0 => {

@@ -1,0 +1,97 @@
+//! What the service caches about column families: their names, and whether `SWAPDB` has replaced `default`.
+//!
+//! Both change only with the shared-state version, which comes with every timestamp. So a call takes the cached
+//! catalog, and [confirms](Call::confirm) it once it has its timestamp, before it writes or responds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_formats::CfId;
+use nokv_formats::redis::decode_spaces;
+use nokv_proto::Bytes;
+use nokv_proto::spaces::NUMBERING_KEY;
+use nokv_proto::tonic::Status;
+use parking_lot::Mutex;
+
+use super::{Access, Call, Failure, Result};
+use crate::net::Net;
+use crate::space::{Space, builtin_family};
+
+/// The catalog for one shared-state version. Under version 0, no database has been swapped yet.
+#[derive(Default)]
+pub(super) struct Catalog {
+    version: u64,
+    is_swapped: bool,
+    /// The names that calls have used.
+    families: Mutex<BTreeMap<String, CfId>>,
+}
+
+/// The newest catalog.
+#[derive(Default)]
+pub(super) struct Catalogs(Mutex<Arc<Catalog>>);
+
+impl<N: Net> Call<N> {
+    /// Returns the catalog for the highest shared-state version that the client has seen.
+    pub(super) async fn catalog(&self) -> Result<Arc<Catalog>> {
+        let version = self.cluster.shared_version();
+        let cached = self.catalogs.0.lock().clone();
+        if cached.version >= version {
+            return Ok(cached);
+        }
+
+        let numbering = self.cluster.get(Bytes::from_static(NUMBERING_KEY)).await?;
+        let spaces = numbering.map(|row| decode_spaces(&row.value)).transpose();
+        let spaces =
+            spaces.map_err(|_| Status::failed_precondition("the numbering of Redis databases is damaged"))?;
+        let is_swapped = spaces.is_some_and(|spaces| spaces[0] != 0);
+
+        let mut cached = self.catalogs.0.lock();
+        if cached.version < version {
+            *cached = Arc::new(Catalog { version, is_swapped, families: Mutex::default() });
+        }
+        Ok(cached.clone())
+    }
+
+    /// Fails if a timestamp has brought a newer version than that of `catalog`.
+    pub(super) fn confirm(&self, catalog: &Catalog) -> Result<()> {
+        if catalog.version < self.cluster.shared_version() { Err(Failure::OldCatalog) } else { Ok(()) }
+    }
+
+    /// Returns the space of the family `name`, if that exists.
+    pub(super) async fn find_space(&self, catalog: &Catalog, name: &str) -> Result<Option<Space>> {
+        let known = builtin_family(name).or_else(|| catalog.families.lock().get(name).copied());
+        let family = match known {
+            Some(family) => family,
+            None => {
+                let Some(family) = self.cluster.find_family(name).await? else { return Ok(None) };
+                catalog.families.lock().insert(name.to_owned(), family);
+                family
+            }
+        };
+
+        if family == CfId::DEFAULT && catalog.is_swapped {
+            // The databases may have been swapped back, and a refusal takes no timestamp otherwise.
+            self.cluster.timestamps(1).await?;
+            self.confirm(catalog)?;
+            let why = "SWAPDB has replaced Redis database 0, which holds the keys of the family default: swap it back";
+            return Err(Status::failed_precondition(why).into());
+        }
+        Ok(Some(Space::of_family(family)?))
+    }
+
+    /// Returns the space of the family `name`, which is created if it does not exist.
+    pub(super) async fn space(&self, catalog: &Catalog, name: &str) -> Result<Space> {
+        if let Some(space) = self.find_space(catalog, name).await? {
+            return Ok(space);
+        }
+        self.require_all(Access::Write, name)?;
+        Ok(Space::of_family(self.cluster.family(name).await?)?)
+    }
+
+    /// Checks the right to a family that does not exist. No token names it, so only one for all keys has it.
+    pub(super) fn require_all(&self, access: Access, name: &str) -> Result<()> {
+        let denied =
+            |lack| Status::permission_denied(format!("family {name} does not exist, and {lack}")).into();
+        self.caller.require_range(access, &[], &[]).map_err(denied)
+    }
+}

@@ -1,0 +1,69 @@
+//! The asynchronous Rust client, with the examples of the guide.
+
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::join_all;
+use nokv::cluster::AsyncClient;
+use nokv::{CfId, CoreApi, Expiry, IterOptions};
+
+use super::program::{follow, lock, transfer};
+use super::*;
+use crate::fixture::client_options;
+
+const CF: CfId = CfId::DEFAULT;
+
+#[test]
+fn the_guide_shows_the_examples_that_run() {
+    let (_header, program) = include_str!("program.rs").split_once("\n\n").expect("code");
+    assert!(include_str!("../../../../docs/programs.md").contains(program));
+}
+
+#[test]
+fn the_examples_of_the_guide_work_in_tasks() {
+    let world = two_regions(1);
+    block_on(async {
+        let db = AsyncClient::new(&world.addresses, client_options(30_000)).expect("a client");
+        db.set(CF, "ada", 10_i64.to_be_bytes()).await.expect("a write");
+        let spawn = |db: AsyncClient| tokio::spawn(async move { transfer(&db, "ada", "zoe", 3).await });
+        let moved = join_all((0..6).map(|_| spawn(db.clone()))).await;
+        assert_eq!(moved.into_iter().filter(|moved| matches!(moved, Ok(Ok(true)))).count(), 3);
+        assert_eq!(db.get(CF, "zoe").await.expect("a read").expect("a value").value[..], 9_i64.to_be_bytes());
+
+        let spawn = |db: AsyncClient| tokio::spawn(async move { lock(&db, "leader").await });
+        let tokens = join_all((0..4).map(|_| spawn(db.clone()))).await;
+        let tokens = Vec::from_iter(
+            tokens.into_iter().filter_map(|token| token.expect("no panic").expect("an answer")),
+        );
+        let held = db.get(CF, "leader").await.expect("a read").expect("the lock");
+        assert!(tokens == [held.seq] && held.expires_at.is_some());
+
+        db.set(CF, "config/old", "1").await.expect("a write");
+        let cache = Arc::new(Mutex::default());
+        let (reader, filled) = (db.clone(), cache.clone());
+        tokio::spawn(async move { follow(&reader, &filled).await });
+        let has = async |key: &str| {
+            while !cache.lock().expect("no panic").keys().eq([key.as_bytes()]) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        has("config/old").await;
+        db.set(CF, "config/new", "2").await.expect("a write");
+        db.del(CF, "config/old").await.expect("a write");
+        has("config/new").await;
+    });
+}
+
+#[test]
+fn a_blocking_transaction_sets_a_ttl_on_a_directory_and_on_a_cluster() {
+    let world = two_regions(1);
+    let db = nokv::Db::open(nokv::Options::new(world.dir.path().join("embedded"))).expect("a database");
+    for db in [&db as &dyn CoreApi, &world.client] {
+        let mut tx = db.begin().expect("a transaction");
+        tx.set_with_ttl(CF, b"lease", b"me", Expiry::In(Duration::from_secs(600))).expect("a write");
+        tx.set_with_ttl(CF, b"past", b"me", Expiry::At(1)).expect("a write");
+        assert_eq!(tx.iter(IterOptions::default()).expect("an iterator").count(), 1);
+        assert!(tx.get(CF, b"past").expect("a read").is_none());
+        tx.commit().expect("a commit");
+        assert!(db.get(b"lease").expect("a read").expect("the lease").expires_at.is_some());
+    }
+}
