@@ -37,7 +37,7 @@ fn status_and_info_show_the_cluster_version() {
     nodes.start(1, "--cluster-version 8");
     nodes.ok("cluster init --pd-addr @1");
     let status = nodes.json("cluster status --wait --pd-addr @1");
-    assert_eq!(json!([status["cluster_version"], status["cluster_version_held_back_by"]]), json!([8, []]));
+    assert_eq!(json!([status["cluster_version"], status["cluster_version_held_back_by"]]), json!([8, [1]]));
     let server = Server::start("--pd-addr", &nodes.expand("@1"));
     wait_until("INFO has it", || server.connect().ask("INFO server").contains("nokv_cluster_version:8"));
 }

@@ -93,7 +93,10 @@ fn a_killed_cluster_opens_at_other_addresses() {
 fn killed_clusters_of_versions_1_and_2_open_at_version_8_and_their_collections_can_be_changed() {
     for version in [1, 2] {
         let nodes = open_cluster("127.0.0.237", &format!("first_versions/cluster-{version}"));
-        assert_eq!(nodes.json("cluster status --wait --pd-addr @1")["cluster_version"], 8);
+        assert_eq!(
+            nodes.json("cluster status --wait --pd-addr @1")["cluster_version"],
+            nokv_proto::features::NEWEST_VERSION
+        );
         nodes.ok("del hash:large --pd-addr @1");
         let server = Server::start("--pd-addr", &nodes.expand("@1"));
         let commands =

@@ -76,7 +76,7 @@ stop old
 stop new
 
 "$new" cluster status --wait --pd-addr "$nodes" >report
-grep -q "cluster version 8" report || fail "$(<report)"
+grep -qE "cluster version [89]" report || fail "$(<report)"
 "$new" scan --pd-addr "$nodes" | sort >found
 [[ -z $(sort acked | comm -23 - found) ]] || fail "acknowledged writes are missing"
 

@@ -5,7 +5,7 @@
 
 use nokv_client::Bytes;
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, NOTES, SCORES, SYSTEM};
-use nokv_client::space::{FAMILIES, FAMILY_NAMES, Space, builtin_family};
+use nokv_client::space::{FAMILIES, FAMILY_NAMES, Space, builtin_family, numbered_family};
 use nokv_core::formats::redis;
 use nokv_db::CfId;
 
@@ -31,7 +31,8 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
 /// Returns the key and the value of the row that names a family in a cluster, if the family needs one.
 pub(super) fn name_row(name: &str, family: CfId) -> Option<(Bytes, u8)> {
     let is_of_redis = REDIS.iter().any(|(redis, _)| *redis == name);
-    if is_of_redis || builtin_family(name).is_some() || family.0 >= FAMILIES {
+    let is_implied = builtin_family(name).is_some() || numbered_family(name) == Some(family);
+    if is_of_redis || is_implied || family.0 >= FAMILIES {
         return None;
     }
     Some((FAMILY_NAMES.key(name.as_bytes()).ok()?, family.0 as u8))

@@ -121,15 +121,21 @@ pub mod front {
     pub const NOTES: Space = Space::of_front(5);
 }
 
-/// Returns the column family that has `name` in every cluster: `default`, `lock`, `write` or `family-N`.
+/// Returns the column family that has `name` in every cluster: `default`, `lock` or `write`.
 #[doc(hidden)]
 pub fn builtin_family(name: &str) -> Option<CfId> {
     match name {
         "" | "default" => Some(CfId::DEFAULT),
         "lock" => Some(CfId::LOCK),
         "write" => Some(CfId::WRITE),
-        _ => name.strip_prefix("family-")?.parse().ok().filter(|id| *id < FAMILIES).map(CfId),
+        _ => None,
     }
+}
+
+/// Returns the column family that `family-N` means, unless another one has that name.
+#[doc(hidden)]
+pub fn numbered_family(name: &str) -> Option<CfId> {
+    name.strip_prefix("family-")?.parse().ok().filter(|id| *id < FAMILIES).map(CfId)
 }
 
 /// Returns the cluster key for a user key in a column family.

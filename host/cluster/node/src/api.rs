@@ -16,10 +16,11 @@ use nokv_raftstore::internal::not_unary;
 use nokv_raftstore::limits::{MESSAGE_BYTES_MAX, REQUEST_LISTS_BYTES_MAX};
 use nokv_raftstore::server::messages::{RawMessage, send};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 /// The time for a call without a deadline, and the most for any call.
 const CALL_TIME: Duration = Duration::from_secs(10);
-const CALL_TIME_MAX: Duration = Duration::from_secs(60);
+const CALL_TIME_MAX: Duration = Duration::from_millis(nokv_proto::receipt::CALL_MS_MAX);
 /// A call gives up this long before its deadline at most, so that the client learns the cause.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// How long a watcher may leave a response unread.
@@ -27,6 +28,10 @@ const UNREAD_TIME_MAX: Duration = Duration::from_secs(10);
 /// The memory for the work on a request, as a multiple of its decoded lists: the keys with their family, and the
 /// commands for the stores.
 const WORK_PER_LIST_BYTE: usize = 3;
+/// The memory of all running commits. They outlast their connections, so the quota of those does not bound it.
+const COMMITS_BYTES_MAX: usize = 128 << 20;
+/// The memory of a commit's task, without its request.
+const COMMIT_TASK_BYTES: usize = 8 << 10;
 
 /// The sender of one call, and the memory that the call holds.
 struct Sender {
@@ -80,21 +85,27 @@ fn time_ms(call: &Call) -> u64 {
 }
 
 /// The gRPC service.
-pub(super) struct Api(Arc<KvService<Wire>>);
+pub(super) struct Api {
+    service: Arc<KvService<Wire>>,
+    commit_bytes: Arc<Semaphore>,
+}
 
 impl Api {
     pub fn new(cluster: Cluster<Wire>) -> Self {
-        Self(Arc::new(KvService::new(cluster)))
+        Self {
+            service: Arc::new(KvService::new(cluster)),
+            commit_bytes: Arc::new(Semaphore::new(COMMITS_BYTES_MAX)),
+        }
     }
 
     async fn get(&self, call: &Call) -> Result<(), Status> {
         let (request, sender) = receive(call).await?;
-        send(call, &self.0.get(&request, sender, time_ms(call)).await?)
+        send(call, &self.service.get(&request, sender, time_ms(call)).await?)
     }
 
     async fn scan(&self, call: &Call) -> Result<(), Status> {
         let (request, sender) = receive::<ScanRequest>(call).await?;
-        let response = self.0.scan(&request, sender.clone(), time_ms(call)).await?;
+        let response = self.service.scan(&request, sender.clone(), time_ms(call)).await?;
 
         let is_whole = |range: &Range| range.prefix.is_empty() && range.start.is_empty();
         if request.range.as_ref().is_none_or(is_whole) && request.page_token.is_empty() && !request.keys_only
@@ -106,16 +117,26 @@ impl Api {
 
     async fn commit(&self, call: &Call) -> Result<(), Status> {
         let (request, sender) = receive::<CommitRequest>(call).await?;
-        let service = self.0.clone();
-        let ms = time_ms(call);
+        let bytes = (COMMIT_TASK_BYTES + sender.held.lock().bytes()).min(COMMITS_BYTES_MAX);
+        let turn = self.commit_bytes.clone().acquire_many_owned(bytes as u32);
+        let Ok(Ok(permit)) = tokio::time::timeout(Duration::from_millis(time_ms(call)), turn).await else {
+            return Err(Status::unavailable("this node is busy with other commits"));
+        };
+
         // A task of its own finishes the commit if the client leaves, so that no locks stay behind.
-        let committed = tokio::spawn(async move { service.commit(&request, sender, ms).await }).await;
+        let service = self.service.clone();
+        let ms = time_ms(call);
+        let committed = tokio::spawn(async move {
+            let _permit = permit;
+            service.commit(&request, sender, ms).await
+        })
+        .await;
         send(call, &committed.map_err(|_| Status::unavailable("the node has stopped"))??)
     }
 
     async fn watch(&self, call: &Call) -> Result<(), Status> {
         let (request, sender) = receive(call).await?;
-        let mut watching = self.0.watch(&request, sender).await?;
+        let mut watching = self.service.watch(&request, sender).await?;
         call.actor().ran("read the change feed", Outcome::Started);
 
         let mut waiting = call.account().charge(0);

@@ -12,16 +12,21 @@ use crate::v1::{StoreInfo, StoreState};
 /// A node that starts on a lower cluster version raises it to this one, and ignores the nodes that lack it.
 pub const OLDEST_VERSION: u32 = 8;
 /// The highest cluster version that this build supports.
-pub const NEWEST_VERSION: u32 = 8;
+pub const NEWEST_VERSION: u32 = 9;
 
 /// A behaviour that all stores must support before any uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Feature {}
+pub enum Feature {
+    /// Commits with a [receipt](crate::receipt). An earlier release would not keep their status records.
+    Receipts,
+}
 
 impl Feature {
     /// The first cluster version with this feature.
     pub const fn since(self) -> u32 {
-        match self {}
+        match self {
+            Self::Receipts => 9,
+        }
     }
 
     /// Returns whether a cluster at `version` has this feature.

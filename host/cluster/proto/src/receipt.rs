@@ -14,8 +14,14 @@
 use crate::Bytes;
 use crate::attached::{self, HOME_BYTES_MAX, MARK};
 
-/// The least time for which a commit can be repeated, counted from the start of the attempt that committed.
-pub const KEPT_MS: u64 = 300_000;
+/// The least time for which a repeat can be sent, counted from the start of the attempt that committed.
+const REPEAT_MS: u64 = 300_000;
+/// The longest that a node works on a call.
+pub const CALL_MS_MAX: u64 = 60_000;
+/// The least time for which the record of a commit stays. A repeat may reach it only at the end of its call.
+pub const KEPT_MS: u64 = REPEAT_MS + CALL_MS_MAX;
+/// The most bytes that a receipt stores in its status record. Full disks accept it.
+pub const NOTE_BYTES_MAX: usize = 16;
 
 /// Identifies a commit by its id and its contents.
 pub type Digest = [u8; 16];

@@ -358,6 +358,8 @@ impl<N: Nodes> Clients<N> {
         let response = match self.nodes.commit(request.clone()).await {
             Ok(response) => Some(response),
             Err(status) if may_repeat(&status) => return None,
+            // The cluster version rises soon after an upgrade.
+            Err(status) if status.message().contains("needs cluster version") => return None,
             Err(status) if status.code() == Code::ResourceExhausted => None,
             Err(status) => {
                 self.fail(format!("a commit failed: {status}"));

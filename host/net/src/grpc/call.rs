@@ -96,7 +96,18 @@ fn too_late() -> Status {
 /// Rejects a call before any response headers were sent. Sending fails only if the client has disconnected,
 /// which is ignored.
 pub(super) fn refuse(respond: &mut SendResponse<Bytes>, status: Status) {
-    let _ = respond.send_response(status.into_http(), true);
+    let _ = respond.send_response(shortened(status).into_http(), true);
+}
+
+/// Cuts a message that repeats a long input. Clients drop the status if its headers exceed 8 KiB, and
+/// percent-encoding can triple the message.
+fn shortened(status: Status) -> Status {
+    const BYTES_MAX: usize = 2000;
+    let message = status.message();
+    if message.len() <= BYTES_MAX {
+        return status;
+    }
+    Status::new(status.code(), format!("{}...", &message[..message.floor_char_boundary(BYTES_MAX)]))
 }
 
 impl Outbound {
@@ -130,7 +141,7 @@ impl Outbound {
     fn end(&mut self, status: Status) {
         let Some(stream) = &mut self.stream else { return refuse(&mut self.respond, status) };
         let mut trailers = HeaderMap::new();
-        if status.add_header(&mut trailers).is_ok() {
+        if shortened(status).add_header(&mut trailers).is_ok() {
             let _ = stream.send_trailers(trailers);
         }
     }

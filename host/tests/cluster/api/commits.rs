@@ -111,11 +111,12 @@ fn a_large_commit_passes_and_one_past_a_limit_is_refused() {
         request.set_timeout(Duration::from_secs(60));
         assert!(kv.commit(request).await.expect("a response").get_ref().committed);
         assert_eq!(scan_all(kv, ScanRequest::default()).await.0.len(), 10_000);
-        assert!(commit(kv, with_id(2, puts([put("big", vec![1; 7 << 20])]))).await.committed);
+        assert!(commit(kv, with_id(2, puts([put("big", vec![1; 8_126_397])]))).await.committed);
 
         for (request, code, words) in [
             (many(100_001), Code::ResourceExhausted, "limit is 100000"),
-            (puts([put("big", vec![1; 8 << 20])]), Code::ResourceExhausted, "limit"),
+            (puts([put("big", vec![1; 8_126_398])]), Code::ResourceExhausted, "\"big\" has 8126401 bytes"),
+            (puts([put(vec![1; 60_000], "1"), put(vec![1; 60_000], "2")]), Code::InvalidArgument, "..."),
             (puts([put(vec![1; 65_535], "")]), Code::InvalidArgument, "65534"),
             (puts([put("k", "1"), put("k", "2")]), Code::InvalidArgument, "twice"),
             (puts([Put { ttl_ms: -1_i64 as u64, ..put("k", "") }]), Code::InvalidArgument, "negative"),
@@ -125,5 +126,41 @@ fn a_large_commit_passes_and_one_past_a_limit_is_refused() {
         }
         refused(kv.get(keys(&["big"; 10])).await, Code::ResourceExhausted, "64 MiB");
         assert_eq!(get(kv, GetRequest { keys_only: true, ..keys(&["big"; 20]) }).await.rows.len(), 20);
+    });
+}
+
+#[test]
+fn a_refused_commit_creates_no_family() {
+    let world = two_regions(1);
+    let of = |family: String| Put { family, ..put("k", "") };
+    block_on(async {
+        let kv = &mut connect(&world.addresses[0]).await;
+        refused(kv.commit(puts((0..17).map(|n| of(format!("f{n}"))))).await, Code::InvalidArgument, "16");
+        refused(
+            kv.commit(puts(["a", "z z"].map(|name| of(name.into())))).await,
+            Code::InvalidArgument,
+            "name",
+        );
+        refused(
+            kv.commit(puts(["a", "a"].map(|name| of(name.into())))).await,
+            Code::InvalidArgument,
+            "twice",
+        );
+    });
+    assert_eq!(world.client.family("first"), Ok(nokv::CfId(100)));
+}
+
+#[test]
+fn a_commit_with_an_id_waits_for_its_cluster_version() {
+    let world =
+        World::start(Setup::new(1), |options| nokv::cluster::NodeOptions { level: Some(8), ..options });
+    block_on(async {
+        let kv = &mut connect(&world.addresses[0]).await;
+        refused(
+            kv.commit(with_id(1, puts([put("k", "1")]))).await,
+            Code::InvalidArgument,
+            "cluster version 9",
+        );
+        assert!(commit(kv, puts([put("k", "1")])).await.committed);
     });
 }

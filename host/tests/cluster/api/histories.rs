@@ -27,13 +27,14 @@ impl Progress {
 
 struct RealNodes {
     net: Wire,
-    clients: Vec<Kv>,
+    addresses: Vec<String>,
     progress: Arc<Progress>,
 }
 
 impl RealNodes {
-    fn any(&self) -> Kv {
-        self.clients[self.net.random() as usize % self.clients.len()].clone()
+    /// A new connection for each call, because one does not outlive its node.
+    async fn any(&self) -> Result<Kv, Status> {
+        try_connect(&self.addresses[self.net.random() as usize % self.addresses.len()]).await
     }
 }
 
@@ -53,11 +54,11 @@ impl Nodes for RealNodes {
     }
 
     async fn get(&self, request: GetRequest) -> Result<GetResponse, Status> {
-        Ok(self.any().get(request).await?.into_inner())
+        Ok(self.any().await?.get(request).await?.into_inner())
     }
 
     async fn scan(&self, request: ScanRequest) -> Result<ScanResponse, Status> {
-        Ok(self.any().scan(request).await?.into_inner())
+        Ok(self.any().await?.scan(request).await?.into_inner())
     }
 
     async fn commit(&self, request: CommitRequest) -> Result<CommitResponse, Status> {
@@ -66,11 +67,11 @@ impl Nodes for RealNodes {
         if self.net.random().is_multiple_of(10) {
             request.set_timeout(Duration::from_millis(1 + self.net.random() % 8));
         }
-        Ok(self.any().commit(request).await?.into_inner())
+        Ok(self.any().await?.commit(request).await?.into_inner())
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Responses, Status> {
-        Ok(self.any().watch(request).await?.into_inner().boxed())
+        Ok(self.any().await?.watch(request).await?.into_inner().boxed())
     }
 }
 
@@ -87,15 +88,17 @@ fn histories_are_serializable_and_commits_happen_once_while_nodes_are_killed() {
         let (addresses, progress) = (addresses.clone(), progress.clone());
         move || {
             block_on(async {
-                let clients = futures_util::future::join_all(addresses.iter().map(|at| connect(at))).await;
                 let net = Wire::new(tokio::runtime::Handle::current());
-                api_clients::run(RealNodes { net, clients, progress }).await
+                api_clients::run(RealNodes { net, addresses, progress }).await
             })
         }
     });
     let work = || {
         let before = progress.operations();
-        wait_until("the clients make progress", || progress.operations() >= before + 40);
+        // Clients that have found a fault end, and the join reports it.
+        wait_until("the clients make progress", || {
+            progress.operations() >= before + 40 || clients.is_finished()
+        });
     };
 
     let admin = cluster.client();

@@ -122,7 +122,8 @@ fn a_named_family_is_the_same_at_every_node_and_in_an_export() {
         for (family, value) in
             [("users", "users"), ("orders", "orders"), ("family-100", "by number"), ("", "")]
         {
-            assert_eq!(get(kv, in_family(family)).await.rows[0].value, value);
+            let row = get(kv, in_family(family)).await.rows.remove(0);
+            assert_eq!((&*row.family, &row.value[..]), (family, value.as_bytes()));
         }
     });
 
@@ -132,4 +133,26 @@ fn a_named_family_is_the_same_at_every_node_and_in_an_export() {
     let users = db.cf("users").expect("the family");
     assert_eq!(Ok(users), world.client.family("users"));
     assert_eq!(db.get_cf(users, b"k").expect("a read").expect("the key"), "users");
+}
+
+#[test]
+fn a_promoted_family_keeps_a_name_that_looks_like_another_ones_number() {
+    let mut nodes = crate::fixture::Nodes::new("127.0.0.221");
+    let db = nokv::Db::open(nokv::Options::new(nodes.workdir(1))).expect("a database");
+    for name in ["family-1", "users"] {
+        db.set_cf(db.family(name).expect("a family").id(), "k", name).expect("a write");
+    }
+    db.close().expect("a close");
+    nodes.ok(&format!("cluster promote --workdir {}", nodes.workdir(1).display()));
+    nodes.start(1, "");
+    nodes.ok("cluster status --wait --pd-addr @1");
+    block_on(async {
+        let kv = &mut connect(&nodes.expand("@1")).await;
+        for (family, value) in [("family-1", "family-1"), ("users", "users"), ("family-4", "users")] {
+            assert_eq!(
+                get(kv, GetRequest { family: family.to_owned(), ..keys(&["k"]) }).await.rows[0].value,
+                value
+            );
+        }
+    });
 }

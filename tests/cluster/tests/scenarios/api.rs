@@ -1,8 +1,9 @@
 //! Receipts, waiting feeds and shared watches.
 
+use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::{join, select};
 use nokv_client::internal::KvService;
 use nokv_client::{Cluster, Net, Position, Span};
 use nokv_proto::api::{CommitRequest, Put, Range, WatchRequest};
@@ -127,4 +128,50 @@ pub fn idle_watchers_cost_no_more_requests_than_one() -> Outcome {
     };
     let (one, many) = (requests_of(1), requests_of(200));
     same(&format!("{many} requests are about {one}"), many <= one + one / 10, true)
+}
+
+/// A program that selects on a wait and a short timer drops the wait again and again.
+pub fn a_wait_that_is_dropped_still_ends_in_time() -> Outcome {
+    let mut lab = Lab::new();
+    let ticks = lab.must(&lab.tapped(), async |cluster| {
+        let mut feed =
+            cluster.changes_since(&all_keys(), Position::after(cluster.timestamps(1).await?)).await?;
+        feed.next().await?;
+        for tick in 0..50 {
+            if let futures_util::future::Either::Left(_) =
+                select(pin!(feed.wait(950)), pin!(cluster.net().sleep(100))).await
+            {
+                return Ok(Some(tick));
+            }
+        }
+        Ok(None)
+    })?;
+    same("the ticks before its end", ticks, Some(9))
+}
+
+pub fn a_watcher_gets_its_changes_while_the_range_of_another_does_not_answer() -> Outcome {
+    let mut lab = Lab::with(super::tap::left_and_right());
+    let cluster = lab.tapped();
+    let service = Arc::new(KvService::new(cluster.clone()));
+    let first_event = |prefix: &'static str| {
+        let service = service.clone();
+        lab.start(async move {
+            let range = Some(Range { prefix: prefix.into(), ..Range::default() });
+            let mut watching = service.watch(&WatchRequest { range, after: None }, Arc::new(Anybody)).await?;
+            while watching.next().await?.events.is_empty() {}
+            Ok::<_, nokv_proto::tonic::Status>(())
+        })
+    };
+    let (left, right) = (first_event("a"), first_event("k"));
+    lab.0.run(2000);
+
+    cluster.net().hold(|command| matches!(command, Command::Changes(changes) if changes.end > key("k")));
+    lab.write("1");
+    lab.0.run(100);
+    lab.must(&lab.tapped(), async |cluster| cluster.write(vec![put(key("a"), "1")]).await)?;
+    lab.0.run(5000);
+    same("the watchers that have ended", [has_ended(&left), has_ended(&right)], [true, false])?;
+
+    cluster.net().release();
+    lab.join(&left)?.and(lab.join(&right)?).map_err(|status| status.to_string())
 }

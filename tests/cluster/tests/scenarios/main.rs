@@ -162,6 +162,8 @@ scenarios! {
     a_feed_that_pauses_misses_nothing
     a_waiting_feed_gets_a_change_at_once_and_costs_little_while_idle
     idle_watchers_cost_no_more_requests_than_one
+    a_wait_that_is_dropped_still_ends_in_time
+    a_watcher_gets_its_changes_while_the_range_of_another_does_not_answer
 }
 
 #[test]

@@ -12,7 +12,7 @@ use nokv_proto::Bytes;
 use super::{Cluster, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
-use crate::space::{FAMILIES, FAMILY_NAMES, builtin_family, family_span};
+use crate::space::{FAMILIES, FAMILY_NAMES, builtin_family, family_span, numbered_family};
 
 /// The id of a cluster's first named family.
 const FIRST_NAMED: u32 = 100;
@@ -38,7 +38,8 @@ fn id_in(row: &[u8]) -> Result<CfId> {
 
 impl<N: Net> Cluster<N> {
     /// Returns the id of the column family `name`, which is created if it does not exist. It needs a token for
-    /// all keys, except for `default` and `family-N`, which is the family with the id N.
+    /// all keys, except for `default`. `family-N` is the family with the id N, unless a promoted database had
+    /// another of that name.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the name is invalid, or all 200 families are in use.
@@ -64,7 +65,8 @@ impl<N: Net> Cluster<N> {
         if let Some(family) = builtin_family(name) {
             return Ok(Some(family));
         }
-        self.get(key_of(name)?).await?.map(|row| id_in(&row.value)).transpose()
+        let named = self.get(key_of(name)?).await?.map(|row| id_in(&row.value)).transpose()?;
+        Ok(named.or_else(|| numbered_family(name)))
     }
 
     /// Returns the named families in the snapshot at `at`.

@@ -3,6 +3,7 @@
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_percolator as rules;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{self, Request};
@@ -79,11 +80,16 @@ impl Group {
             return Err(Why::TimeAhead(ctx.time_limit));
         }
 
-        if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
-            command
-            && !self.disk_space(ctx).admits(mutations, request.uses_reserve)
+        if let Command::Write(v1::Write { mutations, .. })
+        | Command::Prewrite(v1::Prewrite { mutations, .. }) = command
         {
-            return Err(Why::DisksFull(true));
+            if !Feature::Receipts.is_in(ctx.level) && mutations.iter().any(v1::Mutation::is_receipt) {
+                let why = "a commit with an id needs cluster version 9: upgrade all nodes";
+                return Err(Why::Invalid(why.to_owned()));
+            }
+            if !self.disk_space(ctx).admits(mutations, request.uses_reserve) {
+                return Err(Why::DisksFull(true));
+            }
         }
         Ok(())
     }

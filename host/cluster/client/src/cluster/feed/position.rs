@@ -107,6 +107,7 @@ impl FromStr for Position {
         let (after, hex) = text.split_once('.').unwrap_or((text, ""));
         let (Ok(after), Ok(bytes)) = (after.parse(), base16ct::mixed::decode_vec(hex).map(Bytes::from))
         else {
+            let text = &text[..text.floor_char_boundary(200)];
             return Err(ClusterError::Invalid(format!("{text:?} is neither a timestamp nor a position")));
         };
         let (key, cluster) = split_tag(&bytes).unwrap_or((&bytes, 0));

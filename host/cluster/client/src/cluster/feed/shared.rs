@@ -5,6 +5,8 @@
 //! 2. A watcher whose position is before the log catches up through a feed of its own. So the log never waits
 //!    for a watcher, and a slow one holds nothing in it.
 //! 3. A sleeping watcher has no change before `last`. It learns that position when it is woken.
+//! 4. While the shared feed is stalled, each watcher uses a feed of its own. So a region that is down delays only
+//!    its own watchers, and each gets only the errors of its range.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -20,12 +22,14 @@ use parking_lot::Mutex;
 use super::Feed;
 use crate::cluster::{Cluster, Position, Span};
 use crate::error::{ClusterError, Result};
-use crate::net::Net;
+use crate::net::{Net, within};
 
 /// The interval at which an idle watcher is told its position.
 const PROGRESS_MS: u64 = 10_000;
 /// The longest time between two rounds of an idle feed.
 const IDLE_MS: u64 = 1000;
+/// A round that takes this long is stalled. An election takes less.
+const STALL_MS: u64 = 3000;
 /// The pause after a failed round.
 const RETRY_MS: u64 = 100;
 /// The memory for the logs of all shared feeds of a client, apart from their newest rounds.
@@ -62,7 +66,7 @@ impl Keys {
 }
 
 /// Tells a sleeping watcher a position before which it has no change, if one is known.
-type Wake = Result<Option<Position>>;
+type Wake = Option<Position>;
 
 struct Watcher {
     keys: Keys,
@@ -96,6 +100,8 @@ struct State {
     /// Ends the feed's wait, when a watcher needs a wider range.
     interrupt: Option<oneshot::Sender<()>>,
     is_too_narrow: bool,
+    /// Whether the last round has failed, or this one takes too long.
+    is_stalled: bool,
 }
 
 impl State {
@@ -109,8 +115,13 @@ impl State {
     fn wake_all(&mut self) {
         for watcher in self.watchers.values_mut() {
             let log = self.log.as_ref().filter(|log| log.covered.includes(&watcher.keys));
-            watcher.wake(|| Ok(log.map(|log| log.last.clone())));
+            watcher.wake(|| log.map(|log| log.last.clone()));
         }
+    }
+
+    fn stall(&mut self) {
+        self.is_stalled = true;
+        self.wake_all();
     }
 
     /// Adds the changes of a round, which end at `last`, and wakes the watchers that they concern.
@@ -132,7 +143,7 @@ impl State {
         for watcher in self.watchers.values_mut().filter(|watcher| log.covered.includes(&watcher.keys)) {
             let lowest = keys.get(keys.partition_point(|key| **key < watcher.keys.start));
             if lowest.is_some_and(|key| watcher.keys.contains(key)) {
-                watcher.wake(|| Ok(Some(before.clone())));
+                watcher.wake(|| Some(before.clone()));
             }
         }
 
@@ -195,8 +206,8 @@ impl<N: Net> SharedFeeds<N> {
                     state.is_running = false;
                     break;
                 }
-                if let Err(error) = &result {
-                    state.watchers.values_mut().for_each(|watcher| watcher.wake(|| Err(error.clone())));
+                if result.is_err() {
+                    state.stall();
                 }
             }
             if result.is_err() {
@@ -214,7 +225,7 @@ impl<N: Net> SharedFeeds<N> {
         let mut progress_ms = cluster.net().now_ms() + PROGRESS_MS;
 
         loop {
-            let changes = feed.next().await?;
+            let changes = self.round(shared, &mut feed).await?;
             let is_progress_due = cluster.net().now_ms() >= progress_ms;
             let (interrupt, interrupted) = oneshot::channel();
             let must_reopen = {
@@ -223,6 +234,7 @@ impl<N: Net> SharedFeeds<N> {
                 let bytes_max =
                     if is_progress_due { 0 } else { LOGS_BYTES / self.running.load(Ordering::Relaxed) };
                 state.append(changes, feed.position().clone(), bytes_max);
+                state.is_stalled = false;
                 state.interrupt = Some(interrupt);
                 if is_progress_due {
                     state.wake_all();
@@ -243,6 +255,16 @@ impl<N: Net> SharedFeeds<N> {
         }
     }
 
+    /// Returns the feed's next changes, and lets the watchers go on alone if that takes long.
+    async fn round(&self, shared: &Mutex<State>, feed: &mut Feed<N>) -> Result<Vec<Change>> {
+        let mut round = pin!(feed.next());
+        if let Some(changes) = within(self.cluster.net(), STALL_MS, round.as_mut()).await {
+            return changes;
+        }
+        shared.lock().stall();
+        round.await
+    }
+
     /// Opens a feed for the present watchers, and starts a new log at `from`. Returns `None` if there are none.
     async fn open(&self, shared: &Mutex<State>, from: Position) -> Result<Option<Feed<N>>> {
         let Some(covered) = shared.lock().needed() else { return Ok(None) };
@@ -255,7 +277,7 @@ impl<N: Net> SharedFeeds<N> {
         let old = state.log.take();
         for watcher in state.watchers.values_mut() {
             if old.as_ref().is_none_or(|old| !old.covered.includes(&watcher.keys)) {
-                watcher.wake(|| Ok(None));
+                watcher.wake(|| None);
             }
         }
         state.log =
@@ -270,6 +292,8 @@ enum Found {
     Changes(Vec<Change>, Position),
     /// The log starts after its position.
     Gap,
+    /// It has read the log, and the shared feed is stalled.
+    Stall,
     Nothing(oneshot::Receiver<Wake>),
 }
 
@@ -325,9 +349,18 @@ impl<N: Net> Watch<N> {
                     break changes;
                 }
                 Found::Gap => break self.catch_up().await?,
+                Found::Stall => {
+                    if let Some(feed) = &mut self.own {
+                        feed.wait(IDLE_MS).await;
+                    }
+                    let changes = self.catch_up().await?;
+                    if !changes.is_empty() || self.is_progress_due() {
+                        break changes;
+                    }
+                }
                 Found::Nothing(woken) => {
                     self.own = None;
-                    if let Some(position) = woken.await.map_err(|_| ClusterError::Closed)?? {
+                    if let Some(position) = woken.await.map_err(|_| ClusterError::Closed)? {
                         self.position = position.max(self.position.clone());
                     }
                 }
@@ -335,6 +368,10 @@ impl<N: Net> Watch<N> {
         };
         self.returned_ms = self.cluster.net().now_ms();
         Ok(changes)
+    }
+
+    fn is_progress_due(&self) -> bool {
+        self.cluster.net().now_ms() >= self.returned_ms + PROGRESS_MS / 2
     }
 
     fn find(&self) -> Found {
@@ -346,10 +383,13 @@ impl<N: Net> Watch<N> {
             let from = log.changes.partition_point(|change| Position::before(change) < self.position);
             let own = log.changes.range(from..).filter(|change| self.keys.contains(&change.key));
             let changes: Vec<Change> = own.cloned().collect();
-            let is_progress_due = self.cluster.net().now_ms() >= self.returned_ms + PROGRESS_MS / 2;
-            if !changes.is_empty() || is_progress_due {
+            if !changes.is_empty() || (self.is_progress_due() && !state.is_stalled) {
                 return Found::Changes(changes, (&log.last).max(&self.position).clone());
             }
+        }
+
+        if state.is_stalled {
+            return Found::Stall;
         }
 
         let (sender, receiver) = oneshot::channel();

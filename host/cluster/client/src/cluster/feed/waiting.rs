@@ -31,6 +31,8 @@ const ROUND_MS_MIN: u64 = 3;
 pub(super) struct Waits {
     /// By address: the commit timestamp that the store will report.
     reports: BTreeMap<Arc<str>, oneshot::Receiver<u64>>,
+    /// The start of a wait whose future was dropped.
+    begun_ms: Option<u64>,
     ended_ms: u64,
 }
 
@@ -52,14 +54,16 @@ impl<N: Net> Feed<N> {
     /// the feed [is caught up](Feed::is_caught_up).
     ///
     /// The nodes report a change as soon as they have applied it. After a network failure, or if a client dies
-    /// while it commits, the wait can last its full time, so choose about a second.
+    /// while it commits, the wait can last its full time, so choose about a second. If the future is dropped,
+    /// the next call continues this wait.
     pub async fn wait(&mut self, ms_max: u64) {
         if !self.is_caught_up() {
             return;
         }
         let cluster = self.cluster.clone();
         let net = cluster.net();
-        within(net, ms_max, async {
+        let begun_ms = *self.waits.begun_ms.get_or_insert_with(|| net.now_ms());
+        within(net, begun_ms.saturating_add(ms_max).saturating_sub(net.now_ms()), async {
             // A store that is behind reports changes that the feed already has.
             while self.next_report().await <= self.at {}
         })
@@ -69,6 +73,7 @@ impl<N: Net> Feed<N> {
         if pause_ms > 0 {
             net.sleep(pause_ms).await;
         }
+        self.waits.begun_ms = None;
         self.waits.ended_ms = net.now_ms();
     }
 

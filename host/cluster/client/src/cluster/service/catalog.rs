@@ -3,7 +3,7 @@
 //! Both change only with the shared-state version, which comes with every timestamp. So a call takes the cached
 //! catalog, and [confirms](Call::confirm) it once it has its timestamp, before it writes or responds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nokv_formats::CfId;
@@ -13,9 +13,12 @@ use nokv_proto::spaces::NUMBERING_KEY;
 use nokv_proto::tonic::Status;
 use parking_lot::Mutex;
 
-use super::{Access, Call, Failure, Result};
+use super::{Access, Call, Failure, Result, invalid};
 use crate::net::Net;
 use crate::space::{Space, builtin_family};
+
+/// The most families that one commit creates. More are probably keys in the wrong field.
+const NEW_FAMILIES_MAX: usize = 16;
 
 /// The catalog for one shared-state version. Under version 0, no database has been swapped yet.
 #[derive(Default)]
@@ -77,6 +80,18 @@ impl<N: Net> Call<N> {
             return Err(Status::failed_precondition(why).into());
         }
         Ok(Some(Space::of_family(family)?))
+    }
+
+    /// Fails if one of `names` is invalid, or too many are new. It creates none.
+    pub(super) async fn check_new_families(&self, catalog: &Catalog, names: BTreeSet<&str>) -> Result<()> {
+        let mut new = 0;
+        for name in names {
+            new += usize::from(self.find_space(catalog, name).await?.is_none());
+            if new > NEW_FAMILIES_MAX {
+                return Err(invalid(format!("one commit can create at most {NEW_FAMILIES_MAX} families")));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the space of the family `name`, which is created if it does not exist.

@@ -11,7 +11,6 @@
 //! ```
 //! So all attempts get the same verdict, and a delayed one cannot commit after its caller was refused.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nokv_percolator::unix_ms;
@@ -23,18 +22,13 @@ use nokv_proto::{Bytes, Message, receipt};
 use sha2::{Digest, Sha256};
 
 use super::catalog::Catalog;
-use super::{Access, Call, Caller, Failure, KEYS_MAX, KvService, Result, check_count, invalid};
+use super::commit_checks::{check, families_of};
+use super::failure::disks_full;
+use super::{Access, Call, Caller, Failure, KvService, Result};
 use crate::cluster::commit::lock_resolver::Reader;
 use crate::cluster::commit::range_check::RangeCheck;
 use crate::error::ClusterError;
 use crate::net::Net;
-
-/// The most range conditions. The commit scans each range twice.
-const RANGES_MAX: usize = 4096;
-/// The sizes of an id. Short ones would be counters, which two callers can share.
-const ID_BYTES: std::ops::RangeInclusive<usize> = 16..=128;
-/// The longest TTL, over 100,000 years. A higher one is a negative number that has wrapped.
-const TTL_MS_MAX: u64 = 1 << 52;
 
 /// Why a commit was not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +100,7 @@ impl<N: Net> KvService<N> {
         caller: Arc<dyn Caller>,
         ms: u64,
     ) -> std::result::Result<CommitResponse, Status> {
+        check(request)?;
         let call = self.call(caller, ms);
         let verdict = loop {
             match call.commit(request).await {
@@ -121,10 +116,7 @@ impl<N: Net> KvService<N> {
             Err(Refusal::Range(index)) => {
                 request.if_ranges.get(index as usize).cloned().map(Failed::FailedRange)
             }
-            Err(Refusal::DisksFull) => {
-                let why = "the cluster's disks are full: only deletes are accepted; free space or add nodes";
-                return Err(Status::resource_exhausted(why));
-            }
+            Err(Refusal::DisksFull) => return Err(disks_full()),
         };
         Ok(CommitResponse { committed: false, version: 0, failed })
     }
@@ -174,39 +166,23 @@ impl<N: Net> Call<N> {
         }
     }
 
-    /// Checks the request and the caller's rights.
+    /// Finds or creates the request's families, and checks the caller's rights.
     async fn plan(&self, catalog: &Catalog, request: &CommitRequest) -> Result<Plan> {
         let CommitRequest { id, puts, deletes, if_keys, if_ranges } = request;
-        check_count(puts.len() + deletes.len() + if_keys.len(), KEYS_MAX, "keys")?;
-        check_count(if_ranges.len(), RANGES_MAX, "ranges")?;
-        if !id.is_empty() && !ID_BYTES.contains(&id.len()) {
-            return Err(invalid(
-                "the id of a commit must be a random text of 16 to 128 bytes, such as a UUID",
-            ));
-        }
+        self.check_new_families(catalog, families_of(request)).await?;
         let key = async |access, family: &str, key: &[u8]| {
             self.key(access, self.space(catalog, family).await?, family, key)
         };
 
         let mut writes = Vec::with_capacity(puts.len() + deletes.len());
         for put in puts {
-            if put.ttl_ms > TTL_MS_MAX {
-                return Err(invalid(format!("a ttl_ms of {} is too high, or was negative", put.ttl_ms)));
-            }
             let key = key(Access::Write, &put.family, &put.key).await?;
             writes.push(Mutation { expires_at: put.ttl_ms, ..crate::put(key, put.value.clone()) });
         }
         for delete in deletes {
             writes.push(crate::delete(key(Access::Write, &delete.family, &delete.key).await?));
         }
-        let mut written = BTreeSet::new();
-        if let Some(again) = writes.iter().find(|write| !written.insert(&write.key)) {
-            return Err(invalid(format!(
-                "key \"{}\" is written twice in one commit",
-                again.key[1..].escape_ascii()
-            )));
-        }
-        let receipt = match written.first() {
+        let receipt = match writes.iter().map(|write| &write.key).min() {
             Some(first_key) if !id.is_empty() => Some(receipt::key(first_key, &digest_of(request))),
             _ => None,
         };
@@ -217,13 +193,9 @@ impl<N: Net> Call<N> {
         }
         let mut ranges = Vec::with_capacity(if_ranges.len());
         for condition in if_ranges {
-            let (Some(range), 1..) = (&condition.range, condition.snapshot) else {
-                return Err(invalid(
-                    "a range condition needs a range, and the snapshot in which that was read",
-                ));
-            };
+            let range = condition.range.clone().unwrap_or_default();
             self.check_snapshot(condition.snapshot).await?;
-            let span = self.span(self.space(catalog, &range.family).await?, range)?;
+            let span = self.span(self.space(catalog, &range.family).await?, &range)?;
             ranges.push(RangeCheck { span, read_at: condition.snapshot, expiry_is_change: true });
         }
 

@@ -30,6 +30,11 @@ pub(super) fn invalid(why: impl Into<String>) -> Failure {
     Status::invalid_argument(why).into()
 }
 
+/// Clients tell this from a size limit by the start of its message.
+pub(super) fn disks_full() -> Status {
+    Status::resource_exhausted("disks are full: the cluster accepts only deletes; free space or add nodes")
+}
+
 /// The code for a call that reads. A commit first deals with the errors that mean something else to it.
 #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant must choose its code")]
 const fn code_of(error: &ClusterError) -> Code {
@@ -62,9 +67,10 @@ impl From<Failure> for Status {
         match failure {
             Failure::Refused(status) => status,
             Failure::OldCatalog => Self::unavailable("the cluster's shared state is changing"),
-            Failure::Cluster(ClusterError::RolledBack) => {
-                Self::out_of_range("the snapshot is older than the GC lifetime, or from before a restore")
-            }
+            Failure::Cluster(ClusterError::RolledBack) => Self::out_of_range(
+                "the snapshot is older than the GC lifetime, or from before a restore: read again with a new one",
+            ),
+            Failure::Cluster(ClusterError::DisksFull(_)) => disks_full(),
             // The locked key may be one that the caller must not see.
             Failure::Cluster(ClusterError::Locked { .. } | ClusterError::Conflict { .. }) => {
                 Self::aborted("other transactions were in the way until the deadline")

@@ -24,6 +24,7 @@ use crate::space::{Space, USER_KEY_BYTES_MAX, user_key};
 
 mod catalog;
 mod commit;
+mod commit_checks;
 mod failure;
 mod reads;
 mod watch;
@@ -117,7 +118,7 @@ struct Call<N: Net> {
 /// Adds the number of a named family to a denial, because tokens know only numbers.
 fn denied(space: Space, family: &str, lack: String) -> Failure {
     let id = space.family();
-    let is_named = crate::space::builtin_family(family).is_none();
+    let is_named = crate::space::builtin_family(family).is_none() && family != format!("family-{id}");
     Status::permission_denied(if is_named {
         format!("{lack}; family {family} has the number {id}")
     } else {
@@ -159,9 +160,15 @@ impl<N: Net> Call<N> {
     }
 
     /// Converts a live value. `key` is a cluster key.
-    fn row(&self, key: &Bytes, value: v1::Value) -> api::Row {
+    fn row(&self, family: &str, key: &Bytes, value: v1::Value) -> api::Row {
         let expires_at_ms = self.cluster.clock_offset().to_wall(value.expires_at);
-        api::Row { key: user_key(key), value: value.value, version: value.version, expires_at_ms }
+        api::Row {
+            key: user_key(key),
+            value: value.value,
+            version: value.version,
+            expires_at_ms,
+            family: family.to_owned(),
+        }
     }
 }
 

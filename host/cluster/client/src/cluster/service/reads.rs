@@ -101,7 +101,7 @@ impl<N: Net> Call<N> {
     async fn get(&self, request: &GetRequest) -> Result<GetResponse> {
         let GetRequest { family, keys, snapshot, keys_only } = request;
         check_count(keys.len(), KEYS_MAX, "keys")?;
-        let absent = |key: &Bytes| Row { key: key.clone(), ..Row::default() };
+        let absent = |key: &Bytes| Row { key: key.clone(), family: family.clone(), ..Row::default() };
         let catalog = self.catalog().await?;
         let (space, snapshot) = match self.source(&catalog, family, *snapshot).await? {
             Source::Space(space, snapshot) => (space, snapshot),
@@ -121,7 +121,7 @@ impl<N: Net> Call<N> {
             rows.push(if !is_visible(&value, snapshot) {
                 absent(key)
             } else if *keys_only {
-                self.row(stored_key, Value { value: Bytes::new(), ..value })
+                self.row(family, stored_key, Value { value: Bytes::new(), ..value })
             } else {
                 let whole = self.joined(snapshot, stored_key, value).await?;
                 if let Some(kind) = redis_collection(stored_key, &whole) {
@@ -129,7 +129,7 @@ impl<N: Net> Call<N> {
                         format!("key \"{}\" holds {kind} of Redis: use a Redis client", key.escape_ascii());
                     return Err(Status::failed_precondition(why).into());
                 }
-                self.row(stored_key, whole)
+                self.row(family, stored_key, whole)
             });
         }
         Ok(GetResponse { rows, snapshot })
@@ -188,14 +188,20 @@ impl<N: Net> Call<N> {
             }
         }
 
-        let (rows, rest) = self.page(snapshot, span, request.limit).await?;
+        let (rows, rest) = self.page(&range.family, snapshot, span, request.limit).await?;
         let bound = rest.map(|rest| if rest.reverse { rest.end } else { rest.start });
         let token = bound.map(|key| [&snapshot.to_be_bytes(), &key[1..]].concat());
         Ok(ScanResponse { rows, snapshot, next_page_token: token.unwrap_or_default().into() })
     }
 
     /// Reads a page of `span` from as many regions as it takes. Also returns the rest of the span.
-    async fn page(&self, snapshot: u64, span: Span, limit: u32) -> Result<(Vec<api::Row>, Option<Span>)> {
+    async fn page(
+        &self,
+        family: &str,
+        snapshot: u64,
+        span: Span,
+        limit: u32,
+    ) -> Result<(Vec<api::Row>, Option<Span>)> {
         let limit = if limit == 0 { u32::MAX } else { limit } as usize;
         let mut reader = Reader::at(snapshot);
         let mut rows = Vec::new();
@@ -216,14 +222,16 @@ impl<N: Net> Call<N> {
                     continue;
                 }
 
-                let row_bytes =
-                    ROW_BYTES + key.len() + chunks.map_or(value.value.len(), |of| of.string_bytes());
+                let row_bytes = ROW_BYTES
+                    + family.len()
+                    + key.len()
+                    + chunks.map_or(value.value.len(), |of| of.string_bytes());
                 bytes = row_bytes.saturating_add(bytes);
                 if rows.len() == limit || (bytes > PAGE_BYTES && !rows.is_empty()) {
                     let bound = if span.reverse { [&key[..], &[0]].concat().into() } else { key };
                     return Ok((rows, span.beyond(bound)));
                 }
-                rows.push(self.row(&key, self.joined(snapshot, &key, value).await?));
+                rows.push(self.row(family, &key, self.joined(snapshot, &key, value).await?));
             }
 
             // Expired rows count against a store's limit, so a small one could take a request for each of them.

@@ -101,7 +101,8 @@ impl<N: Net> Watching<N> {
             bytes <= RESPONSE_BYTES
         });
         let count = fitting.count().max(1).min(self.unsent.len());
-        let events = self.unsent.drain(..count).map(|change| event_of(&self.call, change)).collect();
+        let events =
+            self.unsent.drain(..count).map(|change| event_of(&self.call, &self.family, change)).collect();
 
         let position = match self.unsent.front() {
             Some(next) => Position::before(next).in_cluster(self.call.cluster.id()),
@@ -125,13 +126,13 @@ impl<N: Net> Watching<N> {
     }
 }
 
-fn event_of<N: Net>(call: &Call<N>, change: Change) -> Event {
+fn event_of<N: Net>(call: &Call<N>, family: &str, change: Change) -> Event {
     let Change { key, commit, deleted, value, meta, expires_at, collection } = change;
     let kind = match (deleted, collection) {
         (true, _) => EventType::Delete,
         (false, true) => EventType::Update,
         (false, false) => EventType::Put,
     };
-    let row = call.row(&key, Value { value, version: commit, meta, expires_at, deleted });
+    let row = call.row(family, &key, Value { value, version: commit, meta, expires_at, deleted });
     Event { r#type: kind.into(), row: Some(row) }
 }

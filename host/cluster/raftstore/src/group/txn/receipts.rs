@@ -4,7 +4,7 @@
 //! passes, and its commit leaves the status record in the Raft entry that removes the lock.
 
 use nokv_percolator::FinalStatus;
-use nokv_proto::receipt::is_receipt;
+use nokv_proto::receipt::{NOTE_BYTES_MAX, is_receipt};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Mutation, Repeated};
 
@@ -22,12 +22,15 @@ pub(super) fn check(rows: &Evaluation<'_>, command: &Command) -> Result<Option<R
         }
         _ => return Ok(None),
     };
-    let Some(Mutation { key, .. }) = mutations.iter().find(|mutation| mutation.is_receipt()) else {
+    let Some(Mutation { key, value: note, .. }) = mutations.iter().find(|mutation| mutation.is_receipt())
+    else {
         return Ok(None);
     };
     // The status records of other keys hold the replies to Redis commands, which the caller must not see.
-    if !is_receipt(key) || Some(key) != primary {
-        return Err(Refusal::Invalid("a receipt must have the form of one, and be the primary key"));
+    if !is_receipt(key) || Some(key) != primary || note.len() > NOTE_BYTES_MAX {
+        return Err(Refusal::Invalid(
+            "a receipt must have the form of one and a short note, and be the primary key",
+        ));
     }
 
     let record = match rows.overlay.committed_outcome(key) {
