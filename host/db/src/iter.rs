@@ -124,6 +124,12 @@ impl<V: Vfs, I: MemIndex> RowReader<V, I> {
         self.value(scan).map(|value| value.map(|value| (key, value))).transpose()
     }
 
+    /// Moves `ends` to the row that the iterator returns next.
+    #[inline(always)]
+    fn next_front<'e>(&self, steps: &mut u64, ends: &'e mut Ends<V, I>) -> Result<Option<&'e Scan<V, I>>> {
+        if ends.is_on_returned_row() { self.step(steps, || ends.next_front()) } else { ends.next_front() }
+    }
+
     /// Runs a move of an iterator that has made `steps` of them, and times a sample of those.
     #[inline(always)]
     fn step<T>(&self, steps: &mut u64, step: impl FnOnce() -> T) -> T {
@@ -195,6 +201,22 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         let is_reverse = self.ends.is_reverse();
         let scan = self.ends.move_cursor();
         if is_reverse { scan.seek_for_prev(key) } else { scan.seek(key) }
+    }
+
+    /// Like `next`, but if only the value cannot be read, it returns the key with that error.
+    #[inline]
+    #[expect(clippy::type_complexity, reason = "a row, and two places at which it can fail")]
+    pub(crate) fn next_with_value_error(
+        &mut self,
+    ) -> Option<Result<(Vec<u8>, std::result::Result<Value, Box<Error>>)>> {
+        let scan = match self.rows.next_front(&mut self.steps, &mut self.ends) {
+            Ok(scan) => scan?,
+            Err(error) => return Some(Err(error)),
+        };
+        Some(Ok(match self.rows.row(scan)? {
+            Ok((key, value)) => (key, Ok(value)),
+            Err(error) => (self.rows.key(scan)?.to_vec(), Err(Box::new(error))),
+        }))
     }
 
     /// Seeks a reverse iterator like [`Iter::seek`], but to the last key strictly before `key`.
@@ -331,12 +353,7 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let moved = if self.ends.is_on_returned_row() {
-            self.rows.step(&mut self.steps, || self.ends.next_front())
-        } else {
-            self.ends.next_front()
-        };
-        match moved {
+        match self.rows.next_front(&mut self.steps, &mut self.ends) {
             Ok(scan) => self.rows.row(scan?),
             Err(error) => Some(Err(error)),
         }

@@ -52,6 +52,15 @@ impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
         self.point.seq()
     }
 
+    /// `None` if `key` is absent. Otherwise its expiry time in Unix milliseconds, if it has one. It does not read
+    /// the value log.
+    #[doc(hidden)]
+    pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<Option<u64>>> {
+        let (cf, key) = self.db.stored_key(self.read_mode(), cf, key)?;
+        let stored = self.db.expiry_of_in(self.read_mode(), cf, &key)?.map(crate::expiry_of);
+        Ok(stored.filter(|at| at.is_none_or(|at| at > self.point.time_ms())))
+    }
+
     /// The mode that reads at this snapshot.
     #[doc(hidden)]
     pub const fn read_mode(&self) -> ReadMode<'_, V, I> {

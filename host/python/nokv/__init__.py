@@ -1,6 +1,8 @@
-"""NoKV: an embedded key-value database (`Db`), and a local Redis server (`serve`)."""
+"""NoKV: an embedded key-value database (`Db`), a cluster's client (`connect`), and a Redis server (`serve`)."""
 
-from ._db import Batch, Db, Snapshot, Transaction
+from ._connection import Cluster, ClusterFamily, connect
+from ._database import Batch, Family, Snapshot, Transaction
+from ._db import Db
 from ._errors import (
     ClosedError,
     ConflictError,
@@ -19,17 +21,20 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
-from ._family import Family
 from ._nokv import Scan, __version__
 from ._server import Server, serve
+from ._watch import Event, Watch
 
 __all__ = [
     "Batch",
     "ClosedError",
+    "Cluster",
+    "ClusterFamily",
     "ConflictError",
     "CorruptError",
     "Db",
     "Error",
+    "Event",
     "Family",
     "ForkError",
     "InvalidArgumentError",
@@ -47,6 +52,8 @@ __all__ = [
     "Transaction",
     "UnavailableError",
     "UnsupportedError",
+    "Watch",
     "__version__",
+    "connect",
     "serve",
 ]

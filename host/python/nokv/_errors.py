@@ -34,7 +34,7 @@ class TooLargeError(Error, ValueError):
 
 
 class UnavailableError(Error):
-    """The write was throttled. Nothing was written: retry later."""
+    """The write was throttled, or the cluster did not answer. Nothing was written: retry later."""
 
 
 class StorageError(Error, OSError):
@@ -42,7 +42,9 @@ class StorageError(Error, OSError):
 
 
 class NotFoundError(StorageError, FileNotFoundError):
-    """The database, one of its files or a column family is missing. An absent key raises KeyError instead."""
+    """The database, one of its files or a column family is missing, or a cluster no longer has the old data that a
+    snapshot or a watch needs. An absent key raises KeyError instead.
+    """
 
 
 class NoSpaceError(StorageError):
@@ -50,7 +52,7 @@ class NoSpaceError(StorageError):
 
 
 class OutcomeUnknownError(Error):
-    """A log write or sync failed. Reopen the database, then check whether the write is present."""
+    """A log write failed, or a cluster stayed down after it got a write. Reopen, then check whether it is present."""
 
 
 class CorruptError(Error):
@@ -58,7 +60,7 @@ class CorruptError(Error):
 
 
 class UnsupportedError(Error):
-    """A file uses a codec or format that this build lacks."""
+    """A file uses a codec or format that this build lacks, or a cluster lacks this operation."""
 
 
 class ServerError(Error):

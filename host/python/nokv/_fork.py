@@ -13,18 +13,17 @@ import weakref
 
 from . import _nokv
 
-# By id, because mappings are not hashable.
-_databases: weakref.WeakValueDictionary[int, _nokv.Db] = weakref.WeakValueDictionary()
+_databases: weakref.WeakSet[_nokv.Db] = weakref.WeakSet()
 
 
 def watch(db: _nokv.Db) -> None:
-    _databases[id(db)] = db
+    _databases.add(db)
 
 
 def _close_lock_files() -> None:
     locks = []
-    for db in _databases.values():
-        if (directory := db._directory_descriptor()) is not None:
+    for db in _databases:
+        if (directory := db.directory_descriptor()) is not None:
             # The database may have been deleted.
             with contextlib.suppress(FileNotFoundError):
                 locks.append(os.stat("LOCK", dir_fd=directory))

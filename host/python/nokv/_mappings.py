@@ -1,15 +1,19 @@
-"""The mapping protocols that databases, column families, snapshots and transactions share."""
+"""The one mapping that databases, clusters, column families, snapshots and transactions are.
+
+Its methods for single keys are native (`src/mapping.rs`), and work on any kind of handle (`src/handle.rs`).
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from . import _nokv
 
 if TYPE_CHECKING:
     from _typeshed import SupportsKeysAndGetItem
 
-    from . import _nokv
-    from ._nokv import _Bytes, _Range
+    from ._nokv import _Bytes
 
     _Key = TypeVar("_Key", bound=_Bytes)
 
@@ -19,22 +23,10 @@ _REQUIRED: Any = object()
 _NO_END: Any = object()
 
 
-class _Sorted(Mapping[bytes, bytes]):
-    """The scans of one column family in a database, snapshot or transaction."""
+class _Sorted(_nokv.Readable, Mapping[bytes, bytes]):
+    """The reads of one column family."""
 
     __slots__ = ()
-    _cf = 0
-
-    if TYPE_CHECKING:
-
-        def _scan(self, cf: int, range: _Range, columns: Literal["keys", "values", "items"]) -> _nokv.Scan[Any]: ...
-        @overload
-        def get(self, key: _Bytes, default: None = None) -> bytes | None: ...
-        @overload
-        def get(self, key: _Bytes, default: bytes) -> bytes: ...
-        @overload
-        def get(self, key: _Bytes, default: _T) -> bytes | _T: ...
-        def get(self, key: _Bytes, default: object = None) -> object: ...
 
     def scan(
         self,
@@ -48,7 +40,7 @@ class _Sorted(Mapping[bytes, bytes]):
 
         `reverse` returns the same pairs in descending order.
         """
-        return self._scan(self._cf, (start, stop, prefix, reverse), "items")
+        return self._scan((start, stop, prefix, reverse), "items")
 
     def scan_keys(
         self,
@@ -59,16 +51,13 @@ class _Sorted(Mapping[bytes, bytes]):
         reverse: bool = False,
     ) -> _nokv.Scan[bytes]:
         """As `scan`, but read only the keys."""
-        return self._scan(self._cf, (start, stop, prefix, reverse), "keys")
+        return self._scan((start, stop, prefix, reverse), "keys")
 
     def __iter__(self) -> Iterator[bytes]:
         return self.scan_keys()
 
     def __reversed__(self) -> Iterator[bytes]:
         return self.scan_keys(reverse=True)
-
-    def __len__(self) -> int:
-        return self.scan_keys()._count()
 
     def __bool__(self) -> bool:
         return next(iter(self), None) is not None
@@ -84,37 +73,31 @@ class _RangeDeletes:
     """The range deletes of one column family in a database, batch or transaction."""
 
     __slots__ = ()
-    _cf = 0
 
     if TYPE_CHECKING:
 
-        def _delete_range(self, cf: int, start: _Bytes, stop: _Bytes | None) -> None: ...
+        def _delete_range(self, start: _Bytes, stop: _Bytes | None) -> None: ...
 
     def delete_range(self, start: _Bytes = b"", stop: _Bytes = _NO_END) -> None:
         """Delete the keys with `start <= key < stop` in one write, without reading them. Either may be left out."""
         # None is more likely the result of a failed lookup than a wish to delete everything.
         if stop is None:
             raise TypeError("stop must be bytes, not None")
-        self._delete_range(self._cf, start, None if stop is _NO_END else stop)
+        self._delete_range(start, None if stop is _NO_END else stop)
 
 
-class _Mutable(_Sorted, _RangeDeletes, MutableMapping[bytes, bytes]):
-    """Widens the inherited methods to all types of byte strings."""
+class _Blind(_nokv.WriteOnly, _RangeDeletes):
+    """The writes of a batch to one column family."""
+
+    __slots__ = ()
+
+
+class _Mutable(_nokv.Writable, _Sorted, _RangeDeletes, MutableMapping[bytes, bytes]):
+    """The reads and writes of one column family."""
 
     __slots__ = ()
 
     if TYPE_CHECKING:
-
-        @overload
-        def pop(self, key: _Bytes, /) -> bytes: ...
-        @overload
-        def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
-        @overload
-        def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
-        def pop(self, key: _Bytes, /, default: object = ...) -> object: ...
-        def __setitem__(self, key: _Bytes, value: _Bytes, /) -> None: ...
-        def __getitem__(self, key: _Bytes, /) -> bytes: ...
-
         # Without keyword arguments, whose keys would be text.
         def update(
             self, other: SupportsKeysAndGetItem[_Key, _Bytes] | Iterable[tuple[_Bytes, _Bytes]] = (), /
@@ -124,27 +107,9 @@ class _Mutable(_Sorted, _RangeDeletes, MutableMapping[bytes, bytes]):
         """Delete all keys in one write."""
         self.delete_range()
 
-    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
-        if (value := self.get(key)) is not None:
-            return value
-        if not isinstance(default, (bytes, bytearray, memoryview)):
-            raise TypeError(f"default must be bytes, not {'None' if default is _REQUIRED else type(default).__name__}")
-        self[key] = default
-        return self[key]
-
-
-class _Shared(_Mutable):
-    """A mapping that threads share. Programs rely on these methods being atomic, as they are for a dict."""
-
-    __slots__ = ()
-
-    if TYPE_CHECKING:
-
-        def _atomically(self, function: Callable[[_Mutable], _T]) -> _T: ...
-        def _len(self, cf: int, range: _Range) -> int: ...
-
-    def __len__(self) -> int:
-        return self._len(self._cf, _ALL)
+    def _atomically(self, function: Callable[[_Mutable], _T]) -> _T:
+        """Call `function` on this family in a transaction. Programs rely on what is atomic for a dict."""
+        return function(self)
 
     @overload
     def pop(self, key: _Bytes, /) -> bytes: ...
@@ -154,11 +119,11 @@ class _Shared(_Mutable):
     def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
     def pop(self, key: _Bytes, /, default: object = _REQUIRED) -> object:
         """Atomically delete `key` and return its value. If it is absent, return `default` or raise KeyError."""
+        if (value := self._atomically(lambda tx: tx._take(key))) is not None:
+            return value
         if default is _REQUIRED:
-            return self._atomically(lambda tx: tx.pop(key))
-        # `default` may be an object that `transact` refuses to return.
-        value = self._atomically(lambda tx: tx.pop(key, None))
-        return default if value is None else value
+            raise KeyError(bytes(key))
+        return default
 
     def popitem(self) -> tuple[bytes, bytes]:
         """Atomically delete and return the pair with the smallest key."""
@@ -169,7 +134,20 @@ class _Shared(_Mutable):
 
     def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
         """Atomically set `key` to `default` if it is absent, and return its value."""
-        return self._atomically(lambda tx: tx.setdefault(key, default))
+        return self._atomically(lambda tx: tx._get_or_set(key, default))
+
+    def _take(self, key: _Bytes) -> bytes | None:
+        if (value := self.get(key)) is not None:
+            self.delete(key)
+        return value
+
+    def _get_or_set(self, key: _Bytes, default: _Bytes) -> bytes:
+        if (value := self.get(key)) is not None:
+            return value
+        if not isinstance(default, (bytes, bytearray, memoryview)):
+            raise TypeError(f"default must be bytes, not {'None' if default is _REQUIRED else type(default).__name__}")
+        self[key] = default
+        return bytes(default)
 
 
 # The standard views look up each key again, which is slower and fails if the key was deleted meanwhile.
@@ -186,7 +164,7 @@ class _Values(ValuesView[bytes]):
     _mapping: _Sorted
 
     def __iter__(self) -> Iterator[bytes]:
-        return self._mapping._scan(self._mapping._cf, _ALL, "values")
+        return self._mapping._scan(_ALL, "values")
 
     def __contains__(self, value: object) -> bool:
         return any(stored == value for stored in self)

@@ -33,7 +33,6 @@ pub type Prefix<'py> = Bytes<'py, 4>;
 
 /// The argument `NAMES[NAME]`. Mutable buffers are copied, because another thread could change them once the GIL is
 /// released.
-#[derive(Clone)]
 pub struct Bytes<'py, const NAME: usize>(Bound<'py, PyBytes>);
 
 impl<'py, const NAME: usize> FromPyObject<'_, 'py> for Bytes<'py, NAME> {
@@ -57,6 +56,12 @@ fn convert<'py>(name: &str, object: &Bound<'py, PyAny>) -> PyResult<Bound<'py, P
         return Ok(object.py().get_type::<PyBytes>().call1((object,))?.cast_into()?);
     }
     Err(wrong_type(name, "bytes", object))
+}
+
+impl<'py, const NAME: usize> Bytes<'py, NAME> {
+    pub fn object(&self) -> &Bound<'py, PyBytes> {
+        &self.0
+    }
 }
 
 impl<const NAME: usize> Deref for Bytes<'_, NAME> {
@@ -93,7 +98,16 @@ fn named(error: PyErr, name: &str, expected: &str, object: &Bound<'_, PyAny>) ->
 }
 
 /// A time to live: positive seconds or a `timedelta`, rounded up to the engine's milliseconds.
-pub struct Ttl(pub Expiry);
+#[derive(Clone, Copy)]
+pub struct Ttl {
+    pub ms: u64,
+}
+
+impl Ttl {
+    pub fn expiry(self) -> Expiry {
+        Expiry::In(Duration::from_millis(self.ms))
+    }
+}
 
 impl FromPyObject<'_, '_> for Ttl {
     type Error = PyErr;
@@ -112,7 +126,7 @@ impl FromPyObject<'_, '_> for Ttl {
             return Err(invalid(format!("ttl must be positive and finite, not {}", *object)));
         }
         // The cast saturates.
-        Ok(Self(Expiry::In(Duration::from_millis((seconds * 1000.0).ceil() as u64))))
+        Ok(Self { ms: (seconds * 1000.0).ceil() as u64 })
     }
 }
 

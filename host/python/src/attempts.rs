@@ -13,13 +13,14 @@ use crate::wait;
 #[pyclass(module = "nokv._nokv")]
 pub struct Attempts(ProcessLocal<nokv_db::internal::Attempts>);
 
-#[pymethods]
 impl Attempts {
-    #[new]
-    fn new(db: &Db) -> PyResult<Self> {
+    pub fn new(db: &Db) -> PyResult<Self> {
         Ok(Self(ProcessLocal::new(db.access()?, db.engine()?.attempts())))
     }
+}
 
+#[pymethods]
+impl Attempts {
     /// Wait until the next attempt may begin.
     fn wait(&mut self, py: Python<'_>) -> PyResult<()> {
         let attempts = self.0.get_mut()?;

@@ -1,4 +1,5 @@
-//! The database. Snapshots, batches, transactions and iterators hold a reference to it, which keeps it open.
+//! The handle of a database in a directory; `nokv/_db.py` documents its methods. Snapshots, batches,
+//! transactions and iterators hold a reference to it, which keeps it open.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
@@ -9,30 +10,31 @@ use std::time::Instant;
 
 use nokv_db::core::engine::ReadMode;
 use nokv_db::core::read::ReadBudget;
-use nokv_db::{BuiltinIndex, CfId, Error, Seq, Value, WriteBatch, WriteOptions};
+use nokv_db::{BuiltinIndex, CfId, Error, IterOptions, Seq, Value, WriteBatch, WriteOptions};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict};
+use pyo3::types::PyDict;
 
-use crate::arguments::{self, Key, NewValue, Start, Stop, Ttl, key_range};
-use crate::error::{closed, missing, raise};
+use crate::arguments;
+use crate::attempts::Attempts;
+use crate::batch::Batch;
+use crate::error::{closed, raise};
 use crate::files::Files;
 use crate::fork::{Access, ProcessLocal};
-use crate::length::Lengths;
+use crate::length::{Counted, Lengths};
 use crate::open::{self, Engine};
-use crate::scan::{Columns, Range, Scan, Source};
+use crate::scan::{Columns, Scan, Source};
+use crate::snapshot::Snapshot;
+use crate::transaction::Transaction;
 use crate::wait;
 
 /// The largest value that is read and verified without releasing the GIL.
 const QUICK_VALUE_BYTES_MAX: u64 = 64 << 10;
 
-/// The number of the default column family.
-pub const DEFAULT: u32 = CfId::DEFAULT.0;
-
 /// The arguments of `Db(path, **options)`.
 type Arguments = (Py<PyAny>, Py<PyDict>);
 
-#[pyclass(module = "nokv._nokv", frozen, subclass, mapping)]
+#[pyclass(module = "nokv._nokv", frozen, weakref)]
 pub struct Db {
     /// Set by `__init__`, so that a subclass can choose the arguments.
     opened: OnceLock<Opened>,
@@ -71,7 +73,7 @@ impl Db {
     fn open_fallback(&self) -> PyResult<&Opened> {
         let fallback = lock(&self.fallback).take();
         if let Some((path, options)) = fallback {
-            Python::attach(|py| self._open(path.bind(py), options.bind(py)))?;
+            Python::attach(|py| self.open(path.bind(py), options.bind(py)))?;
         }
         self.opened.get().ok_or_else(|| closed("database"))
     }
@@ -110,7 +112,7 @@ impl Db {
         }
     }
 
-    fn write_one(
+    pub fn write_one(
         &self,
         py: Python<'_>,
         fill: impl Fn(&Engine, &mut WriteBatch) -> nokv_db::Result<()> + Sync,
@@ -152,7 +154,7 @@ impl Db {
         .map_err(raise)
     }
 
-    fn value(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Value>> {
+    pub fn value(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Value>> {
         // The non-blocking reads also return expired entries.
         self.read(py, |db, mode| {
             if db.has_redis_keys(cf) {
@@ -163,14 +165,34 @@ impl Db {
         })
     }
 
-    /// `None` if `key` is absent. Otherwise its remaining milliseconds, if it expires.
-    fn lifetime_ms(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Option<u64>>> {
+    /// `None` if `key` is absent. Otherwise its expiry time, if it has one.
+    pub fn expiry(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Option<u64>>> {
         self.read(py, |db, mode| {
             let (cf, key) = db.stored_key(mode, cf, key)?;
             let read = || Ok(db.expiry_of_in(mode, cf, &key)?.map(|at| (at != 0).then_some(at)));
-            let left_ms = |at: u64| at.saturating_sub(db.engine().now_ms()).max(1);
-            Ok(unexpired(db, read, |at| *at)?.map(|at| at.map(left_ms)))
+            unexpired(db, read, |at| *at)
         })
+    }
+
+    pub fn scan(this: &Bound<'_, Self>, options: IterOptions, columns: Columns) -> PyResult<Scan> {
+        Scan::open(this, columns, |db| {
+            Ok(Source::Stored { reverse: options.reverse, iter: db.iter(options)?.into() })
+        })
+    }
+
+    /// The number of keys in `cf`. It calls `count` only if that may have changed.
+    pub fn remembered_count(&self, cf: CfId, count: impl FnOnce() -> PyResult<Counted>) -> PyResult<usize> {
+        let engine = self.engine()?;
+        // ORDER: before the scan, so that a write during it makes the count outdated.
+        let last_write = engine.published_seq();
+        let lengths = &self.opened()?.lengths;
+        if let Some(keys) = lock(lengths).get(cf.0, last_write, engine.engine().now_ms()) {
+            return Ok(keys);
+        }
+
+        let counted = count()?;
+        lock(lengths).insert(cf.0, last_write, counted);
+        Ok(counted.keys)
     }
 }
 
@@ -190,11 +212,6 @@ fn unexpired<T>(
     Ok(read()?.filter(|entry| expires_at(entry).is_none_or(|at| at > time_ms)))
 }
 
-/// The result of `mapping[key]`.
-pub fn or_key_error<'py>(py: Python<'py>, value: Option<Value>, key: &[u8]) -> PyResult<Bound<'py, PyBytes>> {
-    value.map(|value| PyBytes::new(py, &value)).ok_or_else(|| missing(py, key))
-}
-
 #[pymethods]
 impl Db {
     #[new]
@@ -207,7 +224,7 @@ impl Db {
         }
     }
 
-    fn _open(&self, path: &Bound<'_, PyAny>, options: &Bound<'_, PyDict>) -> PyResult<()> {
+    fn open(&self, path: &Bound<'_, PyAny>, options: &Bound<'_, PyDict>) -> PyResult<()> {
         let _unused = lock(&self.fallback).take();
         let path = arguments::path(path)?;
         let parsed = arguments::options(options)?;
@@ -225,156 +242,56 @@ impl Db {
         self.opened.set(opened).map_err(|_| PyTypeError::new_err("the database is already open"))
     }
 
-    /// The absolute path at which the database was opened.
     #[getter]
     fn path(&self) -> PyResult<&PathBuf> {
         Ok(&self.opened()?.path)
     }
 
     /// Return the options, or None before the open.
-    fn _open_options(&self) -> Option<&Py<PyDict>> {
+    fn open_options(&self) -> Option<&Py<PyDict>> {
         self.opened.get().map(|opened| &opened.options)
     }
 
     /// Return a descriptor of the directory, or None unless it is open. Works in a forked child too.
-    fn _directory_descriptor(&self) -> Option<RawFd> {
+    fn directory_descriptor(&self) -> Option<RawFd> {
         lock(&self.opened.get()?.directory).as_ref().map(File::as_raw_fd)
     }
 
-    fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        self._get(py, DEFAULT, key)
+    fn snapshot(this: Py<Self>) -> PyResult<Snapshot> {
+        Snapshot::new(this)
     }
 
-    fn _get<'py>(&self, py: Python<'py>, cf: u32, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        or_key_error(py, self.value(py, CfId(cf), &key)?, &key)
+    fn batch(this: Py<Self>, sync: Option<&Bound<'_, PyAny>>) -> PyResult<Batch> {
+        Batch::new(this, sync.map(|sync| arguments::flag("sync", sync)).transpose()?)
     }
 
-    /// Return the value of `key`, or `default` if it is absent.
-    #[pyo3(signature = (key, default = None))]
-    fn get<'py>(
-        &self,
-        py: Python<'py>,
-        key: Key<'py>,
-        default: Option<Bound<'py, PyAny>>,
-    ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        Ok(self.value(py, CfId::DEFAULT, &key)?.map(|value| PyBytes::new(py, &value).into_any()).or(default))
+    fn transaction(this: Py<Self>, sync: Option<&Bound<'_, PyAny>>) -> PyResult<Transaction> {
+        Transaction::new(this, sync.map(|sync| arguments::flag("sync", sync)).transpose()?)
     }
 
-    fn __contains__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<bool> {
-        Ok(self.lifetime_ms(py, CfId::DEFAULT, &key)?.is_some())
-    }
-
-    /// Return the seconds until `key` expires, or None if it never does. Raise KeyError if it is absent.
-    fn ttl(&self, py: Python<'_>, key: Key<'_>) -> PyResult<Option<f64>> {
-        self._ttl(py, DEFAULT, key)
-    }
-
-    fn _ttl(&self, py: Python<'_>, cf: u32, key: Key<'_>) -> PyResult<Option<f64>> {
-        let lifetime = self.lifetime_ms(py, CfId(cf), &key)?.ok_or_else(|| missing(py, &key))?;
-        Ok(lifetime.map(|ms| ms as f64 / 1000.0))
-    }
-
-    fn __setitem__(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
-        self.set(py, key, value, None)
-    }
-
-    /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires after that time.
-    #[pyo3(signature = (key, value, *, ttl = None))]
-    fn set(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
-        self._set(py, DEFAULT, key, value, ttl)
-    }
-
-    fn _set(
-        &self,
-        py: Python<'_>,
-        cf: u32,
-        key: Key<'_>,
-        value: NewValue<'_>,
-        ttl: Option<Ttl>,
-    ) -> PyResult<()> {
-        let key = &*key;
-        let value = &*value;
-        self.write_one(py, |db, batch| match ttl {
-            None => batch.put(CfId(cf), key, value),
-            Some(Ttl(expiry)) => batch.put_expiring(CfId(cf), key, value, db.expires_at(expiry)),
-        })
-    }
-
-    fn __delitem__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
-        self._ttl(py, DEFAULT, key.clone())?;
-        self.delete(py, key)
-    }
-
-    /// Delete `key` without reading it. An absent key is not an error.
-    fn delete(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
-        self._delete(py, DEFAULT, key)
-    }
-
-    fn _delete(&self, py: Python<'_>, cf: u32, key: Key<'_>) -> PyResult<()> {
-        let key = &*key;
-        self.write_one(py, |_, batch| batch.delete(CfId(cf), key))
-    }
-
-    fn _delete_range(
-        &self,
-        py: Python<'_>,
-        cf: u32,
-        start: Start<'_>,
-        stop: Option<Stop<'_>>,
-    ) -> PyResult<()> {
-        let mut deletes = WriteBatch::new();
-        deletes.del_range(CfId(cf), key_range(&start, &stop)).map_err(raise)?;
-        if deletes.is_empty() {
-            return self.check();
-        }
-        self.write(py, None, |db, options| db.write(deletes.clone(), options))
-    }
-
-    fn _scan(this: &Bound<'_, Self>, cf: u32, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
-        Scan::open(this, cf, range, columns, |db, options| {
-            Ok(Source::Stored { reverse: options.reverse, iter: db.iter(options)?.into() })
-        })
-    }
-
-    /// Return the number of keys in `range`, which is the whole column family.
-    fn _len(this: &Bound<'_, Self>, cf: u32, range: Range<'_>) -> PyResult<usize> {
-        let db = this.get();
-        let engine = db.engine()?;
-        // ORDER: before the scan, so that a write during it makes the count outdated.
-        let last_write = engine.published_seq();
-        let lengths = &db.opened()?.lengths;
-        if let Some(keys) = lock(lengths).get(cf, last_write, engine.engine().now_ms()) {
-            return Ok(keys);
-        }
-
-        let counted = Self::_scan(this, cf, range, Columns::None)?.count(this.py())?;
-        lock(lengths).insert(cf, last_write, counted);
-        Ok(counted.keys)
+    fn attempts(&self) -> PyResult<Attempts> {
+        Attempts::new(self)
     }
 
     /// Return the number of a column family, which is created if it is missing.
-    fn _family(&self, py: Python<'_>, name: String) -> PyResult<u32> {
+    fn family(&self, py: Python<'_>, name: String) -> PyResult<u32> {
         self.run(py, |db| Ok(db.family(&name)?.id().0))
     }
 
-    /// Return the sorted names of all column families.
     fn families(&self) -> PyResult<Vec<String>> {
         Ok(self.engine()?.cfs().into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Drop a column family with all its keys. Its mappings then raise NotFoundError.
     fn drop_family(&self, py: Python<'_>, name: String) -> PyResult<()> {
         self.run(py, |db| db.drop_cf(&name))?;
         *lock(&self.opened()?.lengths) = Lengths::default();
         Ok(())
     }
 
-    /// Make all earlier writes survive a power failure. A read-only database has none.
     fn sync(&self, py: Python<'_>) -> PyResult<()> {
         self.run(py, |db| db.sync().map(drop))
     }
 
-    /// Free the space of all overwritten, deleted and expired data now. Ctrl-C stops it.
     fn compact(&self, py: Python<'_>) -> PyResult<()> {
         // An exception drops `waiting`, which cancels the compaction.
         let engine = self.engine()?;
@@ -385,7 +302,6 @@ impl Db {
             .map_err(raise)
     }
 
-    /// Write a consistent copy of the database into `path`, a missing or empty directory.
     fn checkpoint(&self, py: Python<'_>, path: &Bound<'_, PyAny>) -> PyResult<()> {
         let path = arguments::path(path)?;
         let engine = self.engine()?;
@@ -397,7 +313,6 @@ impl Db {
         .map_err(raise)
     }
 
-    /// Wait for running writes, sync, and release the directory. Does nothing if `closed` is true.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let _unused = lock(&self.fallback).take();
         let Some(opened) = self.opened.get() else { return Ok(()) };
@@ -415,7 +330,6 @@ impl Db {
         result.map_err(raise)
     }
 
-    /// Whether the database is closed, or is writable and belongs to the parent of this forked process.
     #[getter]
     fn closed(&self) -> bool {
         self.check().is_err()

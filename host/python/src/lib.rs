@@ -1,5 +1,5 @@
-//! `nokv._nokv`: the native half of the Python package. The classes in `nokv/_db.py` extend these with the mapping
-//! protocols, and `nokv/_nokv.pyi` has their types.
+//! `nokv._nokv`: the native half of the Python package. The package's classes extend those of [`mapping`], and
+//! `nokv/_nokv.pyi` has their types.
 //!
 //! 1. Every call that can wait releases the GIL. Taking it back costs a switch interval (5 ms) if another thread is
 //!    computing, so point reads first try without waiting, and iterators read many rows at a time.
@@ -15,7 +15,9 @@ mod db;
 mod error;
 mod files;
 mod fork;
+mod handle;
 mod length;
+mod mapping;
 mod open;
 mod pin;
 mod scan;
@@ -33,6 +35,9 @@ fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<attempts::Attempts>()?;
     module.add_class::<batch::Batch>()?;
     module.add_class::<db::Db>()?;
+    module.add_class::<mapping::Readable>()?;
+    module.add_class::<mapping::Writable>()?;
+    module.add_class::<mapping::WriteOnly>()?;
     module.add_class::<scan::Scan>()?;
     module.add_class::<snapshot::Snapshot>()?;
     module.add_class::<transaction::Transaction>()

@@ -5,10 +5,10 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use nokv_db::{CfId, Error, IterOptions, TransactionIter};
+use nokv_db::{Error, IterOptions, TransactionIter};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyTuple};
+use pyo3::types::{PyBytes, PyIterator, PyTuple};
 
 use crate::arguments::{Prefix, Start, Stop, flag};
 use crate::db::Db;
@@ -29,16 +29,15 @@ pub struct Range<'py>([Bound<'py, PyAny>; 4]);
 
 impl Range<'_> {
     /// Converts here and not during extraction, where PyO3 would name the tuple in place of the user's argument.
-    fn options(self, cf: u32, columns: Columns) -> PyResult<IterOptions> {
+    pub fn options(self, columns: Columns) -> PyResult<IterOptions> {
         let [start, stop, prefix, reverse] = self.0;
         Ok(IterOptions {
-            cf: CfId(cf),
             lower: start.extract::<Option<Start<'_>>>()?.map(|bytes| bytes.to_vec()),
             upper: stop.extract::<Option<Stop<'_>>>()?.map(|bytes| bytes.to_vec()),
             prefix: prefix.extract::<Option<Prefix<'_>>>()?.map(|bytes| bytes.to_vec()),
             reverse: flag("reverse", &reverse)?,
-            key_only: matches!(columns, Columns::Keys | Columns::None),
-            no_cache: columns == Columns::None,
+            key_only: columns == Columns::Keys,
+            ..IterOptions::default()
         })
     }
 }
@@ -127,7 +126,7 @@ struct Reader {
     chunk: Chunk,
     columns: Columns,
     rows_read: usize,
-    /// Raised after the rows that precede it.
+    /// Raised after the rows that precede it. If it has ended the scan, every later step raises it again.
     failure: Option<Error>,
 }
 
@@ -144,7 +143,7 @@ impl Reader {
             && chunk.bytes.len() < CHUNK_BYTES_MAX
         {
             let read = source.read_row(chunk, self.columns);
-            // A collection fails only its own row, so a caller may skip it. Only a transaction's iterator ends there.
+            // A collection fails only its own row, so a caller may skip it.
             if !matches!(read, Ok(true) | Err(Error::RedisCollection(_))) {
                 self.source = None;
             }
@@ -154,55 +153,14 @@ impl Reader {
     }
 }
 
-/// An iterator over a key range, as of its creation. Closing it early releases the data that it retains.
-#[pyclass(module = "nokv", generic)]
-pub struct Scan {
+/// The rows of a directory.
+struct Local {
     /// Never locked: the mutex only makes the reader `Sync`, as PyO3 requires.
     reader: ProcessLocal<Mutex<Reader>>,
-    columns: Columns,
     db: Py<Db>,
 }
 
-impl Scan {
-    /// Creates the engine's iterator with `open`, and reads its first rows during the same release of the GIL.
-    pub fn open(
-        db: &Bound<'_, Db>,
-        cf: u32,
-        range: Range<'_>,
-        columns: Columns,
-        open: impl FnOnce(&Engine, IterOptions) -> nokv_db::Result<Source> + Send,
-    ) -> PyResult<Self> {
-        let options = range.options(cf, columns)?;
-        let reader = db.get().run(db.py(), |engine| {
-            let source = Some(open(engine, options)?);
-            let chunk = Chunk {
-                bytes: Vec::with_capacity(1024),
-                rows: VecDeque::with_capacity(CHUNK_ROWS_MIN),
-                first_expiry_ms: None,
-            };
-            let mut reader = Reader { source, chunk, columns, rows_read: 0, failure: None };
-            reader.refill();
-            Ok(reader)
-        })?;
-        Ok(Self {
-            reader: ProcessLocal::new(db.get().access()?, Mutex::new(reader)),
-            columns,
-            db: db.clone().unbind(),
-        })
-    }
-
-    /// Consumes the remaining rows.
-    pub fn count(&mut self, py: Python<'_>) -> PyResult<Counted> {
-        let mut keys = 0;
-        loop {
-            let chunk = self.chunk(py)?;
-            if chunk.rows.is_empty() {
-                return Ok(Counted { keys, first_expiry_ms: chunk.first_expiry_ms.unwrap_or(u64::MAX) });
-            }
-            keys += chunk.rows.drain(..).len();
-        }
-    }
-
+impl Local {
     fn reader(&mut self) -> PyResult<&mut Reader> {
         Ok(self.reader.get_mut()?.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
@@ -221,9 +179,70 @@ impl Scan {
         if reader.chunk.rows.is_empty()
             && let Some(error) = reader.failure.take()
         {
+            // A loop that skips errors must not take a failed scan for a complete one.
+            reader.failure = reader.source.is_none().then(|| error.clone());
             return Err(raise(error));
         }
         Ok(&mut reader.chunk)
+    }
+}
+
+enum Rows {
+    Local(Local),
+    /// A cluster's pairs of key and value.
+    Pairs(Py<PyIterator>),
+    /// The error that has ended those pairs.
+    Failed(PyErr),
+    Closed,
+}
+
+/// An iterator over a key range, as of its creation. Closing it early releases the data that it retains.
+#[pyclass(module = "nokv", generic)]
+pub struct Scan {
+    rows: Rows,
+    columns: Columns,
+}
+
+impl Scan {
+    /// Creates the engine's iterator with `open`, and reads its first rows during the same release of the GIL.
+    pub fn open(
+        db: &Bound<'_, Db>,
+        columns: Columns,
+        open: impl FnOnce(&Engine) -> nokv_db::Result<Source> + Send,
+    ) -> PyResult<Self> {
+        let reader = db.get().run(db.py(), |engine| {
+            let source = Some(open(engine)?);
+            let chunk = Chunk {
+                bytes: Vec::with_capacity(1024),
+                rows: VecDeque::with_capacity(CHUNK_ROWS_MIN),
+                first_expiry_ms: None,
+            };
+            let mut reader = Reader { source, chunk, columns, rows_read: 0, failure: None };
+            reader.refill();
+            Ok(reader)
+        })?;
+        let reader = ProcessLocal::new(db.get().access()?, Mutex::new(reader));
+        Ok(Self { rows: Rows::Local(Local { reader, db: db.clone().unbind() }), columns })
+    }
+
+    pub fn of_pairs(pairs: &Bound<'_, PyAny>, columns: Columns) -> PyResult<Self> {
+        Ok(Self { rows: Rows::Pairs(pairs.try_iter()?.unbind()), columns })
+    }
+
+    /// Consumes the remaining rows.
+    pub fn count(&mut self, py: Python<'_>) -> PyResult<Counted> {
+        let mut keys = 0;
+        while let Rows::Local(local) = &mut self.rows {
+            let chunk = local.chunk(py)?;
+            if chunk.rows.is_empty() {
+                return Ok(Counted { keys, first_expiry_ms: chunk.first_expiry_ms.unwrap_or(u64::MAX) });
+            }
+            keys += chunk.rows.drain(..).len();
+        }
+        while self.__next__(py)?.is_some() {
+            keys += 1;
+        }
+        Ok(Counted { keys, first_expiry_ms: 0 })
     }
 }
 
@@ -234,30 +253,36 @@ impl Scan {
     }
 
     fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let columns = self.columns;
-        let chunk = self.chunk(py)?;
-        let Some([start, middle, end]) = chunk.rows.pop_front() else { return Ok(None) };
-        let key = || PyBytes::new(py, &chunk.bytes[start..middle]);
-        let value = || PyBytes::new(py, &chunk.bytes[middle..end]);
-        Ok(Some(match columns {
-            Columns::None | Columns::Keys => key().into_any(),
-            Columns::Values => value().into_any(),
-            Columns::Items => PyTuple::new(py, [key(), value()])?.into_any(),
-        }))
-    }
-
-    /// Consume the remaining rows, and return their number.
-    fn _count(&mut self, py: Python<'_>) -> PyResult<usize> {
-        Ok(self.count(py)?.keys)
+        match &mut self.rows {
+            Rows::Local(local) => {
+                let chunk = local.chunk(py)?;
+                let Some([start, middle, end]) = chunk.rows.pop_front() else { return Ok(None) };
+                let key = || PyBytes::new(py, &chunk.bytes[start..middle]);
+                let value = || PyBytes::new(py, &chunk.bytes[middle..end]);
+                Ok(Some(match self.columns {
+                    Columns::None | Columns::Keys => key().into_any(),
+                    Columns::Values => value().into_any(),
+                    Columns::Items => PyTuple::new(py, [key(), value()])?.into_any(),
+                }))
+            }
+            Rows::Pairs(pairs) => match (pairs.bind(py).clone().next(), self.columns) {
+                (None, _) => Ok(None),
+                (Some(Ok(pair)), Columns::None | Columns::Items) => Ok(Some(pair)),
+                (Some(Ok(pair)), Columns::Keys) => pair.get_item(0).map(Some),
+                (Some(Ok(pair)), Columns::Values) => pair.get_item(1).map(Some),
+                (Some(Err(error)), _) => {
+                    self.rows = Rows::Failed(error.clone_ref(py));
+                    Err(error)
+                }
+            },
+            Rows::Failed(error) => Err(error.clone_ref(py)),
+            Rows::Closed => Ok(None),
+        }
     }
 
     /// End the iteration.
     fn close(&mut self) {
-        if let Ok(reader) = self.reader() {
-            reader.source = None;
-            reader.chunk = Chunk::default();
-            reader.failure = None;
-        }
+        self.rows = Rows::Closed;
     }
 
     fn __enter__(this: Py<Self>) -> Py<Self> {

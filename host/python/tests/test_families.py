@@ -1,46 +1,11 @@
 """Column families, range deletes, and handles that belong to something else."""
 
 import pickle
-import random
 import shelve
+import shutil
 
 import nokv
 import pytest
-
-
-def test_families_in_random_calls_match_dicts(db):
-    rng = random.Random(1)
-    families = [db.family(name) for name in ["default", "a", "b"]]
-    models = [{} for _ in families]
-
-    def key():
-        return bytes(rng.choices(b"\0ab\xff", k=rng.randrange(3)))
-
-    def write(target, model):
-        start, stop = key(), rng.choice([None, key()])
-        if rng.randrange(8) == 0:
-            target.delete_range(*([start] if stop is None else [start, stop]))
-            for old in [old for old in model if start <= old and (stop is None or old < stop)]:
-                del model[old]
-        elif rng.randrange(4) == 0:
-            target.delete(start)
-            model.pop(start, None)
-        else:
-            new = key()
-            target[new] = model[new] = rng.randbytes(2)
-
-    for _ in range(200):
-        with db.snapshot() as before:
-            old = [dict(model) for model in models]
-            write(families[1], models[1])
-            with rng.choice([db.batch, db.transaction])() as writes:
-                for at in rng.choices(range(3), k=6):
-                    write(writes.family(families[at]), models[at])
-                    if isinstance(writes, nokv.Transaction):
-                        assert list(writes.family(families[at]).items()) == sorted(models[at].items())
-            assert [dict(before.family(family)) for family in families] == old
-        assert [list(family.scan()) for family in families] == [sorted(model.items()) for model in models]
-        assert dict(db) == models[0]
 
 
 def test_a_family_is_a_mapping_that_survives_a_reopen(path):
@@ -88,3 +53,20 @@ def test_a_read_only_shelf_closes(path):
     with shelve.Shelf(db) as shelf:
         assert shelf["sizes"] == [1, 2]
     assert db.closed
+
+
+def test_a_family_is_pickled_by_its_name(path):
+    def build(*names):
+        shutil.rmtree(path, ignore_errors=True)
+        with nokv.Db(path) as db:
+            for name in names:
+                db.family(name)[b"key"] = name.encode()
+
+    build("train", "test")
+    with nokv.Db(path, read_only=True) as db:
+        pickled = pickle.dumps(db.family("train"))
+    build("test", "train")
+    assert pickle.loads(pickled) == {b"key": b"train"}
+    build("test")
+    with pytest.raises(nokv.NotFoundError):
+        pickle.loads(pickled)

@@ -1,4 +1,4 @@
-"""Runs and type-checks the examples of docs/python.md, and compares the stubs with the extension."""
+"""Runs and type-checks the Python examples of the manual, and compares the stubs with the extension."""
 
 import re
 import subprocess
@@ -8,8 +8,10 @@ from pathlib import Path
 import nokv
 import pytest
 
-MANUAL = (Path(__file__).parents[3] / "docs" / "python.md").read_text()
-EXAMPLES = re.findall(r"^```python\n(.*?)^```", MANUAL, re.M | re.S)
+DOCS = Path(__file__).parents[3] / "docs"
+MANUAL = (DOCS / "python.md").read_text()
+EXAMPLES = re.findall(r"^```python\n(.*?)^```", MANUAL + (DOCS / "programs.md").read_text(), re.M | re.S)
+PORTABLE = [example for example in EXAMPLES if 'nokv.Db("data")' in example and "read_only" not in example]
 
 
 def succeeds(directory, *arguments):
@@ -22,9 +24,17 @@ def test_the_package_is_the_installed_one():
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
-def test_an_example_runs(tmp_path, number):
+def test_an_example_runs(tmp_path, number, request, monkeypatch):
+    if "nokv.connect(" in EXAMPLES[number]:
+        monkeypatch.setenv("NOKV_CLUSTER", request.getfixturevalue("nokv_cluster").addresses[0])
     (tmp_path / "example.py").write_text(EXAMPLES[number])
     succeeds(tmp_path, *(["-m", "pytest"] if "def test_" in EXAMPLES[number] else []), "example.py")
+
+
+@pytest.mark.parametrize("number", range(len(PORTABLE)))
+def test_an_example_runs_on_a_cluster_with_one_line_changed(tmp_path, number, nokv_cluster):
+    assert len(PORTABLE) >= 3
+    succeeds(tmp_path, "-c", PORTABLE[number].replace('nokv.Db("data")', f"nokv.connect({nokv_cluster.addresses})"))
 
 
 def test_the_manual_lists_every_exception():
@@ -45,6 +55,8 @@ value: bytes = db.get(b"")  # type: ignore[assignment]
 key: str = next(db.transaction().scan_keys())  # type: ignore[assignment]
 nokv.Db("db", read_only=None)  # type: ignore[arg-type]
 nokv.serve("db", requirepass=None)  # type: ignore[arg-type]
+nokv.connect().watch(prefix="text")  # type: ignore[arg-type]
+db.family("a").watch()  # type: ignore[attr-defined]
 """
     right = """import nokv, pathlib
 db, array, view = nokv.Db("db"), bytearray(), memoryview(b"")

@@ -42,6 +42,9 @@ const ADMISSION_WINDOW_MIN: usize = 16;
 const NEIGHBOURS: usize = 16;
 /// Reading neighbours requires `1 / FREE_SHARE` of the shard to be free, and space for at least two blocks.
 const FREE_SHARE: usize = 16;
+/// A value of this size waits for its second miss even while there is free space. Keeping it makes the next read use
+/// fresh memory, whose page faults cost several times as much as the read.
+const SECOND_MISS_BYTES_MIN: usize = 16 << 10;
 /// Large values age whenever misses have read about as much as the cache holds, at this many bytes each.
 const MISS_BYTES: usize = 4 << 10;
 
@@ -286,6 +289,9 @@ impl BlockCache {
         // Declared first, so that it is dropped after the lock is released.
         let mut freed = Vec::new();
         let mut shard = self.shards.of(slots.table, number);
+        if block.len() >= SECOND_MISS_BYTES_MIN && shard.has_space(charge(&block)) && slot.note_first_miss() {
+            return Err(block);
+        }
         if slot.get().is_some_and(|other| other.spend_use()) || !shard.admit(slot, charge(&block), &mut freed)
         {
             return Err(block);

@@ -56,6 +56,14 @@ fn the_descriptors_for_reflection_are_up_to_date() {
 }
 
 #[test]
+fn the_descriptor_of_the_python_package_is_up_to_date() {
+    let include = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+    let mut compiler = protox::Compiler::new([include]).expect("a folder");
+    let set = compiler.open_file("nokv_api/v1/kv.proto").expect("a valid file").file_descriptor_set();
+    compare("../../../../python/nokv/_cluster/kv.binpb", &nokv_proto::Message::encode_to_vec(&set.file[0]));
+}
+
+#[test]
 fn the_generated_code_for_nokv_0_7_is_up_to_date() {
     check("pb", &["pb/region", "pb/mutation", "pb/errors", "pb/tinykv", "pb/pd"]);
 }

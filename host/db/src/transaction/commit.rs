@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use nokv_core::engine::Stall;
-use nokv_core::formats::{CfId, KeyRef, Seq, Version};
+use nokv_core::formats::{CfId, Seq};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
@@ -11,7 +11,7 @@ use super::row::Row;
 use super::state::Reads;
 use super::write_set::WriteSet;
 use super::{ScannedRange, Transaction};
-use crate::{Db, Snapshot, WriteOptions};
+use crate::{Db, WriteOptions};
 
 impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
     /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent
@@ -76,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         let since = self.snapshot.seq();
         let reads = &mut self.state.lock().reads;
         while let Some(key) = self.unread.last() {
-            reads.note_expiry(self.db.live_expiry_at(&self.snapshot, key.as_ref())?);
+            reads.note_expiry(self.snapshot.expiry_of(key.cf, &key.user_key)?.flatten());
             reads.keys.extend(self.unread.pop());
         }
 
@@ -95,14 +95,6 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// When `key` expires, if it had not expired at `snapshot`. Does not read the value log.
-    fn live_expiry_at(&self, snapshot: &Snapshot<V, I>, key: KeyRef<'_>) -> Result<Option<u64>> {
-        let (cf, key) = self.stored_key(snapshot.read_mode(), key.cf, key.user_key)?;
-        let hit =
-            self.inner.engine.get_unread_in(snapshot.read_mode(), KeyRef::new(cf, &key), Version::MAX)?;
-        Ok(hit.map(|hit| hit.expires_at).filter(|at| *at > snapshot.point.time_ms()))
-    }
-
     fn check_families(&self, writes: &WriteSet, head: &WriteBatch) -> Result<()> {
         let of_rows = std::iter::successors(Some(CfId::DEFAULT), |cf| writes.family_after(*cf));
         of_rows.chain(head.iter().map(|op| op.key.cf)).try_for_each(|cf| self.check(cf))

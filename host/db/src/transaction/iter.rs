@@ -10,13 +10,14 @@ use nokv_core::planted::{self, Bug};
 use nokv_core::read::point::Value;
 
 use super::state::{State, TransactionState};
-use super::walk::Walk;
+use super::walk::{ScannedRow, Walk};
 use super::write_set::Seen;
 use crate::IterOptions;
 
 /// The iterator of [`Transaction::range`](super::Transaction::range). It yields keys and values from either
-/// end, and ends after the first error. It may outlive the transaction, but what it reads after the commit is
-/// not validated.
+/// end. If only a value cannot be read, as that of a Redis collection, it yields the error of `get` and goes on.
+/// It ends after any other error. It may outlive the transaction, but what it reads after the commit is not
+/// validated.
 pub struct TransactionIter {
     state: TransactionState,
     seen: Seen,
@@ -46,10 +47,10 @@ impl TransactionIter {
         let row = self.next_row(reverse).transpose();
         self.has_ended = !matches!(row, Some(Ok(_)));
         self.rows += 1;
-        row
+        Some(row?.and_then(|(key, value, _)| Ok((key, value.map_err(|error| *error)?))))
     }
 
-    fn next_row(&mut self, reverse: bool) -> Result<Option<(Vec<u8>, Value)>> {
+    fn next_row(&mut self, reverse: bool) -> Result<Option<ScannedRow>> {
         let State { writes, parked, reads } = &mut *self.state.lock();
         let [ascending, descending] = &mut self.walks;
         let (walk, opposite) = if reverse { (descending, ascending) } else { (ascending, descending) };
@@ -69,7 +70,7 @@ impl TransactionIter {
                 let (start, end) = walk.passed();
                 reads.ranges.add(self.options.cf, start, end);
                 reads.note_expiry(expires_at);
-                Ok(Some((key, value)))
+                Ok(Some((key, value, expires_at)))
             }
             _ if planted::is(Bug::PhantomAfterLastKey) => Ok(None),
             _ => {

@@ -78,24 +78,47 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn get(&self, cf: impl AsFamily, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.read(KeyRef::new(self.db.own(&cf)?, key.as_ref()))
+        let key = KeyRef::new(self.db.own(&cf)?, key.as_ref());
+        let stored = || {
+            let entry = self.db.get_at(&self.snapshot, key.cf, key.user_key, Version::MAX)?;
+            Ok(entry.map(|entry| (entry.value, entry.expires_at)))
+        };
+        Ok(self.read(key, |value| Value::owned(value.to_vec()), stored)?.map(|(value, _)| value))
     }
 
-    fn read(&self, key: KeyRef<'_>) -> Result<Option<Value>> {
+    /// As [`Snapshot::expiry_of`]. It counts as a read of `key`.
+    #[doc(hidden)]
+    pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<Option<u64>>> {
+        let stored = || Ok(self.snapshot.expiry_of(cf, key)?.map(|expires_at| ((), expires_at)));
+        Ok(self.read(KeyRef::new(cf, key), |_| (), stored)?.map(|((), expires_at)| expires_at))
+    }
+
+    /// Returns a key's value in some form, and its expiry time: from the transaction's writes, or else from
+    /// `stored`, which the commit then validates.
+    fn read<T>(
+        &self,
+        key: KeyRef<'_>,
+        of_own: impl FnOnce(&[u8]) -> T,
+        stored: impl FnOnce() -> Result<Option<(T, Option<u64>)>>,
+    ) -> Result<Option<(T, Option<u64>)>> {
         let state = self.state.lock();
         if let Some(own) = state.writes.get(key) {
-            return Ok(own.value().map(|value| Value::owned(value.to_vec())));
+            return Ok(own.value().map(|value| (of_own(value), expiry_of(own.expires_at()))));
         }
         if state.writes.is_cleared(key) {
             return Ok(None);
         }
         drop(state);
 
-        let entry = self.db.get_at(&self.snapshot, key.cf, key.user_key, Version::MAX)?;
+        // A caller that learns of a Redis collection has read the key too.
+        let found = stored();
         let reads = &mut self.state.lock().reads;
-        reads.keys.insert(key.to_buf());
-        reads.note_expiry(entry.as_ref().and_then(|entry| entry.expires_at));
-        Ok(entry.map(|entry| entry.value))
+        if matches!(found, Ok(_) | Err(Error::RedisCollection(_))) {
+            reads.keys.insert(key.to_buf());
+        }
+        let found = found?;
+        reads.note_expiry(found.as_ref().and_then(|(_, expires_at)| *expires_at));
+        Ok(found)
     }
 
     /// Iterates over the keys in `range`, from either end: those of the snapshot, merged with the writes that
@@ -247,7 +270,7 @@ impl<V: Vfs, I: MemIndex> Iterator for SnapshotRows<V, I> {
     type Item = Result<ScannedRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.0.next()?.map(|(key, value)| (key, value, expiry_of(self.0.expires_at()))))
+        Some(self.0.next_with_value_error()?.map(|(key, value)| (key, value, expiry_of(self.0.expires_at()))))
     }
 }
 

@@ -112,22 +112,23 @@ impl Row {
         Some(&self.key_and_rest().1[if self.has(EXPIRES) { 8 } else { 0 }..])
     }
 
+    /// The expiry time of a put; [`NEVER`] if it has none.
+    #[inline]
+    pub(super) fn expires_at(&self) -> u64 {
+        if self.has(EXPIRES) { u64::from_le_bytes(array_at(self.key_and_rest().1, 0)) } else { NEVER }
+    }
+
     /// The operations to commit, oldest first.
     #[inline]
     pub(super) fn ops(&self) -> impl DoubleEndedIterator<Item = Op<'_>> {
         let (key, rest) = self.key_and_rest();
-        let (expires_at, value) = if self.has(EXPIRES) {
-            (u64::from_le_bytes(array_at(rest, 0)), &rest[8..])
-        } else {
-            (NEVER, rest)
-        };
         let put = Op {
             kind: Kind::Put,
             key: split_sort_key(key),
             version: Version::MAX,
             meta: 0,
-            expires_at,
-            value,
+            expires_at: self.expires_at(),
+            value: &rest[if self.has(EXPIRES) { 8 } else { 0 }..],
         };
         let delete = Op { kind: Kind::Delete, expires_at: NEVER, value: &[], ..put };
         self.has(DELETES).then_some(delete).into_iter().chain(self.has(PUTS).then_some(put))

@@ -2,17 +2,18 @@
 
 use std::cmp::Ordering;
 
-use nokv_core::Result;
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::key::compare;
 use nokv_core::read::point::Value;
+use nokv_core::{Error, Result};
 
 use super::row::{sort_key, split_sort_key};
 use super::write_set::{KeySpan, Seen, WriteSet};
 use crate::IterOptions;
 
-/// A key of a snapshot, with its value and its expiry time.
-pub type ScannedRow = (Vec<u8>, Value, Option<u64>);
+/// A key of a snapshot, with its value and its expiry time. The error of a value does not end the rows, and
+/// does not count if the transaction has overwritten the key.
+pub type ScannedRow = (Vec<u8>, std::result::Result<Value, Box<Error>>, Option<u64>);
 
 /// The rows of a transaction's snapshot.
 pub trait StoredRows: Iterator<Item = Result<ScannedRow>> + Send {
@@ -105,7 +106,7 @@ impl Walk {
         let mut first_deleted = Vec::new();
         let mut last_deleted = Vec::new();
         let row = loop {
-            self.read_ahead(seen)?;
+            self.read_ahead(writes, seen)?;
 
             // On equal keys, the transaction's write hides the stored row.
             let own_order = match (&self.own, &self.ahead) {
@@ -133,7 +134,7 @@ impl Walk {
 
             self.own = self.first_write(self.remaining(), writes, seen);
             if let Some(value) = value {
-                break Some((key, Value::owned(value), None));
+                break Some((key, Ok(Value::owned(value)), None));
             }
         };
 
@@ -151,7 +152,7 @@ impl Walk {
 
     /// Fills `ahead` with the next stored row that no range delete hides.
     #[inline]
-    fn read_ahead(&mut self, seen: &Seen) -> Result<()> {
+    fn read_ahead(&mut self, writes: &WriteSet, seen: &Seen) -> Result<()> {
         while self.ahead.is_none()
             && let Some(stored) = &mut self.stored
         {
@@ -159,7 +160,7 @@ impl Walk {
                 self.stored = None;
                 break;
             };
-            match seen.cleared_around(self.options.cf, &row.0) {
+            match writes.cleared_around(seen, self.options.cf, &row.0) {
                 None => self.ahead = Some(row),
                 Some((start, _)) if self.options.reverse => {
                     self.skip_stored(self.lower().to_vec(), Some(start.to_vec()))?;

@@ -6,34 +6,30 @@
 //!    Iterators find gaps, and later ones jump over them, so draining a queue takes linear time. A put splits
 //!    its gap.
 //! 3. A range delete replaces the puts in its range by deletes. So a row is never older than a range delete
-//!    that covers it, unless it is a delete too.
+//!    that covers it, unless it is a delete too. It finds those puts without passing any row twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::sync::Arc;
 
 use nokv_core::formats::{CfId, KeyRef, NEVER};
 
 use super::cleared::ClearedRanges;
-use super::row::{Row, Size, sort_key};
+use super::row::{Row, Size, sort_key, split_sort_key};
 use super::sorted_rows::SortedRows;
 
 /// A range of user keys: its inclusive start, and its exclusive end if it has one.
 pub(super) type KeySpan<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// The bounds of `span` as sort keys.
+fn sort_keys_of(cf: CfId, (start, end): KeySpan<'_>) -> (Vec<u8>, Option<Vec<u8>>) {
+    let next_family = || Some(sort_key(CfId(cf.0.checked_add(1)?), &[]));
+    (sort_key(cf, start), end.map(|end| sort_key(cf, end)).or_else(next_family))
+}
+
 /// The writes that one iterator sees.
 pub(super) struct Seen {
     stamp: u64,
-    cleared: Option<Arc<ClearedRanges>>,
-}
-
-impl Seen {
-    /// The deleted range that holds `key`.
-    #[inline]
-    pub(super) fn cleared_around(&self, cf: CfId, key: &[u8]) -> Option<KeySpan<'_>> {
-        self.cleared.as_ref()?.around(cf, key)
-    }
 }
 
 struct Gap {
@@ -52,7 +48,9 @@ pub(super) struct WriteSet {
     next_stamp: u64,
     /// Their stamps, in ascending order.
     open_iterators: Vec<u64>,
-    cleared: Option<Arc<ClearedRanges>>,
+    cleared: ClearedRanges,
+    /// The keys in `cleared` that have been put since their last range delete.
+    puts_in_cleared: BTreeSet<Vec<u8>>,
     /// The known gaps by their first keys. They are disjoint.
     gaps: BTreeMap<Vec<u8>, Gap>,
     last_write_stamp: u64,
@@ -67,7 +65,13 @@ impl WriteSet {
 
     /// Whether a range delete hides the stored row of `key`.
     pub(super) fn is_cleared(&self, key: KeyRef<'_>) -> bool {
-        self.cleared.as_ref().is_some_and(|cleared| cleared.around(key.cf, key.user_key).is_some())
+        self.cleared.around(key.cf, key.user_key, u64::MAX).is_some()
+    }
+
+    /// A deleted range that holds `key`, for an iterator.
+    #[inline]
+    pub(super) fn cleared_around(&self, seen: &Seen, cf: CfId, key: &[u8]) -> Option<KeySpan<'_>> {
+        self.cleared.around(cf, key, seen.stamp)
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
@@ -104,6 +108,9 @@ impl WriteSet {
         if row.value().is_some() {
             self.last_put_stamp = self.next_stamp;
             self.split_gap(row.sort_key());
+            if self.is_cleared(row.key()) {
+                self.puts_in_cleared.insert(row.sort_key().to_vec());
+            }
         }
         self.last_write_stamp = self.next_stamp;
         self.next_stamp += 1;
@@ -121,11 +128,19 @@ impl WriteSet {
 
     /// Deletes the keys of `cf` in `start..end`, which is not empty.
     pub(super) fn clear(&mut self, cf: CfId, start: Vec<u8>, end: Option<Vec<u8>>) {
-        let puts = self.rows_in(cf, (&start, end.as_deref())).filter(|row| row.value().is_some());
-        for delete in Vec::from_iter(puts.map(|put| Row::new(put.key(), None, NEVER, false))) {
+        let delete_of = |key: KeyRef<'_>| Row::new(key, None, NEVER, false);
+        let (first, after) = sort_keys_of(cf, (&start, end.as_deref()));
+        let in_range = (Included(first), after.map_or(Unbounded, Excluded));
+        let put_again = self.puts_in_cleared.extract_if(in_range, |_| true);
+        let mut deletes = Vec::from_iter(put_again.map(|key| delete_of(split_sort_key(&key))));
+        for (start, end) in self.cleared.add(cf, start, end, self.next_stamp) {
+            let puts = self.rows_in(cf, (&start, end.as_deref())).filter(|row| row.value().is_some());
+            deletes.extend(puts.map(|put| delete_of(put.key())));
+        }
+
+        for delete in deletes {
             let Ok(()) = self.write(delete, |_| Ok::<_, Infallible>(()));
         }
-        Arc::make_mut(self.cleared.get_or_insert_default()).add(cf, start, end);
         self.last_put_stamp = self.next_stamp;
         self.last_write_stamp = self.next_stamp;
         self.next_stamp += 1;
@@ -135,7 +150,7 @@ impl WriteSet {
         let stamp = self.next_stamp;
         self.next_stamp += 1;
         self.open_iterators.push(stamp);
-        Seen { stamp, cleared: self.cleared.clone() }
+        Seen { stamp }
     }
 
     pub(super) const fn is_unchanged_since(&self, seen: &Seen) -> bool {
@@ -156,14 +171,9 @@ impl WriteSet {
         }
     }
 
-    fn rows_in(
-        &self,
-        cf: CfId,
-        (start, end): KeySpan<'_>,
-    ) -> impl DoubleEndedIterator<Item = &Row> + use<'_> {
-        let next_family = || Some(sort_key(CfId(cf.0.checked_add(1)?), &[]));
-        let end = end.map(|end| sort_key(cf, end)).or_else(next_family);
-        self.rows.range((Included(&sort_key(cf, start)), end.as_deref().map_or(Unbounded, Excluded)))
+    fn rows_in(&self, cf: CfId, span: KeySpan<'_>) -> impl DoubleEndedIterator<Item = &Row> + use<'_> {
+        let (start, end) = sort_keys_of(cf, span);
+        self.rows.range((Included(&start), end.as_deref().map_or(Unbounded, Excluded)))
     }
 
     /// The first or, with `reverse`, the last row in `span` that an iterator sees.

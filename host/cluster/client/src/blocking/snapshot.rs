@@ -49,7 +49,10 @@ impl ClusterSnapshot {
     }
 
     pub(super) fn pairs(self, span: Span) -> BoxedIter {
-        Box::new(self.rows(span).map(|row| row.map(|(key, value, _)| (key, value))))
+        Box::new(
+            self.rows(span)
+                .map(|row| row.and_then(|(key, value, _)| Ok((key, value.map_err(|error| *error)?)))),
+        )
     }
 }
 
@@ -110,7 +113,11 @@ impl Iterator for Rows {
                 }
 
                 let expires_at = (value.expires_at != 0).then_some(value.expires_at);
-                return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()), expires_at)));
+                return Some(Ok((
+                    user_key(&pair.key).into(),
+                    Ok(Value::owned(value.value.into())),
+                    expires_at,
+                )));
             }
 
             let span = self.rest.take()?;

@@ -1,0 +1,76 @@
+"""The responses of a watch. It continues at another node from the position of the last one."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from typing import TYPE_CHECKING
+
+import grpc
+
+from .._errors import InvalidArgumentError
+from .messages import WatchRequest, WatchResponse
+from .nodes import TRANSIENT, Nodes, exception_of
+from .ranges import message_of
+
+if TYPE_CHECKING:
+    from grpc import _CallIterator
+
+
+class Stream:
+    def __init__(self, nodes: Nodes, family: str, bounds: tuple[bytes, bytes], after: int | str | None) -> None:
+        if bounds[0] >= bounds[1]:
+            raise InvalidArgumentError("the range to watch is empty")
+        self._nodes = nodes
+        self._request = WatchRequest(range=message_of(family, *bounds))
+        if isinstance(after, int):
+            self._request.snapshot = after
+        elif after is not None:
+            self._request.position = after
+        self._node = nodes.current
+        self._call: _CallIterator[bytes] | None = None
+        self.is_closed = False
+        # The first response has no events. Once it has come, no change is missed.
+        self.receive()
+
+    @property
+    def position(self) -> str:
+        return self._request.position
+
+    def receive(self) -> WatchResponse | None:
+        """Wait for the next response. Return None once the stream is closed."""
+        failing_since = None
+        for failures in itertools.count(1):
+            self._nodes.check()
+            try:
+                if self._call is None:
+                    self._node = self._nodes.current
+                    self._call = self._node.watch(self._request.SerializeToString(), None, self._nodes.metadata)
+                # ORDER: after the call is stored, so that a concurrent `close` is seen here or cancels it.
+                if self.is_closed:
+                    break
+                response = WatchResponse.FromString(next(self._call))
+            except ValueError:
+                # gRPC's error for a closed channel.
+                self._nodes.check()
+                raise
+            except grpc.RpcError as error:
+                self._call = None
+                if self.is_closed:
+                    break
+                # A node ends a watcher that has paused with RESOURCE_EXHAUSTED.
+                is_transient = error.code() in TRANSIENT or error.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+                failing_since = failing_since or time.monotonic()
+                if not is_transient or time.monotonic() > failing_since + self._nodes.timeout:
+                    raise exception_of(error, self._node.address) from None
+                self._nodes.fail_over(self._node, failures)
+            else:
+                self._request.position = response.position
+                return response
+        self.close()
+        return None
+
+    def close(self) -> None:
+        self.is_closed = True
+        if self._nodes.is_usable and (call := self._call) is not None:
+            call.cancel()
