@@ -1,5 +1,6 @@
 """What only a cluster has: failover, watches, access control and limits. See also `test_contract.py`."""
 
+import contextlib
 import itertools
 import multiprocessing
 import random
@@ -170,6 +171,13 @@ def test_a_watch_continues_a_snapshot_or_a_position(cluster):
         cluster.watch(after="no position")
     with pytest.raises(TypeError, match="prefix"):
         cluster.watch(prefix="text")
+
+
+def test_many_watches_leave_room_for_calls(cluster):
+    with contextlib.ExitStack() as stack:
+        watches = [stack.enter_context(cluster.watch()) for _ in range(260)]
+        cluster[b"key"] = b"value"
+        assert {next(watch).key for watch in watches} == {b"key"}
 
 
 def test_a_forked_child_cannot_use_its_parents_connection(cluster, run):

@@ -29,8 +29,8 @@ _OPTIONS: list[tuple[str, int | str]] = [
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # A watch has no deadline, so only pings tell it that its node hangs.
-    ("grpc.keepalive_time_ms", 5000),
+    # A watch has no deadline, so only pings tell it that its node hangs. They follow a missed heartbeat.
+    ("grpc.keepalive_time_ms", 12_000),
     ("grpc.keepalive_timeout_ms", 5000),
     ("grpc.http2.ping_timeout_ms", 5000),
     ("grpc.http2.max_pings_without_data", 0),

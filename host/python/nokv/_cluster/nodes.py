@@ -7,6 +7,7 @@ import random
 import threading
 import time
 import weakref
+from collections.abc import Iterator
 from typing import Literal
 
 import grpc
@@ -95,7 +96,6 @@ class Node:
         self.methods: dict[str, grpc.UnaryUnaryMultiCallable[bytes, bytes]] = {
             name: self.channel.unary_unary(_SERVICE + name) for name in ("Get", "Scan", "Commit")
         }
-        self.watch: grpc.UnaryStreamMultiCallable[bytes, bytes] = self.channel.unary_stream(_SERVICE + "Watch")
 
 
 class Nodes:
@@ -109,6 +109,8 @@ class Nodes:
         self.timeout = min(timeout, _TIMEOUT_SECONDS_MAX)
         self.is_usable = True
         self._pid = os.getpid()
+        self._access = access
+        self._watch_channels: weakref.WeakSet[grpc.Channel] = weakref.WeakSet()
         self._nodes = [Node(address, access) for address in addresses]
         # By chance, so that the clients of a cluster spread over its nodes.
         self.current = random.SystemRandom().choice(self._nodes)
@@ -134,8 +136,17 @@ class Nodes:
         with self._commits_ended:
             self.is_usable = False
             self._commits_ended.wait_for(lambda: self._commits == 0)
-        for node in self._nodes:
-            node.channel.close()
+        for channel in [*(node.channel for node in self._nodes), *self._watch_channels]:
+            channel.close()
+
+    def watch(self, node: Node, request: bytes) -> tuple[grpc.Channel, Iterator[bytes]]:
+        """Each watch has a connection of its own, because one carries only 256 calls at a time."""
+        channel = self._access.channel(node.address)
+        self._watch_channels.add(channel)
+        # ORDER: after it was added, so that a concurrent `close` is seen here or closes it.
+        self.check()
+        method: grpc.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(_SERVICE + "Watch")
+        return channel, method(request, None, self.metadata)
 
     def fail_over(self, failed: Node, failures: int) -> None:
         """Go on to the node after `failed`. Pause if this call has now tried them all."""

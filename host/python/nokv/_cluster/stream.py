@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import grpc
 
@@ -12,9 +12,6 @@ from .._errors import InvalidArgumentError
 from .messages import WatchRequest, WatchResponse
 from .nodes import TRANSIENT, Nodes, exception_of
 from .ranges import message_of
-
-if TYPE_CHECKING:
-    from grpc import _CallIterator
 
 
 class Stream:
@@ -28,7 +25,7 @@ class Stream:
         elif after is not None:
             self._request.position = after
         self._node = nodes.current
-        self._call: _CallIterator[bytes] | None = None
+        self._call: tuple[grpc.Channel, Iterator[bytes]] | None = None
         self.is_closed = False
         # The first response has no events. Once it has come, no change is missed.
         self.receive()
@@ -45,16 +42,17 @@ class Stream:
             try:
                 if self._call is None:
                     self._node = self._nodes.current
-                    self._call = self._node.watch(self._request.SerializeToString(), None, self._nodes.metadata)
+                    self._call = self._nodes.watch(self._node, self._request.SerializeToString())
                 # ORDER: after the call is stored, so that a concurrent `close` is seen here or cancels it.
                 if self.is_closed:
                     break
-                response = WatchResponse.FromString(next(self._call))
+                response = WatchResponse.FromString(next(self._call[1]))
             except ValueError:
                 # gRPC's error for a closed channel.
                 self._nodes.check()
                 raise
             except grpc.RpcError as error:
+                self._disconnect()
                 self._call = None
                 if self.is_closed:
                     break
@@ -72,5 +70,8 @@ class Stream:
 
     def close(self) -> None:
         self.is_closed = True
+        self._disconnect()
+
+    def _disconnect(self) -> None:
         if self._nodes.is_usable and (call := self._call) is not None:
-            call.cancel()
+            call[0].close()

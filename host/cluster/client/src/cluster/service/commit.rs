@@ -271,7 +271,11 @@ impl<N: Net> Call<N> {
 }
 
 /// Hashes the request as this node encodes it, because clients may encode one message in several ways.
+///
+/// SHA-256 of large values would take longer than their commit. It covers the id, which others cannot guess, so only
+/// the sender could make two of its own commits collide.
 fn digest_of(request: &CommitRequest) -> receipt::Digest {
-    let hash = Sha256::digest(request.encode_to_vec());
+    let contents = xxhash_rust::xxh3::xxh3_128(&request.encode_to_vec());
+    let hash = Sha256::new_with_prefix(contents.to_le_bytes()).chain_update(&request.id).finalize();
     std::array::from_fn(|at| hash[at])
 }

@@ -209,7 +209,9 @@ impl<N: Net> Call<N> {
         let mut wanted = limit;
         let mut rest = Some(span);
 
+        // A store's page is about as large as ours, so most of a further one would be read in vain.
         while rows.len() < limit
+            && bytes < PAGE_BYTES / 2
             && let Some(span) = rest.take()
         {
             let page = self.cluster.scan_page(&mut reader, &span, wanted as u32).await?;
