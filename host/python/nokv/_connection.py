@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import atexit
 import os
+import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NoReturn
 
+from . import _nokv
 from ._database import Family, Snapshot, Transaction, _Database
 from ._errors import InvalidArgumentError, UnsupportedError
 from ._server import _seconds
@@ -31,7 +34,7 @@ def connect(
     """Connect to a cluster, and return it as a mapping with the methods of `Db`. It needs the extra `nokv[cluster]`.
 
     `addresses` are nodes as `HOST:PORT`, in a list or separated by commas. Name several: calls go to one of them, and
-    to the next if that fails. A call tries for `timeout` seconds, at most 240.
+    to the next if that fails. A call tries for `timeout` seconds. More than 240 count as 240.
 
     `ca` is a PEM file that turns TLS on, and `cert` and `key` are those of a client certificate. Without TLS, a `token`
     is sent only to this machine. Arguments that are left out come from the variables NOKV_CLUSTER, NOKV_CLUSTER_CA,
@@ -49,6 +52,23 @@ def _connect(addresses: list[str], access: Access, timeout: float) -> Cluster:
     from ._cluster.nodes import Nodes
 
     return Cluster(Database(Nodes(addresses, access, timeout)), None)
+
+
+def _wait_for_calls() -> bool:
+    give_up = time.monotonic() + 1
+    while _nokv.begin_exit() and time.monotonic() < give_up:
+        time.sleep(0.001)
+    return _nokv.begin_exit() == 0
+
+
+@atexit.register
+def _end_calls_of_daemon_threads() -> None:
+    """See `src/exit.rs`."""
+    if not _wait_for_calls():
+        from ._cluster.nodes import abandon_all
+
+        abandon_all()
+        _wait_for_calls()
 
 
 class _Watched:
@@ -72,6 +92,8 @@ class _Watched:
 
         With `after`, begin at the first change that this snapshot lacks, or at the `position` of an earlier watch.
         Iterating raises NotFoundError if that is older than the cluster's GC lifetime.
+
+        Each item is an `Event`. A delete causes one also if the key was absent, and an expiry causes none.
         """
         from ._cluster import handles
         from ._cluster.ranges import bounds_of

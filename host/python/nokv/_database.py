@@ -60,33 +60,39 @@ def _id_in(db: object, family: object) -> int | str:
     return family._id
 
 
+def _owned(mapping: _T, owner: object) -> _T:
+    """Keep `owner` alive for as long as `mapping`. A subclass of `Db` may clean up when it is collected."""
+    mapping._owner = owner  # type: ignore[attr-defined]
+    return mapping
+
+
 class SnapshotFamily(_Sorted):
     """A column family as a snapshot sees it."""
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
 
 
 class BatchFamily(_Blind):
     """The writes of a batch to a column family."""
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
 
 
 class TransactionFamily(_Mutable):
     """A column family as a transaction reads and writes it."""
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
 
 
 class Snapshot(_Sorted):
     """A read-only mapping of the database as it was when `snapshot` was called."""
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
     _handle: _nokv.Snapshot | handles.Snapshot
 
     def family(self, family: Family) -> SnapshotFamily:
         """Return `family` as this snapshot sees it."""
-        return SnapshotFamily(self._handle, _id_in(self._handle.db, family))
+        return _owned(SnapshotFamily(self._handle, _id_in(self._handle.db, family)), self)
 
     def close(self) -> None:
         """Release the snapshot. Its open iterators keep working."""
@@ -136,12 +142,12 @@ class _Commits:
 class Batch(_Blind, _Commits):
     """Writes that are applied atomically. A `with` block commits them, unless it raises."""
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
     _handle: _nokv.Batch | handles.Batch
 
     def family(self, family: Family) -> BatchFamily:
         """Return the writes of this batch to `family`."""
-        return BatchFamily(self._handle, _id_in(self._handle.db, family))
+        return _owned(BatchFamily(self._handle, _id_in(self._handle.db, family)), self)
 
 
 class Transaction(_Mutable, _Commits):
@@ -150,12 +156,12 @@ class Transaction(_Mutable, _Commits):
     The commit raises ConflictError if a key or a range that the transaction read has changed or expired.
     """
 
-    __slots__ = ()
+    __slots__ = ("_owner",)
     _handle: _nokv.Transaction | handles.Transaction
 
     def family(self, family: Family) -> TransactionFamily:
         """Return `family` as this transaction reads and writes it."""
-        return TransactionFamily(self._handle, _id_in(self._handle.db, family))
+        return _owned(TransactionFamily(self._handle, _id_in(self._handle.db, family)), self)
 
 
 def _completed(result: _T) -> _T:
@@ -196,15 +202,15 @@ class _Database(_Mutable):
 
     def snapshot(self) -> Snapshot:
         """Return a read-only view of the current state. It retains old data until it is closed."""
-        return Snapshot(self._handle.snapshot(), None)
+        return _owned(Snapshot(self._handle.snapshot(), None), self)
 
     def batch(self, *, sync: bool | None = None) -> Batch:
         """Begin an atomic batch. `sync` overrides the option `sync_writes` for its commit."""
-        return Batch(self._handle.batch(sync), None)
+        return _owned(Batch(self._handle.batch(sync), None), self)
 
     def transaction(self, *, sync: bool | None = None) -> Transaction:
         """Begin a serializable transaction. `sync` overrides the option `sync_writes` for its commit."""
-        return Transaction(self._handle.transaction(sync), None)
+        return _owned(Transaction(self._handle.transaction(sync), None), self)
 
     def transact(self, function: Callable[[Transaction], _T], *, sync: bool | None = None) -> _T:
         """Call `function` in a transaction and return its result. After a conflict, retry up to 100 times in total.

@@ -17,6 +17,7 @@ __all__ = [
     "Writable",
     "WriteOnly",
     "__version__",
+    "begin_exit",
 ]
 
 __version__: str
@@ -27,6 +28,8 @@ _Bytes: TypeAlias = bytes | bytearray | memoryview
 # start, stop, prefix, reverse
 _Range: TypeAlias = tuple[_Bytes | None, _Bytes | None, _Bytes | None, bool]
 _Columns: TypeAlias = Literal["keys", "values", "items"]
+
+def begin_exit() -> int: ...
 
 @final
 class Scan(Generic[_Row_co]):

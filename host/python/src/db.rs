@@ -166,6 +166,7 @@ impl Db {
     }
 
     /// `None` if `key` is absent. Otherwise its expiry time, if it has one.
+    #[inline]
     pub fn expiry(&self, py: Python<'_>, cf: CfId, key: &[u8]) -> PyResult<Option<Option<u64>>> {
         self.read(py, |db, mode| {
             let (cf, key) = db.stored_key(mode, cf, key)?;

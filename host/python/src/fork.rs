@@ -36,6 +36,7 @@ fn after_in_parent() {
 #[pyfunction]
 fn after_in_child() {
     FORKS.store(0, Ordering::Relaxed);
+    crate::exit::forget_calls();
 }
 
 pub fn register_hooks(module: &Bound<'_, PyModule>) -> PyResult<()> {

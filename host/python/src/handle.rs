@@ -1,14 +1,16 @@
 //! The operations that each kind of handle provides. [`crate::mapping`] builds all mappings on them.
 
 use nokv_db::{CfId, IterOptions, Value, WriteBatch};
+use pyo3::call::PyCallArgs;
 use pyo3::exceptions::PyTypeError;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
+use pyo3::types::{PyBytes, PyString};
 
 use crate::arguments::{Key, NewValue, Start, Stop, Ttl, key_range};
 use crate::batch::Batch;
 use crate::db::Db;
+use crate::exit::call_python;
 use crate::scan::{Columns, Scan};
 use crate::snapshot::Snapshot;
 use crate::transaction::Transaction;
@@ -27,6 +29,15 @@ pub enum Handle {
 #[cold]
 fn unable(what: &str) -> PyErr {
     PyTypeError::new_err(format!("this handle cannot {what}"))
+}
+
+fn call<'py>(
+    py: Python<'py>,
+    handle: &Py<PyAny>,
+    method: &Bound<'py, PyString>,
+    arguments: impl PyCallArgs<'py>,
+) -> PyResult<Bound<'py, PyAny>> {
+    call_python(py, || handle.bind(py).call_method1(method, arguments))
 }
 
 impl Handle {
@@ -65,7 +76,7 @@ impl Handle {
             Self::Batch(..) => return Err(unable("read")),
             Self::Transaction(tx, cf) => tx.try_borrow_mut(py)?.read(py, key, |tx, key| tx.get(*cf, key))?,
             Self::Cluster(handle, family) => {
-                let value = handle.bind(py).call_method1(intern!(py, "get"), (family, key.object()))?;
+                let value = call(py, handle, intern!(py, "get"), (family, key.object()))?;
                 return Ok(if value.is_none() { None } else { Some(value.cast_into()?) });
             }
         };
@@ -74,6 +85,7 @@ impl Handle {
 
     /// `None` if `key` is absent. Otherwise its expiry time in Unix milliseconds, if it has one. It does not read the
     /// value.
+    #[inline]
     pub fn expiry(&self, py: Python<'_>, key: &Key<'_>) -> PyResult<Option<Option<u64>>> {
         match self {
             Self::Db(db, cf) => db.get().expiry(py, *cf, key),
@@ -83,7 +95,7 @@ impl Handle {
                 tx.try_borrow_mut(py)?.read(py, key, |tx, key| tx.expiry_of(*cf, key))
             }
             Self::Cluster(handle, family) => {
-                let at = handle.bind(py).call_method1(intern!(py, "expiry"), (family, key.object()))?;
+                let at = call(py, handle, intern!(py, "expiry"), (family, key.object()))?;
                 Ok(at.extract::<Option<u64>>()?.map(|at| (at != 0).then_some(at)))
             }
         }
@@ -97,7 +109,7 @@ impl Handle {
             Self::Snapshot(snapshot, _) => of(&snapshot.get().db),
             Self::Batch(..) => Err(unable("read")),
             Self::Transaction(tx, _) => of(&tx.try_borrow(py)?.db),
-            Self::Cluster(handle, _) => handle.bind(py).call_method0(intern!(py, "now_ms"))?.extract(),
+            Self::Cluster(handle, _) => call(py, handle, intern!(py, "now_ms"), ())?.extract(),
         }
     }
 
@@ -114,7 +126,7 @@ impl Handle {
             Self::Cluster(handle, family) => {
                 let IterOptions { lower, upper, prefix, reverse, key_only, .. } = options;
                 let arguments = (family, lower, upper, prefix, reverse, key_only);
-                Scan::of_pairs(&handle.bind(py).call_method1(intern!(py, "scan"), arguments)?, columns)
+                Scan::of_pairs(&call(py, handle, intern!(py, "scan"), arguments)?, columns)
             }
         }
     }
@@ -154,7 +166,7 @@ impl Handle {
             }),
             Self::Cluster(handle, family) => {
                 let arguments = (family, key.object(), value.object(), ttl.map_or(0, |ttl| ttl.ms));
-                handle.call_method1(py, intern!(py, "set"), arguments).map(drop)
+                call(py, handle, intern!(py, "set"), arguments).map(drop)
             }
         }
     }
@@ -167,7 +179,7 @@ impl Handle {
             Self::Batch(batch, cf) => batch.try_borrow_mut(py)?.add(|batch| batch.delete(*cf, bytes)),
             Self::Transaction(tx, cf) => tx.try_borrow_mut(py)?.add(|tx| tx.del(*cf, bytes)),
             Self::Cluster(handle, family) => {
-                handle.call_method1(py, intern!(py, "delete"), (family, key.object())).map(drop)
+                call(py, handle, intern!(py, "delete"), (family, key.object())).map(drop)
             }
         }
     }
@@ -188,7 +200,7 @@ impl Handle {
             Self::Transaction(tx, cf) => tx.try_borrow_mut(py)?.add(|tx| tx.del_range(*cf, range)),
             Self::Cluster(handle, family) => {
                 let arguments = (family, start.object(), stop.as_ref().map(Stop::object));
-                handle.call_method1(py, intern!(py, "delete_range"), arguments).map(drop)
+                call(py, handle, intern!(py, "delete_range"), arguments).map(drop)
             }
         }
     }

@@ -6,6 +6,7 @@
 //! 2. No lock is held while the GIL is taken back: Python stops a daemon thread there when the interpreter exits.
 //! 3. The engine's threads never call Python.
 //! 4. A forked child neither uses nor drops a writable engine of its parent: see [`fork`].
+//! 5. Calls to the Python code of a cluster go through [`exit`].
 #![forbid(unsafe_code)]
 
 mod arguments;
@@ -13,6 +14,7 @@ mod attempts;
 mod batch;
 mod db;
 mod error;
+mod exit;
 mod files;
 mod fork;
 mod handle;
@@ -32,6 +34,7 @@ fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     error::load_classes(module.py())?;
     fork::register_hooks(module)?;
     module.add("__version__", nokv_db::internal::VERSION)?;
+    module.add_function(wrap_pyfunction!(exit::begin_exit, module)?)?;
     module.add_class::<attempts::Attempts>()?;
     module.add_class::<batch::Batch>()?;
     module.add_class::<db::Db>()?;

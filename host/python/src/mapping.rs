@@ -61,8 +61,8 @@ impl Readable {
         self.0.count(py)
     }
 
-    fn _scan(&self, py: Python<'_>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
-        self.0.scan(py, range.options(columns)?, columns)
+    fn _scan(this: &Bound<'_, Self>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+        Ok(this.get().0.scan(this.py(), range.options(columns)?, columns)?.owned_by(this))
     }
 }
 

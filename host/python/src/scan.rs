@@ -13,6 +13,7 @@ use pyo3::types::{PyBytes, PyIterator, PyTuple};
 use crate::arguments::{Prefix, Start, Stop, flag};
 use crate::db::Db;
 use crate::error::raise;
+use crate::exit::call_python;
 use crate::files::Files;
 use crate::fork::ProcessLocal;
 use crate::length::Counted;
@@ -201,6 +202,8 @@ enum Rows {
 pub struct Scan {
     rows: Rows,
     columns: Columns,
+    /// Keeps the mapping alive. A subclass of `Db` may clean up when it is collected.
+    _owner: Option<Py<PyAny>>,
 }
 
 impl Scan {
@@ -222,11 +225,15 @@ impl Scan {
             Ok(reader)
         })?;
         let reader = ProcessLocal::new(db.get().access()?, Mutex::new(reader));
-        Ok(Self { rows: Rows::Local(Local { reader, db: db.clone().unbind() }), columns })
+        Ok(Self { rows: Rows::Local(Local { reader, db: db.clone().unbind() }), columns, _owner: None })
     }
 
     pub fn of_pairs(pairs: &Bound<'_, PyAny>, columns: Columns) -> PyResult<Self> {
-        Ok(Self { rows: Rows::Pairs(pairs.try_iter()?.unbind()), columns })
+        Ok(Self { rows: Rows::Pairs(pairs.try_iter()?.unbind()), columns, _owner: None })
+    }
+
+    pub fn owned_by(self, owner: &Bound<'_, PyAny>) -> Self {
+        Self { _owner: Some(owner.clone().unbind()), ..self }
     }
 
     /// Consumes the remaining rows.
@@ -265,7 +272,7 @@ impl Scan {
                     Columns::Items => PyTuple::new(py, [key(), value()])?.into_any(),
                 }))
             }
-            Rows::Pairs(pairs) => match (pairs.bind(py).clone().next(), self.columns) {
+            Rows::Pairs(pairs) => match (call_python(py, || pairs.bind(py).clone().next()), self.columns) {
                 (None, _) => Ok(None),
                 (Some(Ok(pair)), Columns::None | Columns::Items) => Ok(Some(pair)),
                 (Some(Ok(pair)), Columns::Keys) => pair.get_item(0).map(Some),

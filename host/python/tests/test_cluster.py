@@ -180,6 +180,63 @@ def test_many_watches_leave_room_for_calls(cluster):
         assert {next(watch).key for watch in watches} == {b"key"}
 
 
+def test_a_signal_handler_may_close_during_a_write_or_a_read(cluster, run):
+    run(f"""
+        import signal
+        for operation in [lambda: db.set(b"key", b"value"), lambda: db.get(b"key"), lambda: list(db.watch())]:
+            db = nokv.connect({cluster.addresses!r})
+            signal.signal(signal.SIGALRM, lambda *_: db.close())
+            signal.setitimer(signal.ITIMER_REAL, 0.1)
+            try:
+                while True:
+                    operation()
+            except nokv.ClosedError:
+                pass
+    """)
+
+
+def test_a_watch_that_keeps_failing_after_its_confirmation_raises(cluster, monkeypatch):
+    nodes = cluster._handle.nodes
+    watch = nodes.watch
+
+    def failing(responses):
+        yield next(responses)
+        raise Failure(grpc.StatusCode.UNAVAILABLE)
+
+    monkeypatch.setattr(nodes, "watch", lambda *arguments: ((call := watch(*arguments))[0], failing(call[1])))
+    nodes.timeout = 0.3
+    with pytest.raises(nokv.UnavailableError):
+        next(cluster.watch())
+
+
+@pytest.mark.parametrize("operation", ['db.get(b"key")', 'db.set(b"key", b"")', "list(db.scan())"])
+def test_a_program_exits_cleanly_while_a_daemon_thread_calls(cluster, run, operation):
+    run(f"""
+        import threading, time
+        db = nokv.connect({cluster.addresses!r})
+        def loop():
+            while True:
+                {operation}
+        threading.Thread(target=loop, daemon=True).start()
+        time.sleep(0.1)
+    """)
+
+
+def test_a_watch_goes_on_after_ctrl_c(cluster, run):
+    run(f"""
+        import signal
+        db = nokv.connect({cluster.addresses!r})
+        watch = db.watch()
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        try:
+            signal.setitimer(signal.ITIMER_REAL, 0.1)
+            next(watch)
+        except KeyboardInterrupt:
+            db[b"key"] = b"value"
+        assert next(watch).key == b"key"
+    """)
+
+
 def test_a_forked_child_cannot_use_its_parents_connection(cluster, run):
     run(f"""
         db = nokv.connect({cluster.addresses!r})

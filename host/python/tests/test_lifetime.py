@@ -190,3 +190,13 @@ def test_forked_workers_read_through_their_own_handles(run):
                 print(pool.map(read, [b"a", b"b"]))
     """
     assert run(program) == "[b'1', b'2']\n"
+
+
+def test_handles_keep_a_subclass_from_its_clean_up(path):
+    class Closing(nokv.Db):
+        def __del__(self):
+            self.close()
+
+    Closing(path)[b"key"] = b"value"
+    assert Closing(path).snapshot()[b"key"] == Closing(path, read_only=True).transaction()[b"key"] == b"value"
+    assert list(Closing(path).scan_keys()) == [b"key"]

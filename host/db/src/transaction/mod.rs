@@ -112,13 +112,15 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
 
         // A caller that learns of a Redis collection has read the key too.
         let found = stored();
+        let expires_at = match &found {
+            Ok(found) => found.as_ref().and_then(|(_, expires_at)| *expires_at),
+            Err(Error::RedisCollection(_)) => self.snapshot.expiry_of(key.cf, key.user_key)?.flatten(),
+            Err(_) => return found,
+        };
         let reads = &mut self.state.lock().reads;
-        if matches!(found, Ok(_) | Err(Error::RedisCollection(_))) {
-            reads.keys.insert(key.to_buf());
-        }
-        let found = found?;
-        reads.note_expiry(found.as_ref().and_then(|(_, expires_at)| *expires_at));
-        Ok(found)
+        reads.keys.insert(key.to_buf());
+        reads.note_expiry(expires_at);
+        found
     }
 
     /// Iterates over the keys in `range`, from either end: those of the snapshot, merged with the writes that

@@ -1,6 +1,7 @@
 """The client of the gRPC service in kv.proto.
 
 messages   the messages of the service
+clock      the clock for deadlines
 access     addresses, TLS and the token
 nodes      sends a call, and repeats it at other nodes
 ranges     key ranges

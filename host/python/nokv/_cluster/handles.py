@@ -221,7 +221,12 @@ class Transaction:
         if key in state.writes:
             put = state.writes[key]
             return put.value if put else None
-        row = self._read(family, key, False)
+        try:
+            row = self._read(family, key, False)
+        except InvalidArgumentError:
+            # A caller that learns of a Redis collection has read the key too.
+            self._read(family, key, True)
+            raise
         return row.value if row.version else None
 
     def expiry(self, family: str, key: bytes) -> int | None:

@@ -27,6 +27,7 @@ from .._errors import (
     UnsupportedError,
 )
 from .access import Access
+from .clock import now
 from .messages import CommitRequest, GetRequest
 
 _SERVICE = "/nokv_api.v1.KvService/"
@@ -68,6 +69,13 @@ def _after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_after_fork)
+
+
+def abandon_all() -> None:
+    """End all running calls now, also commits."""
+    for nodes in list(_open):
+        nodes.timeout = 0
+        nodes.close()
 
 
 def _was_not_sent(error: grpc.RpcError) -> bool:
@@ -114,13 +122,16 @@ class Nodes:
         self._nodes = [Node(address, access) for address in addresses]
         # By chance, so that the clients of a cluster spread over its nodes.
         self.current = random.SystemRandom().choice(self._nodes)
-        self._commits = 0
+        # The threads that are in a commit.
+        self._committing: list[int] = []
         self._commits_ended = threading.Condition()
         _open.add(self)
         try:
             self.call("Get", GetRequest().SerializeToString(), unreached_seconds=_FIRST_CONNECTION_SECONDS)
-        except BaseException:
+        except BaseException as error:
             self.close()
+            if isinstance(error, UnavailableError):
+                raise UnavailableError(f"{error}; check it with nokv cluster status") from None
             raise
 
     def check(self) -> None:
@@ -135,16 +146,21 @@ class Nodes:
             return
         with self._commits_ended:
             self.is_usable = False
-            self._commits_ended.wait_for(lambda: self._commits == 0)
-        for channel in [*(node.channel for node in self._nodes), *self._watch_channels]:
+            # This is a signal handler, and the commit that it has interrupted closes the channels when it ends.
+            if threading.get_ident() in self._committing:
+                return
+            # With a limit, because Ctrl-C can keep a commit from signing off.
+            self._commits_ended.wait_for(lambda: not self._committing, self.timeout + _PAUSE_SECONDS)
+            channels = [*(node.channel for node in self._nodes), *self._watch_channels]
+        for channel in channels:
             channel.close()
 
     def watch(self, node: Node, request: bytes) -> tuple[grpc.Channel, Iterator[bytes]]:
         """Each watch has a connection of its own, because one carries only 256 calls at a time."""
         channel = self._access.channel(node.address)
-        self._watch_channels.add(channel)
-        # ORDER: after it was added, so that a concurrent `close` is seen here or closes it.
-        self.check()
+        with self._commits_ended:
+            self.check()
+            self._watch_channels.add(channel)
         method: grpc.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(_SERVICE + "Watch")
         return channel, method(request, None, self.metadata)
 
@@ -165,19 +181,22 @@ class Nodes:
         self.check()
         with self._commits_ended:
             self.check()
-            self._commits += 1
+            self._committing.append(threading.get_ident())
         try:
             return self.call("Commit", data)
         finally:
             with self._commits_ended:
-                self._commits -= 1
-                if not self.is_usable:
+                self._committing.remove(threading.get_ident())
+                is_last = not self.is_usable and not self._committing
+                if is_last:
                     self._commits_ended.notify_all()
+            if is_last:
+                self.close()
 
     def call(self, method: Literal["Get", "Scan", "Commit"], request: bytes, unreached_seconds: float = 0) -> bytes:
         """Return the response. With `unreached_seconds`, give up that early if no connection comes about."""
         is_write = method == "Commit"
-        begun = time.monotonic()
+        begun = now()
         left = self.timeout
         attempt_seconds = _ATTEMPT_SECONDS + len(request) / _REQUEST_BYTES_PER_SECOND
         was_sent = is_in_doubt = False
@@ -192,6 +211,8 @@ class Nodes:
                 return node.methods[method](request, min(attempt_seconds, left), self.metadata)
             except ValueError:
                 # gRPC's error for a closed channel.
+                if is_in_doubt:
+                    raise OutcomeUnknownError("the write may or may not have taken effect: it was abandoned") from None
                 self.check()
                 raise
             except grpc.RpcError as error:
@@ -206,7 +227,7 @@ class Nodes:
                 failures += 1
                 self.fail_over(node, failures)
                 patience = self.timeout if was_sent or not unreached_seconds else min(unreached_seconds, self.timeout)
-                if (left := begun + patience - time.monotonic()) > 0:
+                if (left := begun + patience - now()) > 0:
                     continue
             # A refusal of a repeat says nothing about the attempts before it.
             if is_in_doubt:

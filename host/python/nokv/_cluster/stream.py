@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import itertools
-import time
 from collections.abc import Iterator
 
 import grpc
 
 from .._errors import InvalidArgumentError
+from .clock import now
 from .messages import WatchRequest, WatchResponse
 from .nodes import TRANSIENT, Nodes, exception_of
 from .ranges import message_of
@@ -27,6 +26,9 @@ class Stream:
         self._node = nodes.current
         self._call: tuple[grpc.Channel, Iterator[bytes]] | None = None
         self.is_closed = False
+        # The failures since a node last sent more than its confirmation, and the time of the first.
+        self._failures = 0
+        self._failing_since = 0.0
         # The first response has no events. Once it has come, no change is missed.
         self.receive()
 
@@ -36,9 +38,9 @@ class Stream:
 
     def receive(self) -> WatchResponse | None:
         """Wait for the next response. Return None once the stream is closed."""
-        failing_since = None
-        for failures in itertools.count(1):
+        while True:
             self._nodes.check()
+            is_new = self._call is None
             try:
                 if self._call is None:
                     self._node = self._nodes.current
@@ -58,11 +60,22 @@ class Stream:
                     break
                 # A node ends a watcher that has paused with RESOURCE_EXHAUSTED.
                 is_transient = error.code() in TRANSIENT or error.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
-                failing_since = failing_since or time.monotonic()
-                if not is_transient or time.monotonic() > failing_since + self._nodes.timeout:
+                if self._failures == 0:
+                    self._failing_since = now()
+                self._failures += 1
+                self._nodes.check()
+                if not is_transient or now() > self._failing_since + self._nodes.timeout:
+                    self._failures = 0
                     raise exception_of(error, self._node.address) from None
-                self._nodes.fail_over(self._node, failures)
+                self._nodes.fail_over(self._node, self._failures)
+            except BaseException:
+                # gRPC cannot continue a call after Ctrl-C, so the next step reconnects.
+                self._disconnect()
+                self._call = None
+                raise
             else:
+                if not is_new:
+                    self._failures = 0
                 self._request.position = response.position
                 return response
         self.close()

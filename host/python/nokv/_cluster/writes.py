@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import heapq
 import math
-import time
 from bisect import bisect_left
 from collections.abc import Iterator
 from operator import itemgetter
 from typing import NamedTuple
 
 from .._errors import TooLargeError
+from .clock import now
 from .messages import CommitRequest
 from .ranges import KEY_BYTES_MAX, Ranges, after
 
@@ -30,14 +30,14 @@ def check_size(key: bytes, value: bytes = b"") -> None:
 
 class Put(NamedTuple):
     value: bytes
-    # The time of expiry by `time.monotonic`, or None.
+    # The time of expiry by `now`, or None.
     deadline: float | None
 
     def ttl_ms(self) -> int | None:
         """Return the time that is left, which may be negative."""
         if self.deadline is None:
             return None
-        return min(math.ceil((self.deadline - time.monotonic()) * 1000), _TTL_MS_MAX)
+        return min(math.ceil((self.deadline - now()) * 1000), _TTL_MS_MAX)
 
     def add_to(self, request: CommitRequest, family: str, key: bytes) -> None:
         if (ttl_ms := self.ttl_ms()) is None or ttl_ms > 0:
@@ -49,7 +49,7 @@ class Put(NamedTuple):
 def put_of(key: bytes, value: bytes, ttl_ms: int) -> Put:
     """A TTL counts from this call, although the cluster counts from the commit."""
     check_size(key, value)
-    return Put(value, time.monotonic() + ttl_ms / 1000 if ttl_ms else None)
+    return Put(value, now() + ttl_ms / 1000 if ttl_ms else None)
 
 
 class FamilyState:
