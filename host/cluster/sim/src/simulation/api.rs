@@ -76,7 +76,7 @@ impl Nodes for Services {
 
     async fn commit(&self, request: CommitRequest) -> Result<CommitResponse, Status> {
         let net = &self.context.net;
-        if net.random() % 40 > 0 {
+        if !net.random().is_multiple_of(40) {
             return self.any().commit(&request, Arc::new(Anybody), CALL_MS).await;
         }
         // This node dies in the middle of a two-phase commit.
