@@ -20,7 +20,7 @@ export NOKV_CLUSTER
 
 blocks() { awk -v fence="\`\`\`$1" '/^```/ { inside = $0 == fence; next } inside' "$root/docs/programs.md"; }
 
-blocks sh | bash -euo pipefail >shell.out
+blocks bash | bash -euo pipefail >shell.out
 [ "$(grep -c '"committed": true' shell.out) $(grep -c '"d29ybGQ="' shell.out) $(grep -c failedKey shell.out)" = "2 2 1" ]
 [ "$("$nokv" get hello)" = world ]
 
