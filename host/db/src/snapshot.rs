@@ -1,7 +1,7 @@
 //! Snapshots, and the reads at them.
 
 use nokv_core::engine::ReadMode;
-use nokv_core::formats::{CfId, Seq, Version};
+use nokv_core::formats::{CfId, KeyRef, Seq, Version};
 use nokv_core::keys::{AsFamily, KeyRange, Prefix};
 use nokv_core::read::point::Value;
 use nokv_core::{MemIndex, Result, Vfs};
@@ -56,8 +56,16 @@ impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
     /// the value log.
     #[doc(hidden)]
     pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<Option<u64>>> {
+        self.db.check(cf)?;
+        self.expiry_in_any_family(cf, key)
+    }
+
+    /// As [`Snapshot::expiry_of`], also for a family that has been dropped.
+    pub(crate) fn expiry_in_any_family(&self, cf: CfId, key: &[u8]) -> Result<Option<Option<u64>>> {
         let (cf, key) = self.db.stored_key(self.read_mode(), cf, key)?;
-        let stored = self.db.expiry_of_in(self.read_mode(), cf, &key)?.map(crate::expiry_of);
+        let hit =
+            self.db.inner.engine.get_unread_in(self.read_mode(), KeyRef::new(cf, &key), Version::MAX)?;
+        let stored = hit.map(|hit| crate::expiry_of(hit.expires_at));
         Ok(stored.filter(|at| at.is_none_or(|at| at > self.point.time_ms())))
     }
 

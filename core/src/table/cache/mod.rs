@@ -44,7 +44,7 @@ const NEIGHBOURS: usize = 16;
 const FREE_SHARE: usize = 16;
 /// A value of this size waits for its second miss even while there is free space. Keeping it makes the next read use
 /// fresh memory, whose page faults cost several times as much as the read.
-const SECOND_MISS_BYTES_MIN: usize = 16 << 10;
+const SECOND_MISS_BYTES_MIN: usize = 64 << 10;
 /// Large values age whenever misses have read about as much as the cache holds, at this many bytes each.
 const MISS_BYTES: usize = 4 << 10;
 

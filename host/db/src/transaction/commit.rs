@@ -76,7 +76,8 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         let since = self.snapshot.seq();
         let reads = &mut self.state.lock().reads;
         while let Some(key) = self.unread.last() {
-            reads.note_expiry(self.snapshot.expiry_of(key.cf, &key.user_key)?.flatten());
+            // The drop of its family is a conflict, which the write reports.
+            reads.note_expiry(self.snapshot.expiry_in_any_family(key.cf, &key.user_key)?.flatten());
             reads.keys.extend(self.unread.pop());
         }
 
