@@ -153,14 +153,20 @@ Examples:
     /// Exit code 0 means that all records are synced to disk. An interrupted import leaves a prefix of the
     /// input in the database. After a part of a Redis dump, the database is refused until an import finishes.
     ///
-    /// Text must be UTF-8, or UTF-16 with a byte order mark. Lines must end with LF or CR LF, which is not
-    /// part of the value.
+    /// Text must be UTF-8, or UTF-16 with a byte order mark. Lines end with LF or CR LF, or all with CR. The
+    /// line end is not part of the value. In a table, a cell that contains CR or LF must be in quotes.
     ///
     /// Lines that start with # are comments, unless they have the cells of a record. A table row may omit
     /// empty last cells. A misplaced quote stops the import. If a header has blanks after a separator, as in
     /// "name, id", the blanks around cells are dropped, except inside quotes. In other tables they are kept,
-    /// and a key that starts or ends with a blank must be in quotes. In tsv, a first line of key, TAB, value
-    /// is a header, unless you pass --escapes yes.
+    /// and a key that starts or ends with a blank must be in quotes.
+    ///
+    /// Joined tables may repeat the header, with the same columns in any order or letter case. If a record
+    /// looks like the header, put only its key into quotes.
+    ///
+    /// In tsv, a first line of key, TAB, value is a header, unless you pass --escapes yes. The lines below it
+    /// are a table, so quotes around a cell are removed. Without a header, quotes are data, and those that
+    /// look like a spreadsheet's stop the import unless you pass --escapes.
     ///
     /// A table may have 16,384 columns, with 1 MiB of names. Consecutive blank lines are limited to about 4
     /// million, or 128 MiB. --max-record-bytes does not apply to rdb.

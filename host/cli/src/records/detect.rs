@@ -10,51 +10,60 @@ use crate::commands::data::args::InputFormat;
 /// of `--key`.
 pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     let text = head.lines();
-    let mut after_comments = text.split_inclusive(|b| *b == b'\n').filter(|line| !jsonl::is_skipped(line));
     if text.trim_ascii().is_empty() {
         return None;
     }
 
-    let line = after_comments.next().unwrap_or_default();
-    // A first record of TSV may start with "#" too.
-    let first_of_tsv = text.split(|b| *b == b'\n').find(|line| !tsv::is_skipped(line));
-    let is_tsv = first_of_tsv.is_some_and(|line| jsonl::is_skipped(line) && line.contains(&b'\t'));
-    match line.trim_ascii_start().first() {
-        Some(b'[') if !is_tsv => return Some(InputFormat::Json),
-        Some(b'{') if !is_tsv => {
-            // An object that continues past its first line means JSON. Without a line ending, it may just be
-            // one long JSON line.
-            let is_open = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof());
-            let goes_on = is_open && line.ends_with(b"\n");
-            return Some(if goes_on { InputFormat::Json } else { InputFormat::Jsonl });
-        }
-        _ => {}
-    }
-
+    let line =
+        text.split_inclusive(|b| *b == b'\n').find(|line| !jsonl::is_skipped(line)).unwrap_or_default();
+    let parsed = serde_json::from_slice::<IgnoredAny>(line);
+    let is_open = parsed.as_ref().is_err_and(serde_json::Error::is_eof);
+    let json = match line.trim_ascii_start().first() {
+        Some(b'[') => Some(InputFormat::Json),
+        // An object that continues past its first line means JSON. Without a line ending, it may just be one
+        // long JSON line.
+        Some(b'{') if is_open && line.ends_with(b"\n") => Some(InputFormat::Json),
+        Some(b'{') => Some(InputFormat::Jsonl),
+        _ => None,
+    };
+    // A key of TSV may start with a bracket too, as in `{user}:1`, or with "#".
     let mut lines = text.split(|b| *b == b'\n').filter(|line| !tsv::is_skipped(line));
-    if let Some(field) = field {
-        let is_field = |line: &[u8]| {
-            let name = line.iter().position(|b| *b == b':').map(|at| &line[..at]);
-            name.is_some_and(|name| name.eq_ignore_ascii_case(field.as_bytes()))
-        };
-        if lines.any(is_field) {
-            return Some(InputFormat::Deb822);
-        }
-        return csv::has_header(head, Some(field)).then_some(InputFormat::Csv);
+    let is_tsv = lines.clone().next().is_some_and(|line| line.starts_with(b"#"));
+    if json.is_some() && !is_tsv && (is_open || parsed.is_ok()) {
+        return json;
     }
 
-    if lines.all(|line| line.iter().filter(|b| **b == b'\t').count() == 1) {
-        return Some(InputFormat::Tsv);
+    match field {
+        Some(field) if are_stanzas(lines.clone(), field) => Some(InputFormat::Deb822),
+        None if lines.all(|line| tsv::split(line).is_some()) => Some(InputFormat::Tsv),
+        _ if csv::has_header(head, field) => Some(InputFormat::Csv),
+        _ => json,
     }
-    csv::has_header(head, None).then_some(InputFormat::Csv)
 }
 
-/// For an input without the key, returns the format whose reader can list the columns or fields that it has.
+/// Returns whether every line starts or continues a field, and one of them is `field`. A table's header is no
+/// such line, although its rows may be, as with the key `user:1`.
+fn are_stanzas<'a>(lines: impl Iterator<Item = &'a [u8]> + Clone, field: &str) -> bool {
+    let mut names = lines.filter(|line| !matches!(line, [b' ' | b'\t' | b'#', ..])).map(field_name);
+    names.clone().all(|name| name.is_some())
+        && names.any(|name| name.is_some_and(|name| name.eq_ignore_ascii_case(field.as_bytes())))
+}
+
+/// Returns the text before the first colon, unless it has several cells.
+fn field_name(line: &[u8]) -> Option<&[u8]> {
+    let name = &line[..line.iter().position(|b| *b == b':')?];
+    (!name.iter().any(|b| csv::SEPARATORS.contains(b))).then_some(name)
+}
+
+/// For an input that fits no format, returns the one whose reader can say what is wrong with it.
 pub(crate) fn nearest_format(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     let mut lines = head.lines().split(|b| *b == b'\n').filter(|line| !tsv::is_skipped(line));
-    let name = deb822::field_name(lines.clone().next()?);
-    if field.is_some() && name.is_some_and(|name| !name.iter().any(|b| csv::SEPARATORS.contains(b))) {
+    let first = lines.clone().next()?;
+    if field.is_some() && field_name(first).is_some() && deb822::field_name(first).is_some() {
         return Some(InputFormat::Deb822);
+    }
+    if field.is_none() && tsv::split(first).is_some() {
+        return Some(InputFormat::Tsv);
     }
     lines.any(|line| line.iter().any(|b| csv::SEPARATORS.contains(b))).then_some(InputFormat::Csv)
 }

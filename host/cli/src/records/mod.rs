@@ -3,7 +3,8 @@
 //! - Readers stream one record at a time. Memory grows with the bytes actually read, never with a declared
 //!   size.
 //! - `limits` bounds the cost of one record and of compressed input.
-//! - Line endings (LF or CR LF) are not part of a value. Empty lines between records are skipped.
+//! - Line endings (LF, CR LF, or CR throughout) are not part of a value. Empty lines between records are
+//!   skipped.
 //! - Every error has a 1-based line number: that of the error, or of the start of its record.
 
 pub mod csv;
@@ -28,6 +29,9 @@ pub use crate::store::Row;
 
 /// The longest line or stanza, in bytes: the largest key and value with every byte as a six-byte JSON escape.
 pub const RECORD_BYTES_MAX: u64 = 6 * (KEY_BYTES_MAX as u64 + VALUE_BYTES_MAX as u64) + 1024;
+
+/// The byte order mark in UTF-8. Each part of a joined file may start with one.
+const MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// One record, borrowed from the reader until the next call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

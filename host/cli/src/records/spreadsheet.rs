@@ -5,11 +5,13 @@
 //!   prevent that. A spreadsheet that expects another separator ignores the quotes, so this holds after
 //!   [`CELL_STARTS`] too.
 //! - Bytes that are not UTF-8 text are written with the escapes of [`tsv`].
+//!
+//! A key is in quotes if its row would otherwise read as the start of a joined file.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use super::{RecordWriter, tsv};
+use super::{MARK, RecordWriter, csv, tsv};
 use crate::store::Row;
 
 /// The header row.
@@ -90,8 +92,14 @@ fn write_doubling_quotes(out: &mut dyn Write, text: &str) -> io::Result<()> {
 }
 
 impl Writer {
-    fn cell(&mut self, out: &mut dyn Write, bytes: &[u8], is_continued: bool) -> io::Result<()> {
-        if is_plain_ascii(bytes) {
+    fn cell(
+        &mut self,
+        out: &mut dyn Write,
+        bytes: &[u8],
+        is_continued: bool,
+        needs_quotes: bool,
+    ) -> io::Result<()> {
+        if !needs_quotes && is_plain_ascii(bytes) {
             return out.write_all(bytes);
         }
 
@@ -115,7 +123,7 @@ impl Writer {
 
         // Also quote the delimiters of other locales. An empty cell is quoted so that its row does not look
         // blank.
-        let is_plain = !text.is_empty() && text.trim() == text;
+        let is_plain = !needs_quotes && !text.is_empty() && text.trim() == text;
         if is_plain && !is_formula && !text.contains([',', ';', '|', '"', '\t', '\n', '\r']) {
             return out.write_all(text.as_bytes());
         }
@@ -134,9 +142,11 @@ impl Writer {
 
 impl RecordWriter for Writer {
     fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
-        self.cell(out, key, continues_number(value))?;
+        let is_name = |cell| csv::fold(cell).eq(*b"key") || csv::fold(cell).eq(*b"value");
+        let is_like_start = key.starts_with(MARK) || (is_name(key) && is_name(value));
+        self.cell(out, key, continues_number(value), is_like_start)?;
         out.write_all(b",")?;
-        self.cell(out, value, false)?;
+        self.cell(out, value, false, false)?;
         out.write_all(b"\r\n")
     }
 }

@@ -1,6 +1,6 @@
 //! Decodes an input with [`nokv_db::text`], and keeps its first bytes for the detection of the format.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 use nokv_db::text::{Encoding, MARK_BYTES_MAX, Unreadable, check_line_ends};
 
@@ -18,6 +18,8 @@ pub struct Head {
     pub is_whole: bool,
     /// The input had a byte order mark, so `nokv export` did not write it.
     pub had_mark: bool,
+    /// Lines end with CR alone. In `bytes`, each is replaced with LF.
+    pub has_cr_ends: bool,
 }
 
 impl Head {
@@ -33,8 +35,30 @@ impl Head {
 
     /// Returns the complete lines, with their line endings.
     pub fn lines(&self) -> &[u8] {
-        let end = self.bytes.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
+        let end = self.bytes.iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
         if self.is_whole || end == 0 { &self.bytes } else { &self.bytes[..end] }
+    }
+
+    /// Returns `input` with LF line endings if it has CR alone. The CSV parser does not need this.
+    pub(crate) fn with_line_feeds(&self, input: Box<dyn BufRead>) -> Box<dyn BufRead> {
+        if self.has_cr_ends { Box::new(BufReader::new(LineFeeds(input))) } else { input }
+    }
+}
+
+/// Replaces each CR with LF.
+struct LineFeeds<R>(R);
+
+impl<R: Read> Read for LineFeeds<R> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(to)?;
+        replace_crs(&mut to[..read]);
+        Ok(read)
+    }
+}
+
+fn replace_crs(text: &mut [u8]) {
+    for byte in text.iter_mut().filter(|byte| **byte == b'\r') {
+        *byte = b'\n';
     }
 }
 
@@ -67,16 +91,16 @@ fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
     Ok((bytes, false))
 }
 
-/// Inspects the head of `input`, and returns a reader that yields UTF-8 with LF or CR LF line endings.
+/// Inspects the head of `input`, and returns a reader that yields UTF-8.
 ///
 /// # Errors
-/// The outer error is an I/O error, the inner one an unsupported encoding or line ending.
+/// The outer error is an I/O error, the inner one an unsupported encoding.
 pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable>> {
     let (mut bytes, mut is_whole) = take_head(&mut input)?;
     if RDB_MAGICS.iter().any(|magic| bytes.starts_with(magic)) || starts_commands(&bytes) {
         // The files of Redis are binary, so pass them through unchanged.
         let input = io::Cursor::new(bytes.clone()).chain(input);
-        return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));
+        return Ok(Ok((Head { bytes, is_whole, ..Head::default() }, Box::new(input))));
     }
 
     let (encoding, mark_bytes) = match Encoding::of(&bytes) {
@@ -88,10 +112,12 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
         input = encoding.reader(io::Cursor::new(bytes).chain(input));
         (bytes, is_whole) = take_head(&mut input)?;
     }
-    if let Err(cause) = check_line_ends(&bytes) {
-        return Ok(Err(cause));
-    }
 
     let text = io::Cursor::new(bytes.clone()).chain(input);
-    Ok(Ok((Head { bytes, is_whole, had_mark: mark_bytes > 0 }, Box::new(text))))
+    // A file with CR line ends may still end with CR LF.
+    let has_cr_ends = check_line_ends(bytes.trim_suffix(b"\r\n")).is_err();
+    if has_cr_ends {
+        replace_crs(&mut bytes);
+    }
+    Ok(Ok((Head { bytes, is_whole, had_mark: mark_bytes > 0, has_cr_ends }, Box::new(text))))
 }

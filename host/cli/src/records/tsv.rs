@@ -10,8 +10,11 @@
 //!
 //! Other programs write backslashes unescaped. The reader detects likely cases and asks for an explicit
 //! [`Escapes`]: an unknown escape, or an escape inside something that looks like a Windows path, such as
-//! `C:\temp`. The writer avoids this ambiguity by writing a TAB in such a position as `\x09`. A key and value
-//! that are both quoted are ambiguous too, so the writer encodes the first quote as `\x22`.
+//! `C:\temp`. The writer avoids this ambiguity by writing a TAB in such a position as `\x09`.
+//!
+//! Spreadsheets put some cells into quotes. Below the header `key`, TAB, `value`, which the writer never
+//! prints, [`Table`] removes them. Without a header, quotes are data. The reader refuses those that look like
+//! a spreadsheet's, and the writer encodes the first of such quotes as `\x22`.
 
 use std::io::{self, BufRead, Write};
 
@@ -19,7 +22,7 @@ use clap::ValueEnum;
 use nokv_core::formats::shown::Escaped;
 
 use super::text::Head;
-use super::{Lines, ReadError, Record, RecordReader, RecordWriter, check_limits};
+use super::{Lines, MARK, ReadError, Record, RecordReader, RecordWriter, check_limits, csv};
 use crate::store::Row;
 
 /// How the reader interprets backslashes.
@@ -31,76 +34,20 @@ pub enum Escapes {
     No,
 }
 
-/// Reads records.
-pub struct Reader<R> {
-    lines: Lines<R>,
+/// Resolves the escapes of a record.
+struct Decoder {
     escapes: Option<Escapes>,
     had_mark: bool,
-    /// The next line is the header.
-    has_header: bool,
-    line: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
 }
 
-impl<R: BufRead> Reader<R> {
-    /// Reads from `input`. Without `escapes` a backslash starts an escape, and a doubtful one is an error:
-    /// any, if there was a byte order mark, which export never writes.
-    pub fn new(input: R, escapes: Option<Escapes>, had_mark: bool) -> Self {
-        let line = Vec::new();
-        let key = Vec::new();
-        let value = Vec::new();
-        Self { lines: Lines::new(input), escapes, had_mark, has_header: false, line, key, value }
+impl Decoder {
+    const fn new(escapes: Option<Escapes>, had_mark: bool) -> Self {
+        Self { escapes, had_mark, key: Vec::new(), value: Vec::new() }
     }
 
-    /// Skips the first line if `has_header`.
-    pub(crate) const fn with_header(mut self, has_header: bool) -> Self {
-        self.has_header = has_header;
-        self
-    }
-
-    /// Rejects records longer than `bytes_max` bytes.
-    pub(crate) const fn limited(mut self, bytes_max: u64) -> Self {
-        self.lines.bytes_max = bytes_max;
-        self
-    }
-}
-
-impl<R: BufRead> RecordReader for Reader<R> {
-    fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
-        loop {
-            if !self.lines.next(&mut self.line)? {
-                return Ok(None);
-            }
-            if !is_skipped(&self.line) && !std::mem::take(&mut self.has_header) {
-                break;
-            }
-        }
-
-        let number = self.lines.number;
-        let line = &self.line[..];
-        let Some(tab) = line.iter().position(|b| *b == b'\t') else {
-            let next = "write each record as key, TAB, value, or check --format";
-            return Err(ReadError::new(number, "there is no TAB", next));
-        };
-        let key = &line[..tab];
-        let value = &line[tab + 1..];
-        if value.contains(&b'\t') {
-            let next = "pass the key column with --key if the first line is a header; \
-                        or write a TAB inside a key or value as \\t";
-            return Err(ReadError::new(number, "there is more than one TAB", next));
-        }
-
-        if self.escapes.is_none() && is_quoted(key) && is_quoted(value) {
-            let next = "add --escapes yes or --escapes no if the quotes belong to key and value; \
-                        a table with names in its first line is read with --key";
-            return Err(ReadError::new(
-                number,
-                "key and value may be in quotes, as spreadsheets write them",
-                next,
-            ));
-        }
-
+    fn decode(&mut self, key: &[u8], value: &[u8], line: u64) -> Result<Record<'_>, ReadError> {
         for (text, to) in [(key, &mut self.key), (value, &mut self.value)] {
             to.clear();
             to.shrink_to(1 << 20);
@@ -115,18 +62,134 @@ impl<R: BufRead> RecordReader for Reader<R> {
                 let what = format!("{word} may be plain text or contain an escape");
                 let next =
                     "add --escapes no if backslashes are plain text, --escapes yes if nokv export wrote them";
-                return Err(ReadError::new(number, what, next));
+                return Err(ReadError::new(line, what, next));
             }
             unescape(text, to).map_err(|what| {
                 let next = "add --escapes no if backslashes are plain text; \
                             escapes are \\t \\n \\r \\\\ and \\x with two hexadecimal digits";
-                ReadError::new(number, what, next)
+                ReadError::new(line, what, next)
             })?;
         }
 
-        check_limits(&self.key, &self.value, number)?;
-        Ok(Some(Record { key: &self.key, value: &self.value, expires_at: 0, line: number }))
+        check_limits(&self.key, &self.value, line)?;
+        Ok(Record { key: &self.key, value: &self.value, expires_at: 0, line })
     }
+}
+
+/// Reads records below the header `key`, TAB, `value`: a table whose cells may have escapes.
+pub(crate) struct Table<R> {
+    rows: csv::Reader<R>,
+    decoder: Decoder,
+}
+
+impl<R> Table<R> {
+    /// `escapes` and `had_mark` are those of [`Reader::new`].
+    pub(crate) const fn new(rows: csv::Reader<R>, escapes: Option<Escapes>, had_mark: bool) -> Self {
+        Self { rows, decoder: Decoder::new(escapes, had_mark) }
+    }
+}
+
+impl<R: BufRead> RecordReader for Table<R> {
+    fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
+        self.rows.next()?.map(|row| self.decoder.decode(row.key, row.value, row.line)).transpose()
+    }
+}
+
+/// Reads records that have no header.
+pub struct Reader<R> {
+    lines: Lines<R>,
+    line: Vec<u8>,
+    decoder: Decoder,
+    /// The input has a byte order mark or a CR, which export never writes.
+    is_foreign: bool,
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads from `input`. Without `escapes` a backslash starts an escape, and a doubtful one is an error:
+    /// any, if there was a byte order mark, which export never writes.
+    pub fn new(input: R, escapes: Option<Escapes>, had_mark: bool) -> Self {
+        let decoder = Decoder::new(escapes, had_mark);
+        Self { lines: Lines::new(input), line: Vec::new(), decoder, is_foreign: had_mark }
+    }
+
+    /// Notes whether the line ends of the input show that another program saved it.
+    pub(crate) fn with_line_ends_of(mut self, head: &Head) -> Self {
+        self.is_foreign |= head.has_cr_ends || head.bytes.contains(&b'\r');
+        self
+    }
+
+    /// Rejects records longer than `bytes_max` bytes.
+    pub(crate) const fn limited(mut self, bytes_max: u64) -> Self {
+        self.lines.bytes_max = bytes_max;
+        self
+    }
+
+    /// Returns whether the line is an empty row of a spreadsheet. In an export, a lone TAB is the empty key with
+    /// an empty value, which sorts first.
+    fn is_empty_row(&self) -> bool {
+        let is_record = self.line == b"\t" && self.lines.number == 1 && !self.is_foreign;
+        !is_record && self.line.iter().all(|byte| *byte == b'\t')
+    }
+}
+
+impl<R: BufRead> RecordReader for Reader<R> {
+    fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
+        loop {
+            if !self.lines.next(&mut self.line)? {
+                return Ok(None);
+            }
+            if self.line.starts_with(MARK) {
+                self.line.drain(..MARK.len());
+                self.decoder.had_mark = true;
+                self.is_foreign = true;
+            }
+            if !is_skipped(&self.line) && !self.is_empty_row() {
+                break;
+            }
+        }
+
+        let number = self.lines.number;
+        let (key, value) = split(&self.line).ok_or_else(|| not_a_pair(&self.line, number))?;
+        let is_doubtful = |cell| has_doubled_quotes(cell) || (self.is_foreign && has_needed_quotes(cell));
+        if self.decoder.escapes.is_none()
+            && ((is_quoted(key) && is_quoted(value)) || is_doubtful(key) || is_doubtful(value))
+        {
+            let next = "add a first line of key, TAB, value to have the quotes removed, \
+                        or --escapes yes or --escapes no if they are data";
+            return Err(ReadError::new(
+                number,
+                "key or value may be in quotes, as spreadsheets write them",
+                next,
+            ));
+        }
+        self.decoder.decode(key, value, number).map(Some)
+    }
+}
+
+/// Splits a line into key and value. Further cells must be empty.
+pub(super) fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut cells = line.trim_suffix(b"\r").split(|b| *b == b'\t');
+    let pair = (cells.next()?, cells.next()?);
+    cells.all(<[u8]>::is_empty).then_some(pair)
+}
+
+/// The error for a line that [`split`] refuses.
+fn not_a_pair(line: &[u8], number: u64) -> ReadError {
+    if line.contains(&b'\r') {
+        return ReadError::new(number, "there is a CR inside the line", "give all lines the same line end");
+    }
+    if line.contains(&b'"') {
+        let next = "add a first line of key, TAB, value if a cell in quotes contains a TAB or a line end; \
+                    or pass the key column with --key";
+        return ReadError::new(number, "the line has quotes, and not exactly one TAB", next);
+    }
+    if line.contains(&b'\t') {
+        let next = "pass the key column with --key if the first line is a header; \
+                    or write a TAB inside a key or value as \\t; or end the last line of each joined file";
+        return ReadError::new(number, "there is more than one TAB", next);
+    }
+    let next = "write each record as key, TAB, value, or check --format";
+    ReadError::new(number, "there is no TAB", next)
 }
 
 /// Returns whether the line holds only spaces and carriage returns. Such lines are skipped.
@@ -151,11 +214,12 @@ pub(crate) enum Header {
 }
 
 impl Header {
-    /// Examines the first line of an input.
+    /// Examines the first line of an input that is no title or empty row.
     pub(crate) fn find(head: &Head) -> Option<Self> {
-        let line = head.lines().split(|b| *b == b'\n').find(|line| !is_skipped(line))?;
-        let tab = line.iter().position(|b| *b == b'\t')?;
-        Self::of(&line[..tab], &line[tab + 1..])
+        let lines = head.lines().split(|b| matches!(b, b'\n' | b'\r')).filter(|line| !is_skipped(line));
+        let mut rows = lines.map(|line| line.split(|b| *b == b'\t').filter(|cell| is_filled(cell)));
+        let (first, second) = rows.find_map(|mut cells| cells.next().zip(cells.next()))?;
+        Self::of(first, second)
     }
 
     fn of(first: &[u8], second: &[u8]) -> Option<Self> {
@@ -191,6 +255,23 @@ pub(crate) fn first_record_stands_out(head: &Head) -> bool {
         first.iter().filter(|b| **b == b'\t').count() == 1 && !first.iter().any(u8::is_ascii_digit)
     }) && lines.clone().count() >= 2
         && (0..2).any(|at| lines.clone().all(|line| has_number(line, at)))
+}
+
+fn is_filled(cell: &[u8]) -> bool {
+    !cell.trim_ascii().is_empty()
+}
+
+/// Returns whether `cell` is how a spreadsheet writes text that contains quotes, such as `"5"" disk"`.
+fn has_doubled_quotes(cell: &[u8]) -> bool {
+    let [b'"', inner @ .., b'"'] = cell else { return false };
+    let mut runs = inner.split(|b| *b != b'"');
+    inner.contains(&b'"') && runs.all(|run| run.len().is_multiple_of(2))
+}
+
+/// Returns whether `cell` is how a spreadsheet writes text with a separator, or starts text with a line end.
+fn has_needed_quotes(cell: &[u8]) -> bool {
+    let is_open = cell.starts_with(b"\"") && !cell[1..].contains(&b'"');
+    is_open || (is_quoted(cell) && cell.iter().any(|b| csv::SEPARATORS.contains(b)))
 }
 
 fn is_quoted(text: &[u8]) -> bool {
@@ -266,7 +347,6 @@ fn push<'a>(to: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
 /// # Errors
 /// Returns the error of `out`.
 pub fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
-    const MARK: &[u8] = "\u{feff}".as_bytes();
     // Escape a leading U+FEFF, which a reader would strip as a byte order mark at the start of a file.
     let bytes = match bytes.strip_prefix(MARK) {
         Some(rest) => {
@@ -308,21 +388,24 @@ fn write_hex_escapes(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     write!(out, "{}", Escaped(bytes))
 }
 
+/// Prints a key or value, with its first quote escaped if the reader would refuse it.
+fn write_cell(out: &mut dyn Write, cell: &[u8], are_both_quoted: bool) -> io::Result<()> {
+    let (quote, rest) = cell.split_at(usize::from(are_both_quoted || has_doubled_quotes(cell)));
+    if !quote.is_empty() {
+        write_hex_escapes(out, quote)?;
+    }
+    write_escaped(out, rest)
+}
+
 /// Writes records as TSV.
 #[derive(Debug, Default)]
 pub struct Writer;
 
 impl RecordWriter for Writer {
     fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
-        match key {
-            [quote, rest @ ..] if is_quoted(key) && is_quoted(value) => {
-                write_hex_escapes(out, &[*quote])?;
-                write_escaped(out, rest)?;
-            }
-            _ => write_escaped(out, key)?,
-        }
+        write_cell(out, key, is_quoted(key) && is_quoted(value))?;
         out.write_all(b"\t")?;
-        write_escaped(out, value)?;
+        write_cell(out, value, false)?;
         out.write_all(b"\n")
     }
 }
@@ -331,12 +414,14 @@ impl RecordWriter for Writer {
 /// escape.
 #[derive(Debug, Default)]
 pub(crate) struct Export {
+    /// A record was written that cannot be a title above a header.
     has_started: bool,
 }
 
 impl RecordWriter for Export {
     fn write(&mut self, out: &mut dyn Write, Row { key, value, .. }: Row<'_>) -> io::Result<()> {
-        let is_first = !std::mem::replace(&mut self.has_started, true);
+        let is_first = !self.has_started;
+        self.has_started |= is_filled(key) && is_filled(value);
         match key {
             [first, rest @ ..] if is_first && Header::of(key, value).is_some() => {
                 write_hex_escapes(out, &[*first])?;

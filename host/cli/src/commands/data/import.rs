@@ -74,28 +74,30 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         return Err(Failure::new("this format has no escapes", "--escapes", next));
     }
 
+    let table = |input, separator| csv::Reader::new(input, separator, field).limited(max);
+    let lines = |input| head.with_line_feeds(input);
     let mut reader: Box<dyn RecordReader> = match (format, field) {
-        (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(input, field).limited(max)),
-        (args::InputFormat::Json, field) => Box::new(json::Reader::new(input, field).limited(max)),
-        (args::InputFormat::Csv, field) => {
-            let separator = csv::separator(&head, field);
-            Box::new(csv::Reader::new(input, separator, field).limited(max))
-        }
+        (args::InputFormat::Jsonl, field) => Box::new(jsonl::Reader::new(lines(input), field).limited(max)),
+        (args::InputFormat::Json, field) => Box::new(json::Reader::new(lines(input), field).limited(max)),
+        (args::InputFormat::Csv, field) => Box::new(table(input, csv::separator(&head, field))),
         (args::InputFormat::Tsv, None) => match (header(args, &head), args.escapes) {
-            (Some(tsv::Header::Table), _) => Box::new(csv::Reader::new(input, b'\t', None).limited(max)),
+            (Some(tsv::Header::Table), _) => Box::new(table(input, b'\t')),
+            (Some(tsv::Header::KeyValue), escapes) => {
+                Box::new(tsv::Table::new(table(input, b'\t'), escapes, head.had_mark))
+            }
             (Some(tsv::Header::Possible), None) => {
                 let next = "pass the key column with --key, or add --escapes yes or --escapes no if the line is a record";
                 return Err(Failure::new("the first line may be a header", name, next));
             }
-            (header, escapes) => {
-                let reader = tsv::Reader::new(input, escapes, head.had_mark).limited(max);
-                Box::new(reader.with_header(header == Some(tsv::Header::KeyValue)))
+            (_, escapes) => {
+                let reader = tsv::Reader::new(lines(input), escapes, head.had_mark);
+                Box::new(reader.with_line_ends_of(&head).limited(max))
             }
         },
-        (args::InputFormat::Tsv, Some(field)) => {
-            Box::new(csv::Reader::new(input, b'\t', Some(field)).limited(max))
+        (args::InputFormat::Tsv, Some(_)) => Box::new(table(input, b'\t')),
+        (args::InputFormat::Deb822, Some(field)) => {
+            Box::new(deb822::Reader::new(lines(input), field).limited(max))
         }
-        (args::InputFormat::Deb822, Some(field)) => Box::new(deb822::Reader::new(input, field).limited(max)),
         #[cfg(feature = "redis")]
         (args::InputFormat::Rdb, _) => {
             return Err(Failure::new(

@@ -1,7 +1,7 @@
 //! CSV input as spreadsheets and databases write it, with a header row.
 //!
 //! ```text
-//! row   = cell *(separator cell) end       separator: comma, semicolon, TAB or "|"; end: LF or CR LF
+//! row   = cell *(separator cell) end       separator: comma, semicolon, TAB or "|"; end: LF, CR LF or CR
 //! cell  = *byte | DQUOTE *(byte | DQUOTE DQUOTE) DQUOTE     in quotes with separators and line ends
 //! ```
 //! The value is the row as a JSON object of strings, such as `{"id":"7","name":"Ada"}`. Cells are not
@@ -13,16 +13,22 @@
 //!
 //! If the header has blanks after a separator, as in `name, id`, the blanks around all cells are padding.
 //! Otherwise they are data, but a key that starts or ends with one must be in quotes.
+//!
+//! Joined files repeat their header, in any order and spelling of the names. A row that names the key column
+//! and only some of the others is an error. Quotes around the key alone mark any such row as a record.
 
+mod columns;
 mod comments;
 mod input;
 mod quotes;
 
-use std::collections::HashSet;
 use std::io::BufRead;
+use std::ops::Range;
 
 use csv::{ByteRecord, ErrorKind, ReaderBuilder};
 
+use self::columns::Columns;
+pub(super) use self::columns::fold;
 use self::comments::Marked;
 use self::input::{Input, RawRow};
 use super::text::Head;
@@ -31,8 +37,6 @@ use super::{ReadError, Record, RecordReader, check_limits, limits, list_names};
 /// The candidate delimiters, the most common first.
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 
-/// Maximum total size of the column names, which every record repeats.
-const NAMES_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of a cell that are escaped at once.
 const PIECE_BYTES: usize = 4096;
 /// The header must be within this many rows of the start.
@@ -50,6 +54,11 @@ pub struct Reader<R> {
     has_short_rows: bool,
     /// The header has blanks after a separator.
     is_padded: bool,
+    /// The header has the name of the key column in quotes.
+    is_key_name_quoted: bool,
+    /// The most non-empty cells of a title above the first header, and whether the last record had no more.
+    title_cells: usize,
+    may_follow_title: bool,
     /// The most cells of a row at or above the header.
     cells_max: usize,
     /// Name of the column of the key. None: columns `key` and `value`.
@@ -57,17 +66,6 @@ pub struct Reader<R> {
     columns: Option<Columns>,
     key: Vec<u8>,
     value: Vec<u8>,
-}
-
-/// The parsed header row.
-struct Columns {
-    /// Each column name as a JSON prefix (`"name":`), or empty for an unnamed column.
-    names: Vec<String>,
-    /// The cells as the file has them.
-    header: ByteRecord,
-    key: usize,
-    /// The index of the `value` column, if no key column name was given.
-    value: Option<usize>,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -83,6 +81,9 @@ impl<R: BufRead> Reader<R> {
             raw: RawRow::default(),
             has_short_rows: false,
             is_padded: false,
+            is_key_name_quoted: false,
+            title_cells: 0,
+            may_follow_title: false,
             cells_max: 0,
             field: field.map(str::to_owned),
             columns: None,
@@ -101,14 +102,7 @@ impl<R: BufRead> Reader<R> {
     /// the end. `columns` is `None` above the header.
     fn row(&mut self, columns: Option<usize>) -> Result<Option<u64>, ReadError> {
         while let Some(line) = self.any_row()? {
-            let is_comment = match comments::classify(&self.cells, &self.raw.quotes, columns) {
-                // `export` writes such keys without quotes.
-                Marked::Unclear if self.field.is_some() => {
-                    let next = "remove the line, or put its first cell into quotes";
-                    return Err(ReadError::new(line, "the line may be a comment or a row", next));
-                }
-                marked => marked == Marked::Comment,
-            };
+            let is_comment = comments::classify(&self.cells, &self.raw.quotes, columns) == Marked::Comment;
             // `export` writes a key of blanks in quotes, and its value may be blank too.
             let is_export = columns.is_some() && self.field.is_none();
             let has_key = is_export && !self.raw.quotes.trim(0, self.cell(0)).is_empty();
@@ -180,15 +174,14 @@ impl<R: BufRead> Reader<R> {
         let found = same.or_else(only_alike).map(|(at, _)| at);
         // Some programs write the header as a comment.
         let marked = self.cell(0).strip_prefix(b"#").map(<[u8]>::trim_ascii);
-        found.or_else(|| (self.cells.len() > 1 && marked == Some(name.as_bytes())).then_some(0))
+        let is_marked = marked.is_some_and(|marked| marked.eq_ignore_ascii_case(name.as_bytes()));
+        found.or_else(|| (self.cells.len() > 1 && is_marked).then_some(0))
     }
 
     /// Reads up to and including the header row.
     fn find_columns(&mut self) -> Result<Columns, ReadError> {
         // Track the row with the most cells, the likeliest header, for the error message.
         let mut most = (0, 1, String::new());
-        // The most cells of a row above that is no comment.
-        let mut widest = 0;
 
         for _ in 0..ROWS_ABOVE_MAX {
             let Some(line) = self.row(None)? else { break };
@@ -199,17 +192,18 @@ impl<R: BufRead> Reader<R> {
             let filled = self.filled();
             self.cells_max = self.cells_max.max(self.cells.len());
             if let Some((key, value)) = found
-                && filled > widest
+                && filled > self.title_cells
             {
                 self.is_padded = self.has_padding();
-                return self.name_columns(line, key, value);
+                self.is_key_name_quoted = self.raw.quotes.is_quoted(key);
+                return Columns::new(&self.cells, key, value, line);
             }
 
             if filled > most.0 {
                 most = (filled, line, list_names(self.cells.iter().map(<[u8]>::trim_ascii)));
             }
             if !self.cell(0).starts_with(b"#") {
-                widest = widest.max(filled);
+                self.title_cells = self.title_cells.max(filled);
             }
         }
 
@@ -222,64 +216,100 @@ impl<R: BufRead> Reader<R> {
         Err(ReadError::new(line, what, "pass the key column with --key, spelled as in the header row"))
     }
 
-    fn name_columns(&self, line: u64, key: usize, value: Option<usize>) -> Result<Columns, ReadError> {
-        if self.cells.iter().map(|cell| cell.trim_ascii().len()).sum::<usize>() > NAMES_BYTES_MAX {
-            let what = format!("the column names are longer than {} MiB", NAMES_BYTES_MAX >> 20);
-            return Err(ReadError::new(line, what, "shorten them, or check --format"));
+    /// Returns whether the row is the header of a joined file, and if so applies it to `columns`.
+    fn take_header(&mut self, columns: &mut Columns, line: u64) -> Result<bool, ReadError> {
+        let Some(names) = columns.names_in(&self.cells) else { return Ok(false) };
+        let is_complete = names.len() == columns.fields.len() && names.len() == self.filled();
+        // One name is ordinary data, such as "word" in a list of words.
+        let is_data = names.len() == 1 && !is_complete;
+        if !self.raw.has_mark && (is_data || self.is_quoted_as_record(columns)) {
+            return Ok(false);
         }
-        let mut names = Vec::with_capacity(self.cells.len());
-        let mut seen = HashSet::new();
-        for at in 0..self.cells.len() {
-            let Ok(name) = std::str::from_utf8(self.cell(at).trim_ascii()) else {
-                return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
-            };
-            let text = if name.is_empty() { String::new() } else { format!("{}:", serde_json::json!(name)) };
-            if !name.is_empty() && !seen.insert(name) {
-                let what = format!("the column {name} appears twice");
-                return Err(ReadError::new(line, what, "give each column a unique name"));
-            }
-            names.push(text);
+
+        if !is_complete || (names.len() == 1 && !self.raw.has_mark && !self.is_key_name_quoted) {
+            let what =
+                format!("the row may be the header of another table: {}", list_names(self.cells.iter()));
+            let next = "import each table separately, or put only the key into quotes if the row is a record";
+            return Err(ReadError::new(line, what, next));
         }
-        Ok(Columns { names, header: self.cells.clone(), key, value })
+        if self.may_follow_title {
+            let next = "remove the titles between the tables, or import each table separately";
+            return Err(ReadError::new(line, "the row above this repeated header may be a title", next));
+        }
+
+        columns.reorder(&names, self.cells.len());
+        self.is_padded = self.has_padding();
+        self.is_key_name_quoted = self.raw.quotes.is_quoted(columns.key_at());
+        Ok(true)
+    }
+
+    /// Returns whether the key is in quotes, unlike its name in the header, and not just because every cell is.
+    fn is_quoted_as_record(&self, columns: &Columns) -> bool {
+        let quotes = &self.raw.quotes;
+        let is_quoted_name = |at: usize| quotes.is_quoted(at) && self.cell(at).trim_ascii() == self.cell(at);
+        let quotes_all = self.cells.len() > 1 && columns.named.iter().copied().all(is_quoted_name);
+        quotes.is_quoted(columns.key_at()) && !self.is_key_name_quoted && !quotes_all
     }
 
     /// Puts the row into `value` as a JSON object.
     fn write_object(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
-        let bytes_max = self.parser.get_ref().bytes_max;
         let mut value = std::mem::take(&mut self.value);
         value.clear();
         value.shrink_to(1 << 20);
         value.push(b'{');
 
-        for (at, name) in columns.names.iter().enumerate() {
-            let Ok(cell) = std::str::from_utf8(self.content(at)) else {
-                return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
-            };
-            // Skip empty unnamed columns, which spreadsheets append. Keep non-empty ones, which some programs
-            // use for row numbers.
-            if name.is_empty() && cell.is_empty() {
-                continue;
-            }
-
-            if value.len() > 1 {
-                value.push(b',');
-            }
-            match name.as_str() {
-                "" => value.extend_from_slice(format!("\"column {}\":", at + 1).as_bytes()),
-                name => value.extend_from_slice(name.as_bytes()),
-            }
-            push_string(&mut value, cell, bytes_max, line)?;
+        let mut from = 0;
+        for (field, at) in columns.fields.iter().zip(&columns.named) {
+            self.push_unnamed(&mut value, from..*at, line)?;
+            self.push_member(&mut value, &field.prefix, field.at, line)?;
+            from = at + 1;
         }
+        self.push_unnamed(&mut value, from..columns.width, line)?;
 
-        limits::reserve(&mut value, 1, bytes_max, line)?;
+        limits::reserve(&mut value, 1, self.parser.get_ref().bytes_max, line)?;
         value.push(b'}');
         self.value = value;
         Ok(())
     }
 
+    /// Appends the non-empty cells of unnamed columns, such as row numbers. Spreadsheets add thousands of empty
+    /// columns, so those that the row omits are not visited.
+    fn push_unnamed(&self, object: &mut Vec<u8>, cells: Range<usize>, line: u64) -> Result<(), ReadError> {
+        for at in cells.start..cells.end.min(self.cells.len()) {
+            if !self.content(at).is_empty() {
+                self.push_member(object, &format!("\"column {}\":", at + 1), at, line)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn push_member(&self, object: &mut Vec<u8>, prefix: &str, at: usize, line: u64) -> Result<(), ReadError> {
+        let Ok(cell) = std::str::from_utf8(self.content(at)) else {
+            return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
+        };
+        if object.len() > 1 {
+            object.push(b',');
+        }
+        object.extend_from_slice(prefix.as_bytes());
+        push_string(object, cell, self.parser.get_ref().bytes_max, line)
+    }
+
     /// Refuses a row whose cells may be other than its author meant.
-    fn check_row(&mut self, names: usize, line: u64) -> Result<(), ReadError> {
+    fn check_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
         let cells = self.cells.len();
+        let names = columns.width;
+        // `export` writes such keys without quotes, so they are records without `--key`.
+        if self.field.is_some()
+            && comments::classify(&self.cells, &self.raw.quotes, Some(names)) == Marked::Unclear
+        {
+            let next = "remove the line, or put its first cell into quotes";
+            return Err(ReadError::new(line, "the line may be a comment or a row", next));
+        }
+        let named_end = columns.named.last().map_or(0, |at| at + 1);
+        if (named_end..cells).any(|at| columns.find(self.cell(at)).is_some()) {
+            let next = "end the last line of each file before joining them, or put cells with a separator into quotes";
+            return Err(ReadError::new(line, "a header follows the row without a line end", next));
+        }
         if self.raw.quotes.has_stray {
             let next = "put the whole cell into quotes, and write a quote inside it twice";
             return Err(ReadError::new(line, "text follows a closing quote", next));
@@ -325,17 +355,12 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    /// Returns whether the row repeats the header, as in concatenated files. In an export, such a row is a
-    /// record.
-    fn is_header_again(&self, columns: &Columns) -> bool {
-        self.field.is_some() && self.cells.len() > 1 && self.cells == columns.header
-    }
-
     fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
-        self.check_row(columns.names.len(), line)?;
+        self.check_row(columns, line)?;
+        self.may_follow_title = self.title_cells > 0 && self.filled() <= self.title_cells;
 
-        let cell = self.cells.get(columns.key).unwrap_or_default();
-        let key = self.raw.quotes.trim(columns.key, cell);
+        let cell = self.cells.get(columns.key_at()).unwrap_or_default();
+        let key = self.raw.quotes.trim(columns.key_at(), cell);
         if key.is_empty() {
             let next = "fill the cell or remove the row, or use another --key";
             return Err(ReadError::new(line, "the cell of the key is empty", next));
@@ -347,7 +372,7 @@ impl<R: BufRead> Reader<R> {
 
         self.key.clear();
         self.key.extend_from_slice(key);
-        match columns.value {
+        match columns.value_at() {
             None => self.write_object(columns, line),
             Some(at) => {
                 let mut value = std::mem::take(&mut self.value);
@@ -383,16 +408,16 @@ fn push_string(to: &mut Vec<u8>, mut text: &str, bytes_max: u64, line: u64) -> R
 
 impl<R: BufRead> RecordReader for Reader<R> {
     fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
-        let columns = match self.columns.take() {
+        let mut columns = match self.columns.take() {
             Some(columns) => columns,
             None => self.find_columns()?,
         };
         let line = loop {
-            let Some(line) = self.row(Some(columns.names.len()))? else {
+            let Some(line) = self.row(Some(columns.width))? else {
                 self.columns = Some(columns);
                 return Ok(None);
             };
-            if !self.is_header_again(&columns) {
+            if !self.take_header(&mut columns, line)? {
                 break line;
             }
         };
@@ -408,7 +433,7 @@ impl<R: BufRead> RecordReader for Reader<R> {
 pub fn separator(head: &Head, field: Option<&str>) -> u8 {
     let header_with = |separator: &u8| {
         let mut reader = Reader::new(head.lines(), *separator, field);
-        let columns = reader.find_columns().ok().map(|columns| columns.names.len());
+        let columns = reader.find_columns().ok().map(|columns| columns.width);
         // The head may end inside a quoted name, and then that row is an error.
         (columns, reader.cells_max.max(reader.cells.len()))
     };

@@ -36,7 +36,7 @@ impl Quotes {
             self.state = match (self.state, byte) {
                 (State::Quoted, b'"') => State::Quote,
                 (State::Quoted, _) => {
-                    self.spans_lines |= byte == b'\n';
+                    self.spans_lines |= matches!(byte, b'\n' | b'\r');
                     State::Quoted
                 }
                 (State::CellStart, b'"') => {

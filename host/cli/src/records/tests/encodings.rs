@@ -1,4 +1,4 @@
-//! Byte order marks, other encodings, lines of an old Macintosh.
+//! Byte order marks and other encodings.
 
 use super::*;
 
@@ -69,14 +69,5 @@ fn binary_input_is_not_transcoded() {
         let mut read = Vec::new();
         open(line).unwrap().reader.read_to_end(&mut read).unwrap();
         assert_eq!(read, line);
-    }
-}
-
-#[test]
-fn lone_carriage_returns_are_rejected_by_name() {
-    for text in ["a\t1\rb\t2\r", "id,name\r7,Ada", "# note\ra\t1\r"] {
-        for bytes in [text.into(), utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)] {
-            assert_eq!(open(&bytes).err().unwrap(), "lines end with CR alone");
-        }
     }
 }

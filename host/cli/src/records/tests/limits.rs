@@ -4,17 +4,8 @@ use std::cell::Cell;
 use std::io::{Cursor, repeat};
 use std::rc::Rc;
 
-use clap::Parser;
-
 use super::*;
-use crate::commands::data::args::Import;
 use crate::records::limits::Expansion;
-
-#[derive(Parser)]
-struct Flags {
-    #[command(flatten)]
-    import: Import,
-}
 
 /// Reads `input` as `nokv import FLAGS` does; gives the number of records, or the error.
 fn count(flags: &str, input: impl Read + 'static) -> Result<u64, String> {

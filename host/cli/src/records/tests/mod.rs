@@ -2,15 +2,38 @@
 
 use std::io::{BufReader, Read, Write};
 
+use clap::Parser;
 use proptest::prelude::*;
 
 use super::*;
+use crate::commands::data::{args, import};
 
 type Owned = (Vec<u8>, Vec<u8>, u64);
 
 fn drain(mut reader: impl RecordReader) -> Result<Vec<Owned>, ReadError> {
     let mut all = Vec::new();
     while let Some(r) = reader.next()? {
+        all.push((r.key.to_vec(), r.value.to_vec(), r.line));
+    }
+    Ok(all)
+}
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    import: args::Import,
+}
+
+/// Reads `text` as `nokv import FLAGS` does.
+fn import(text: &[u8], flags: &str) -> Result<Vec<Owned>, String> {
+    let flags = Flags::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
+    let message =
+        |failure: crate::store::Failure| format!("{}: {}: {}", failure.place, failure.what, failure.next);
+    let source =
+        source::Source::new(std::io::Cursor::new(text.to_vec()), "x".into(), None).map_err(message)?;
+    let mut reader = import::reader(&flags.import, source).map_err(message)?;
+    let mut all = Vec::new();
+    while let Some(r) = reader.next().map_err(|error| error.to_string())? {
         all.push((r.key.to_vec(), r.value.to_vec(), r.line));
     }
     Ok(all)
@@ -48,6 +71,10 @@ proptest! {
         let input = BufReader::with_capacity(buffer, &text[..]);
         prop_assert_eq!(&pairs(drain(jsonl::Reader::new(input, None)).unwrap()), &all);
 
+        // As in an export, only the first key may be empty.
+        let mut all = all;
+        all.sort();
+        all.dedup_by(|a, b| a.0 == b.0);
         let text = print(tsv::Writer, &all);
         prop_assert_eq!(text.iter().filter(|b| **b == b'\n').count(), all.len());
         prop_assert!(std::str::from_utf8(&text).is_ok());
@@ -252,4 +279,5 @@ mod encodings;
 mod limits;
 mod ordinary;
 mod packed;
+mod saved;
 mod tables;

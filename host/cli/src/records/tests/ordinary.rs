@@ -1,31 +1,12 @@
 //! Files as people write them: short rows, comments, headers and misplaced quotes.
 
-use clap::Parser;
-
 use super::*;
-use crate::commands::data::{args, import};
-
-#[derive(Parser)]
-struct Flags {
-    #[command(flatten)]
-    import: args::Import,
-}
 
 /// The keys that `import` reads from `text`, or its error.
 fn keys(text: &str, flags: &str) -> String {
-    let flags = Flags::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
-    let source = source::Source::new(std::io::Cursor::new(text.to_owned()), "x".into(), None).unwrap();
-    let mut reader = match import::reader(&flags.import, source) {
-        Ok(reader) => reader,
-        Err(failure) => return format!("{}: {}: {}", failure.place, failure.what, failure.next),
-    };
-    let mut keys = Vec::new();
-    loop {
-        match reader.next() {
-            Ok(Some(record)) => keys.push(String::from_utf8_lossy(record.key).into_owned()),
-            Ok(None) => return keys.join("|"),
-            Err(error) => return error.to_string(),
-        }
+    match import(text.as_bytes(), flags) {
+        Ok(all) => all.iter().map(|(key, ..)| String::from_utf8_lossy(key)).collect::<Vec<_>>().join("|"),
+        Err(error) => error,
     }
 }
 
@@ -66,11 +47,11 @@ fn ordinary_files_give_their_records() {
         ("# id,a\n1,x\n", "--key id", "1"),
         ("#id\ta\n1\tx\n", "--key id", "1"),
         ("id,a\r\n#fff,\"x\r\ny\"\r\n#000,z", "--key id", "#fff|#000"),
-        ("key,value\n# a,1\nkey,value\n", "", "# a|key"),
+        ("key,value\n# a,1\n\"key\",value\n", "", "# a|key"),
         ("id,a\n1,x\nid,a\n2,y\n", "--key id", "1|2"),
         ("id,a\n1,5\" disk\n2,\"y\" \n", "--key id", "1|2"),
         ("\"Staff\" 2024\nid,a\n1,x\n", "--key id", "1"),
-        ("# note\nKey\tValue\n#a\t1\n# note\nkey\tvalue\n", "", "#a|key"),
+        ("# note\nKey\tValue\n#a\t1\n# note\nkey\tvalue\n", "", "#a"),
         ("\"key\"\t\"value\"\n\"a\"\t\"1\"\n", "", "a"),
         ("# key\tvalue\na\t1\n", "", "a"),
         ("value\tkey\n1\ta\n", "", "a"),

@@ -5,7 +5,7 @@ use crate::commands::data::args::InputFormat;
 use crate::records::text::Head;
 
 fn head(text: &str) -> Head {
-    Head { bytes: text.into(), is_whole: true, had_mark: false }
+    Head { bytes: text.into(), is_whole: true, ..Head::default() }
 }
 
 fn table(text: &str, field: Option<&str>) -> Result<Vec<Owned>, String> {
@@ -115,6 +115,13 @@ fn unambiguous_formats_are_detected() {
         ("id\tname\n1\ta\n", Some("id"), Some(InputFormat::Csv)),
         ("key;value\na;1\n", None, Some(InputFormat::Csv)),
         ("Package: a\nSize: 1\n", Some("package"), Some(InputFormat::Deb822)),
+        ("user,name\nuser:1,Ada\n", Some("user"), Some(InputFormat::Csv)),
+        ("Date: today\nuser\nuser:1\n", Some("user"), None),
+        ("id,note\n1,\"call\nID: 77\"\n", Some("id"), Some(InputFormat::Csv)),
+        ("Tags: a, name, b\nName: x\n", Some("name"), Some(InputFormat::Deb822)),
+        ("{user}:1\tAda\n", None, Some(InputFormat::Tsv)),
+        ("[Staff]\nid,name\n1,a\n", Some("id"), Some(InputFormat::Csv)),
+        ("{id:1}\n", Some("id"), Some(InputFormat::Jsonl)),
         ("id,name\n1,a\n", None, None),
         ("id,name\n1,a\n", Some("nr"), None),
         ("plain text\n", None, None),
