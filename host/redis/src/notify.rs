@@ -37,8 +37,10 @@ pub fn parse(text: &str) -> Option<Class> {
     for letter in text.chars() {
         bits |= match letter {
             'A' => ALL,
-            // Arrays: no key has that type here, so no event is missed.
-            'a' => 0,
+            // Arrays and path hashes: no key has these types here, so no event is missed.
+            'a' | 'p' => 0,
+            // A bitmap is a string here.
+            'b' => Class::STRING.0,
             _ => CLASSES.iter().chain(&OTHERS).find(|(name, _)| *name == letter)?.1.0,
         };
     }

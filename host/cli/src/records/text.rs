@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use nokv_db::text::{Encoding, MARK_BYTES_MAX, Unreadable, check_line_ends};
 
 /// The magic bytes of a Redis RDB file.
-const RDB_MAGICS: [&[u8]; 2] = [b"REDIS0", b"VALKEY0"];
+const RDB_MAGICS: [&[u8]; 3] = [b"REDIS0", b"VALKEY0", b"VCS\x01"];
 /// Maximum bytes inspected to detect the encoding and format.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 

@@ -14,16 +14,17 @@ const MUTATION_BYTES: usize = 32;
 /// The bytes between the owner and the part in the key of a co-located row.
 const ELEMENT_KEY_BYTES: usize = attached::MARK.len() + 1 + COLLECTION_PREFIX_BYTES;
 
-/// Checks the size of a row. A chunked string counts with its length, because commands also write it whole.
+/// Checks the size of a row, or the length of the chunked string whose head it is.
 ///
 /// # Errors
 /// The limit that the row exceeds.
 pub fn check_row(key: &[u8], meta: u8, value: &[u8]) -> Result<(), String> {
-    let length = match collection_of(key, meta, value) {
-        Some(StoredValue::ChunkedString { len, .. }) => len,
-        _ => None,
-    };
-    check_size(key.len(), length.map_or(value.len(), |length| usize::try_from(length).unwrap_or(usize::MAX)))
+    match collection_of(key, meta, value) {
+        Some(StoredValue::ChunkedString { len: Some(len), .. }) => {
+            check_bytes(usize::try_from(len).unwrap_or(usize::MAX))
+        }
+        _ => check_size(key.len(), value.len()),
+    }
 }
 
 /// Checks a Redis key, and returns the length of its cluster key.
@@ -36,7 +37,8 @@ pub(crate) fn check_key(space: u8, name: &[u8]) -> Result<usize, String> {
 pub(crate) fn check_element(key_bytes: usize, kind: Kind, element: &Element<'_>) -> Result<(), String> {
     let (part_bytes, value_bytes) = match element {
         Element::Single(value) if kind.is_single() => return check_size(key_bytes, value.len()),
-        Element::Piece { len, .. } => return check_size(key_bytes, *len),
+        // It is stored in chunks, so it has the limit of `APPEND`, whatever its key.
+        Element::Piece { len, .. } => return check_bytes(*len),
         Element::Single(value) if kind == Kind::List => (size_of::<u64>(), value.len()),
         Element::Single(member) | Element::Scored(member, _) => return check_name(member.len()),
         Element::Pair(field, value) | Element::Expiring(field, value, _) => {
@@ -57,7 +59,11 @@ fn check_name(bytes: usize) -> Result<(), String> {
 }
 
 fn check_size(key_bytes: usize, value_bytes: usize) -> Result<(), String> {
-    if value_bytes.saturating_add(MUTATION_BYTES + key_bytes) > PAIR_BYTES_MAX {
+    check_bytes(value_bytes.saturating_add(MUTATION_BYTES + key_bytes))
+}
+
+fn check_bytes(bytes: usize) -> Result<(), String> {
+    if bytes > PAIR_BYTES_MAX {
         return Err(format!("a value exceeds the cluster's limit of {PAIR_BYTES_MAX} bytes"));
     }
     Ok(())
@@ -78,16 +84,16 @@ mod tests {
     }
 
     #[test]
-    fn whole_chunked_and_dumped_strings_have_the_same_limit() {
-        let longest = PAIR_BYTES_MAX - MUTATION_BYTES - 2;
-        for len in [longest, longest + 1] {
-            let value = vec![0; len];
+    fn a_string_in_chunks_has_the_limit_of_append_and_a_whole_one_that_of_its_row() {
+        for (excess, fits) in [(0, true), (1, false)] {
+            let len = PAIR_BYTES_MAX + excess;
+            let piece = Element::Piece { len, at: 0, bytes: b"" };
             let checks = [
-                check_row(b"\x01k", 0, &value),
+                check_row(b"\x01k", 0, &vec![0; len - MUTATION_BYTES - 2]),
                 check_row(b"\x01k", chunked::KIND as u8, &head(Head::CHUNKED_STRING, len)),
-                check_element(check_key(0, b"k").expect("a key"), Kind::String, &Element::Single(&value)),
+                check_element(check_key(0, b"k").expect("a key"), Kind::String, &piece),
             ];
-            assert_eq!(checks.map(|check| check.is_ok()), [len == longest; 3]);
+            assert_eq!(checks.map(|check| check.is_ok()), [fits; 3]);
         }
     }
 

@@ -29,6 +29,8 @@ pub(crate) const CURSORS: Range<u64> = 10_u64.pow(13)..10_u64.pow(14);
 const POSITIONS_MAX: usize = 1 << 16;
 /// Memory limit of the cache.
 const BYTES_MAX: usize = 64 << 20;
+/// Maximum number of cursors that wait for a question to the peers.
+const WANTED_MAX: usize = 64;
 /// Memory overhead of a cached position.
 const POSITION_BYTES: usize = 128;
 
@@ -128,9 +130,37 @@ impl Cursors {
             .map(|entry| entry.name.clone())
     }
 
-    /// Caches what another server knows of a cursor. [`Cursors::position`] checks it.
-    pub fn adopt(&self, cursor: u64, position: Vec<u8>) {
-        self.0.lock().insert(cursor, position, None);
+    /// Caches the answer of the other servers for a cursor. [`Cursors::position`] checks it. Without an
+    /// answer, a search follows.
+    pub fn adopt(&self, cursor: u64, position: Option<Vec<u8>>) {
+        let mut positions = self.0.lock();
+        positions.wanted.retain(|wanted| *wanted != cursor);
+        match position {
+            Some(position) => positions.insert(cursor, position, None),
+            // A search that has not begun in any scope.
+            None if !positions.by_cursor.contains_key(&cursor) => {
+                positions.insert(cursor, Vec::new(), Some(0))
+            }
+            None => {}
+        }
+    }
+
+    /// Records that a command needs the other servers' answer for a cursor. Returns false if they have been
+    /// asked already.
+    pub(crate) fn want(&self, cursor: u64) -> bool {
+        let mut positions = self.0.lock();
+        if positions.by_cursor.contains_key(&cursor) {
+            return false;
+        }
+        if positions.wanted.len() < WANTED_MAX && !positions.wanted.contains(&cursor) {
+            positions.wanted.push(cursor);
+        }
+        true
+    }
+
+    /// The cursors for which commands wait. Each stays wanted until [`Cursors::adopt`].
+    pub fn wanted(&self) -> Vec<u64> {
+        self.0.lock().wanted.clone()
     }
 
     /// The position at which a client's cursor resumes; `None` for cursor 0.
@@ -163,6 +193,7 @@ struct Positions {
     by_cursor: BTreeMap<u64, Entry>,
     /// Cursors in eviction order.
     order: BTreeMap<EvictionRank, u64>,
+    wanted: Vec<u64>,
     bytes: usize,
     uses: u64,
 }

@@ -27,9 +27,9 @@ pub const NAMES: [&str; 21] = [
     "scripting",
 ];
 
-/// Categories of Redis 8 and its modules. Rules may name them; only the first two have commands here.
-const OF_MODULES: [&str; 9] =
-    ["json", "bloom", "array", "cms", "cuckoo", "search", "tdigest", "timeseries", "topk"];
+/// Categories of Redis 8, its modules, and Valkey. Rules may name them; only the first two have commands here.
+const OF_MODULES: [&str; 10] =
+    ["json", "bloom", "array", "cms", "cuckoo", "search", "tdigest", "timeseries", "topk", "pathhash"];
 
 /// A set of categories: one bit for each of [`NAMES`], and for each category of a module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -9,7 +9,8 @@ use nokv_redis_data::envelope;
 use crate::commands::{Flags, Table};
 use crate::rdb::file::{Outcome, Trouble};
 use crate::replication::decoder::LIMITS;
-use crate::replication::resharding::{Dropped, translate};
+use crate::replication::equivalents::translate;
+use crate::replication::resharding::Dropped;
 use crate::resp::request::Parser;
 
 /// The logged commands without [`Flags::WRITE`].

@@ -107,6 +107,8 @@ impl<'p> Replay<'p> {
         own.replicated.master = Some((String::new(), 0));
         let mut state = State::new(own).map_err(|what| Fail::text(format!("ERR {what}")))?;
         state.persistence.replay_limits = Some(limits);
+        // Only a dump at the start of the files says who wrote them. Without one, today's Redis did.
+        state.replication.link.deletes_empty_json = true;
 
         Ok(Self {
             server: Server { keys, state, clock: Clock::before_all() },
@@ -149,7 +151,7 @@ impl<'p> Replay<'p> {
     /// # Errors
     /// As [`Replay::files`].
     pub fn file(&mut self, open: &dyn Fn() -> Answer<Box<dyn BufRead>>, is_last: bool) -> Outcome<()> {
-        let (has_dump, extent) = self.check(open()?)?;
+        let (dump_bytes, extent) = self.check(open()?)?;
         if let Some(within) = extent.cut {
             if !is_last || !(self.allows_cut || extent.is_damaged) {
                 let why = if is_last { "aof-load-truncated is no" } else { "another file follows" };
@@ -163,14 +165,17 @@ impl<'p> Replay<'p> {
         }
 
         let mut input = open()?;
-        let offset = if has_dump { self.dump(&mut input)? } else { 0 };
-        self.commands(Commands::new(&mut input, offset), extent.end)?;
+        if dump_bytes > 0 {
+            self.dump(&mut input)?;
+        }
+        self.commands(Commands::new(&mut input, dump_bytes), extent.end)?;
         self.bytes_before += extent.file_bytes;
         Ok(())
     }
 
-    /// Reads a file without storing anything. Returns whether it starts with a dump, and its extent.
-    fn check(&mut self, mut input: Box<dyn BufRead>) -> Outcome<(bool, Extent)> {
+    /// Reads a file without storing anything. Returns the length of the dump that it starts with, if any, and its
+    /// extent.
+    fn check(&mut self, mut input: Box<dyn BufRead>) -> Outcome<(u64, Extent)> {
         let mut start = Vec::new();
         (&mut input).take(MAGIC_BYTES_MAX).read_to_end(&mut start).map_err(|error| unreadable(0, &error))?;
         let has_dump = is_magic(&start);
@@ -183,9 +188,9 @@ impl<'p> Replay<'p> {
             let link = &mut self.server.state.replication.link;
             check_with(&mut input, &mut |record| {
                 if let Record::About(name, version) = record
-                    && name == b"redis-ver"
+                    && matches!(&name[..], b"redis-ver" | b"valkey-ver")
                 {
-                    link.deletes_empty_json = major_of(version).is_some_and(|major| major >= 8);
+                    link.deletes_empty_json = name == b"redis-ver" && major_of(version) >= Some(8);
                 }
                 check_stop(self.progress).and_then(|()| check_supported(record, skips))
             })?;
@@ -194,11 +199,11 @@ impl<'p> Replay<'p> {
         let filter = &mut Filter::new(self.server.state.table);
         let commands = Commands::new(&mut input, offset);
         let extent = Extent::find(commands, filter, self.damage_bytes_max, &|| check_stop(self.progress))?;
-        Ok((has_dump, extent))
+        Ok((offset, extent))
     }
 
-    /// Loads the dump that a file starts with, and returns its length.
-    fn dump(&mut self, input: &mut dyn Read) -> Outcome<u64> {
+    /// Loads the dump that a file starts with.
+    fn dump(&mut self, input: &mut dyn Read) -> Outcome<()> {
         let Self { server, progress, replayed, bytes_before, logged, .. } = self;
         let mut look = |loaded: &Loaded| {
             progress.keys.store(loaded.keys, Ordering::Relaxed);
@@ -208,7 +213,7 @@ impl<'p> Replay<'p> {
 
         let backend = server.keys.txn().backend().clone();
         server.state.scripts.libraries.restore(&*backend)?;
-        Ok(replayed.loaded.bytes)
+        Ok(())
     }
 
     /// Applies the commands before the offset `end`, without the boundaries of their transactions.

@@ -53,13 +53,28 @@ fn nothing_expires_before_the_last_command() {
 }
 
 #[test]
-fn an_emptied_json_document_goes_only_in_the_files_of_redis_8() {
+fn an_emptied_json_document_goes_unless_a_dump_names_another_server_than_redis_8() {
     let tail = encoded(&["JSON.SET j $ [1]", "JSON.DEL j $[0]"]);
-    for (version, found) in [("7.4.0", "[]"), ("8.2.1", "nil")] {
-        let dump = [b"REDIS0004\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff"].concat();
-        let (mut bench, _) = replay(&[&dump, &tail], &Config::default()).expect("a load");
-        assert_eq!(bench.run("JSON.GET j"), found, "{version}");
+    let dump = |field: &str| [b"REDIS0004\xfa", field.as_bytes(), b"\xff"].concat();
+    for (first, found) in [
+        (dump("\x09redis-ver\x057.4.0"), "[]"),
+        (dump("\x09redis-ver\x058.2.1"), "nil"),
+        (dump("\x0avalkey-ver\x059.2.2"), "[]"),
+        (encoded(&["SELECT 0"]), "nil"),
+    ] {
+        let (mut bench, _) = replay(&[&first, &tail], &Config::default()).expect("a load");
+        assert_eq!(bench.run("JSON.GET j"), found, "{}", first.escape_ascii());
     }
+}
+
+#[test]
+fn commands_may_follow_a_compressed_dump() {
+    let mut frame = lz4_flex::frame::FrameEncoder::new(b"VCS\x01\x01\x00\x01".to_vec());
+    let dump = [&b"VALKEY081\x00\x01k\x011\xff"[..], &[0; 8]].concat();
+    std::io::Write::write_all(&mut frame, &dump).expect("a write");
+    let file = [frame.finish().expect("a frame"), encoded(&["INCR k", "INCR k"])].concat();
+    let (mut bench, replayed) = replay(&[&file], &Config::default()).expect("a load");
+    assert_eq!((bench.run("GET k").as_str(), replayed.cut), ("3", None));
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn cat(call: &mut Call<'_>) -> Answer<Reply> {
         [_, _, name] => {
             let category = Categories::named(&text(name))
                 .ok_or_else(|| Fail::text(format!("ERR Unknown category '{}'", text(name))))?;
-            let entries = call.state.table.entries().iter();
+            let entries = call.state.table.listed();
             let found = entries.filter(|entry| entry.command.subcommands.is_empty());
             let found = found.filter(|entry| entry.categories.meets(category));
             Ok(Reply::Array(found.map(|entry| Reply::bulk(&entry.full)).collect()))

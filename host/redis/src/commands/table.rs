@@ -166,6 +166,11 @@ impl Table {
         &self.entries
     }
 
+    /// The entries that clients may see and call.
+    pub fn listed(&self) -> impl Iterator<Item = &Entry> + Clone {
+        self.entries.iter().filter(|entry| !entry.command.flags.has(Flags::OF_MASTERS))
+    }
+
     /// All top-level commands, sorted by name.
     pub fn all(&self) -> Vec<&'static Command> {
         self.entries.iter().filter(|entry| entry.parent.is_none()).map(|entry| entry.command).collect()

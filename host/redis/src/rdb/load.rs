@@ -11,18 +11,17 @@ use std::io::Read;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_redis_data::commands::keys::decoded::ValueWriter;
 use nokv_redis_data::rdb::producers;
 
 use super::dump::ABOUT_STREAM_DB;
 use super::file::{FileReader, Key, Outcome, Record, Trouble};
 use super::rules::{self, NAMES_MAX, TWICE};
-use super::value::Element;
-use crate::commands::transfer::Filling;
 use crate::fail::{Answer, Fail};
 use crate::scripts::flags::of_library;
 use crate::scripts::libraries::row_of;
 use crate::store::backend::{CommitError, Table};
-use crate::store::keyspace::{ChunkWriter, Keyspace};
+use crate::store::keyspace::Keyspace;
 
 /// Bytes and keys that are committed at once.
 const BATCH_BYTES: usize = 512 << 10;
@@ -96,6 +95,7 @@ pub fn load_from(
         pending: 0,
         has_other_writes: false,
         is_key_left_out: false,
+        has_met_exemption: false,
         loaded,
     };
     let result = loader.all(&mut input, from, look);
@@ -118,6 +118,12 @@ pub(crate) fn stream_db(value: &[u8]) -> Option<u8> {
     std::str::from_utf8(value).ok()?.parse().ok().filter(|db| usize::from(*db) < SPACES)
 }
 
+/// Says that this server does not keep the mark of `BLESS SET key NO-EVICT`.
+pub(crate) fn warn_of_exemption(key: &[u8]) {
+    let key = super::unsupported::shown(key);
+    tracing::warn!("the key {key} loses its mark NO-EVICT, as all keys do: maxmemory-policy applies to them");
+}
+
 struct Loader<'l> {
     keys: &'l mut Keyspace,
     now: u64,
@@ -128,6 +134,7 @@ struct Loader<'l> {
     has_other_writes: bool,
     /// The last key was not stored, so the database may have another one of its name.
     is_key_left_out: bool,
+    has_met_exemption: bool,
     loaded: &'l mut Loaded,
 }
 
@@ -212,37 +219,25 @@ impl Loader<'_> {
             }
         };
 
+        if key.is_exempt_from_eviction && !std::mem::replace(&mut self.has_met_exemption, true) {
+            warn_of_exemption(&key.name);
+        }
+
         let at = reader.offset();
         let keys = &mut *self.keys;
         let expires_at = keys.store_time(key.expires_at);
-        let mut slot = keys.metadata_slot(key.db, &key.name)?;
-        if keys.remove(&slot)? {
-            slot.found = None;
-        }
+        let slot = keys.metadata_slot(key.db, &key.name)?;
+        keys.remove(&slot)?;
 
-        if kind.is_single() {
-            let mut slot = Some(slot);
-            let mut chunks = None;
-            rules::value(reader, key, &mut |element| match (element, slot.take()) {
-                (Element::Single(value), Some(slot)) => keys.put_as(slot, kind, value.to_vec(), expires_at),
-                (Element::Piece { len, at, bytes }, _) => chunks
-                    .get_or_insert_with(|| ChunkWriter::new(keys, key.db, &key.name, len))
-                    .write(keys, at, bytes),
-                _ => Ok(()),
-            })?;
-            if let Some(chunks) = chunks {
-                chunks.finish(keys, expires_at)?;
-            }
-            self.pending += 1;
-            return Ok(());
-        }
-
-        let mut filling = Filling::new(keys, key.db, &key.name, kind);
-        let count = rules::value(reader, key, &mut |element| filling.add(keys, element))?;
-        filling.finish(keys, expires_at)?;
+        let mut value = ValueWriter::new(keys, key.db, &key.name, kind);
+        let count = rules::value(reader, key, &mut |element| value.add(keys, element))?;
+        value.finish(keys, expires_at)?;
 
         // Beyond `NAMES_MAX` names, a duplicate shows only as a stored count that is too low.
-        if !matches!(kind, Kind::List | Kind::Stream) && count > NAMES_MAX && stored(keys, key)? != count {
+        if !matches!(kind, Kind::String | Kind::List | Kind::Stream)
+            && count > NAMES_MAX
+            && stored(keys, key)? != count
+        {
             let slot = keys.slot(key.db, &key.name)?;
             keys.remove(&slot)?;
             return Err(Trouble::File { offset: at, what: TWICE.into() });

@@ -1,6 +1,6 @@
 //! Decodes a master's stream into the commands to run, for a standalone replica and for a cluster.
 //!
-//! 1. An envelope is opened, and a command of a resharding becomes its ordinary equivalent.
+//! 1. An envelope is opened, and a command that clients cannot send becomes its equivalent.
 //! 2. With `nokv-skip-unsupported`, a command that writes a type which is not stored here is dropped or
 //!    replaced.
 //! 3. Relative TTLs, which masters before Redis 7 send, become absolute: see [`absolute`].
@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use nokv_redis_data::envelope;
 use nokv_redis_data::unit::Args;
 
-use super::resharding::translate;
+use super::equivalents::translate;
 use super::times::absolute;
 use super::unsupported::Skipper;
 use crate::commands::args::is;

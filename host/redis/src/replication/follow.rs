@@ -221,8 +221,9 @@ pub async fn handshake(
         wire.call(&[b"REPLCONF", b"ip-address", own_host.as_bytes()]).await?;
     }
     wire.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
-    // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
-    wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
+    // Valkey writes the RDB version of this release, and fails a sync whose keys do not fit it. Redis refuses
+    // the option.
+    wire.call(&[b"REPLCONF", b"version", b"9.2.0"]).await?;
 
     let info = wire.describe().await?;
     let shard = info.contains("cluster_enabled:1").then(|| (host.to_owned(), port));

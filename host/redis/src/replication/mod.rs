@@ -31,6 +31,7 @@ pub mod apply;
 pub mod backlog;
 pub mod decoder;
 pub mod dump;
+pub(crate) mod equivalents;
 pub(crate) mod failover;
 mod feed;
 pub mod follow;

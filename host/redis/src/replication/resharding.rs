@@ -1,10 +1,8 @@
-//! The commands that a node of Redis Cluster logs and propagates while its slots move. Clients cannot send
-//! them.
+//! The commands by which a node of Redis Cluster logs and propagates that it has given slots away. Clients
+//! cannot send them.
 //!
 //! | command | of | effect |
 //! |---|---|---|
-//! | `RESTORE-ASKING` | both | that of `RESTORE` |
-//! | `CLUSTER SYNCSLOTS` | both | none on the data |
 //! | `TRIMSLOTS RANGES count first last ...` | Redis | deletes the keys of these slots |
 //! | `SFLUSH first last ... [SYNC \| ASYNC]` | Redis | the same |
 //! | `CLUSTER FLUSHSLOT slot [SYNC \| ASYNC]` | Valkey | the same |
@@ -14,17 +12,6 @@ use crate::commands::topology::{SLOTS, slot_of};
 use crate::fail::{Answer, Fail};
 
 const INVALID: Fail = Fail::of("ERR invalid slot ranges");
-
-/// Replaces a command that has an ordinary equivalent.
-#[inline]
-pub(crate) fn translate(mut args: Vec<&[u8]>) -> Vec<&[u8]> {
-    match args[..] {
-        [name, ..] if is(name, "restore-asking") => args[0] = b"RESTORE",
-        [name, sub, ..] if is(name, "cluster") && is(sub, "syncslots") => args.clear(),
-        _ => {}
-    }
-    args
-}
 
 /// The slots whose keys a command deletes.
 pub(crate) struct Dropped(Vec<bool>);

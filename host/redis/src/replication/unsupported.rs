@@ -4,6 +4,8 @@
 
 use std::collections::HashSet;
 
+use nokv_redis_data::rdb::unsupported::EXPIRING_SET;
+
 use super::apply::shown;
 use crate::acl::lacking::unsupported_type;
 use crate::commands::args::is;
@@ -39,7 +41,7 @@ pub(super) struct Skipper {
 impl Skipper {
     /// The command to run instead, which is empty if there is none; `None` if the command is not skipped.
     pub(super) fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-        let of = type_of(args)?;
+        let of = &type_of(args)?;
         let command = shown(args);
         if !self.logged.contains(&command) {
             tracing::warn!("skipped: {command} writes the unsupported type {of}");
@@ -49,8 +51,8 @@ impl Skipper {
             self.logged.insert(command);
         }
         Some(match args {
-            // A skipped `RESTORE` may replace a value that this replica stores, so delete the key.
-            [name, key, ..] if is(name, "restore") => vec![&b"DEL"[..], *key],
+            // These turn a key that this replica may store into one that it cannot.
+            [name, key, ..] if is(name, "restore") || of == EXPIRING_SET => vec![&b"DEL"[..], *key],
             _ => Vec::new(),
         })
     }

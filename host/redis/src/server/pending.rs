@@ -69,8 +69,8 @@ pub struct Pending {
     pub lacks_room: bool,
     /// The shared state has changed since its admission.
     is_renewed: bool,
-    /// The cursor of the scan that it resumes.
-    pub cursor: Option<u64>,
+    /// The cursors of the scans that its commands resume.
+    pub cursors: Vec<u64>,
     code: Vec<Code>,
     channels: Vec<(Listeners, Vec<u8>)>,
 }
@@ -203,7 +203,7 @@ impl Server {
             later_replies: Vec::new(),
             deferral,
             lacks_room: false,
-            cursor: None,
+            cursors: Vec::new(),
             code: Vec::new(),
             channels: Vec::new(),
         };
@@ -328,9 +328,9 @@ impl State {
         // Only the first unit of a batch passes admission again. A write that this server refuses now that it
         // is a replica must therefore not be batched.
         pending.needs_server |= self.is_replica() && self.is_gateway() && command.flags.has(Flags::WRITE);
-        pending.cursor = pending.cursor.or_else(|| cursors::resumed_by(command.name, args));
+        pending.cursors.extend(cursors::resumed_by(command.name, args));
         // A leader has no cursors.
-        pending.needs_transaction |= entry.at_leader.is_none() || pending.cursor.is_some();
+        pending.needs_transaction |= entry.at_leader.is_none() || !pending.cursors.is_empty();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
 
         match command.name {

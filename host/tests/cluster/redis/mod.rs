@@ -6,6 +6,8 @@ mod colocated;
 mod command_line;
 mod commands;
 mod copies;
+#[cfg(target_os = "linux")]
+mod large_strings;
 mod logins;
 mod plain;
 mod programs;

@@ -154,6 +154,29 @@ fn a_library_of_another_server_is_not_overwritten() {
 }
 
 #[test]
+fn scripts_and_transactions_get_their_cursors_from_another_gateway() {
+    let world = World::for_redis(1);
+    let servers = [world.server(), world.server()];
+    let [mut one, mut two] = servers.each_ref().map(Server::connect);
+    await_text(&mut two, "CLUSTER NODES", &servers[0].address);
+    assert_eq!(one.ask("MSET a 1 b 1 c 1 d 1 e 1 f 1 z 1"), "+OK");
+    let cursors = [1, 2, 3, 4, 5].map(|count| {
+        let page = one.ask(&format!("SCAN 0 COUNT {count}"));
+        page[1..].split(' ').next().expect("a cursor").to_owned()
+    });
+    // A search would not find these positions, and would start over at `a`.
+    assert_eq!(one.ask("DEL b c d e f"), ":5");
+
+    let [first, second, third, fourth, fifth] = cursors;
+    assert_eq!(two.pipeline(&format!("MULTI\nSCAN {first}\nSCAN {second}\nEXEC"))[3], "[[0 [z]] [0 [z]]]");
+    assert_eq!(two.ask(&format!("EVAL \"return redis.pcall('scan', ARGV[1])\" 0 {third}")), "[0 [z]]");
+    let script = format!(
+        "redis.call('incr', KEYS[1]) redis.call('scan', '{fourth}') return redis.call('scan', '{fifth}')"
+    );
+    assert_eq!(two.pipeline(&format!("EVAL \"{script}\" 1 a\nGET a")), ["[0 [z]]", "2"]);
+}
+
+#[test]
 fn client_ids_and_cursors_of_a_gateway_survive_conversion_to_a_lua_number() {
     let world = World::for_redis(1);
     let server = world.server();

@@ -41,7 +41,7 @@ pub fn resp(bytes: &[u8]) {
 
 /// A dump without its magic bytes, in each dialect, and the body of a `DUMP` payload.
 pub fn rdb(bytes: &[u8]) {
-    for magic in [b"REDIS0009", b"REDIS0014", b"VALKEY080"] {
+    for magic in [b"REDIS0009", b"REDIS0017", b"VALKEY081"] {
         // A checksum of zero is not verified.
         let file = [&magic[..], bytes, &[0xff], &[0; 8]].concat();
         if let Ok(checked) = dumps::file::check(&file[..]) {
@@ -49,7 +49,7 @@ pub fn rdb(bytes: &[u8]) {
         }
     }
     for dialect in [Dialect::Redis, Dialect::Valkey] {
-        let body = Body { dialect, bytes };
+        let body = Body { dialect, version: 17, bytes };
         if check(body, |_| Ok(())).is_ok() {
             assert!(each(body, |_| Ok(())).is_ok());
         }

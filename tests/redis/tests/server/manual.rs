@@ -39,8 +39,8 @@ fn the_matrix_has_the_commands_of_the_server_and_no_others() {
     let (_, page) = page();
     let supported = listed(&page, "Commands");
     assert!(supported.len() > 200, "the list of commands is gone");
-    let entries = Table::shared().entries();
-    for entry in entries {
+    let entries = Vec::from_iter(Table::shared().listed());
+    for entry in &entries {
         if entry.command.subcommands.is_empty() && entry.command.name != "help" {
             assert!(supported.contains(&entry.full), "{PAGE} does not list {}", entry.full);
         }
@@ -56,7 +56,7 @@ fn the_matrix_has_the_commands_of_the_server_and_no_others() {
 
 #[test]
 fn every_command_has_valid_documentation() {
-    for entry in Table::shared().entries() {
+    for entry in Table::shared().listed() {
         let command = entry.command;
         assert!(!command.summary.is_empty() && !command.group.is_empty(), "{}", entry.full);
         assert!(

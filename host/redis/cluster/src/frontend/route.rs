@@ -130,8 +130,8 @@ impl Task {
         let mut is_current = None;
         let mut grace = Grace { units_left: 0, until_ms: 0 };
         let mut is_full = false;
-        if units.iter().any(|unit| unit.cursor.is_some()) && self.has_peers() {
-            Box::pin(self.fetch_cursors(&units)).await;
+        if units.iter().any(|unit| !unit.cursors.is_empty()) {
+            Box::pin(self.fetch_cursors(units.iter().flat_map(|unit| unit.cursors.clone()).collect())).await;
         }
 
         while !units.is_empty() && client.borrow().close.is_none() {

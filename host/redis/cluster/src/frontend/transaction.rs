@@ -141,6 +141,8 @@ impl Task {
 
             if attempt > 1 {
                 client.borrow_mut().end_attempt();
+                let wanted = self.server().state.cursors.wanted();
+                Box::pin(self.fetch_cursors(wanted)).await;
             }
             let begun_ms = self.router.now_ms();
             let reads_end_ms =

@@ -45,6 +45,12 @@ impl Call<'_> {
         self.counted(key, found)
     }
 
+    /// Looks up a key like [`Call::read`], but with [`Keyspace::find_stored`].
+    pub(super) fn read_stored(&mut self, key: &[u8]) -> Answer<Option<Found>> {
+        let found = self.keys.find_stored(self.db, key)?;
+        self.counted(key, found)
+    }
+
     /// Looks up a key like [`Call::read`], but with [`Keyspace::find_metadata`].
     pub(super) fn read_metadata(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         let found = self.keys.find_metadata(self.db, key)?;
@@ -90,13 +96,28 @@ impl Call<'_> {
         } else {
             self.session.settings.bulk_bytes_max
         };
+        // The lower of the two limits is the one to report.
+        self.check_store_limit(bytes.min(client_max))?;
+        if bytes > client_max { Err(Fail::STRING_TOO_LONG) } else { Ok(()) }
+    }
+
+    /// Fails if the store takes no string of `bytes`, even in chunks.
+    pub(super) fn check_store_limit(&self, bytes: usize) -> Answer<()> {
         match self.keys.value_bytes_max() {
-            Some(most) if bytes > most && most < client_max => Err(Fail::text(format!(
+            Some(most) if bytes > most => Err(Fail::text(format!(
                 "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
             ))),
-            _ if bytes > client_max => Err(Fail::STRING_TOO_LONG),
             _ => Ok(()),
         }
+    }
+
+    /// Fails for a command with [`Flags::OF_MASTERS`](super::Flags::OF_MASTERS), unless a master or an
+    /// append-only file has sent it.
+    pub(super) fn require_master(&self) -> Answer<()> {
+        if self.session.is_master {
+            return Ok(());
+        }
+        Err(Fail::text(format!("ERR unknown command '{}'", self.command.name)))
     }
 
     /// Counts a keyspace hit or miss. A miss also emits a `keymiss` event.

@@ -23,6 +23,7 @@ pub mod zsets;
 
 mod call;
 mod hash_expiry;
+mod moves;
 mod session;
 
 // The paths under which these modules were released.

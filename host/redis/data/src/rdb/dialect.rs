@@ -6,12 +6,16 @@
 //! 12       Redis 7.4      types 22 to 25: hashes with field expiry; opcode 244: slot sizes
 //! 13       Redis 8.6      type 26: streams with idempotent producers; opcode 243: key metadata
 //! 14       Redis 8.8      type 27: streams with released entries; type 28: arrays
-//! 15       Redis 8.10     types 29 to 32 and a section of templates: hashes that share field names, which are refused
-//! 80       Valkey 9       type 22: hashes with field expiry; opcode 243: a slot import
+//! 15       Redis 8.10     types 29 to 32 and opcode 242: hashes that share field names
+//! 17       Redis 8.12     type 33: bitmaps; 34 and 35: sets with member expiry; opcode 241: a key is not evicted
+//! 80       Valkey 9.0     type 22: hashes with field expiry; opcode 243: a slot import
+//! 81       Valkey 9.2     type 23: path hashes; opcode 242: a command within a full sync
 //! ```
+//! New versions have only ever added types and opcodes, so no version is refused for its number.
+//!
 //! Readers translate each type byte once, with [`Dialect::value_type`], and then see one set of types.
 
-use super::{TYPE_HASH_VALKEY, TYPE_STREAM_2, TYPE_STREAM_3, VERSION, VERSION_MAX, VERSION_VALKEY};
+use super::{TYPE_HASH_VALKEY, TYPE_STREAM_2, TYPE_STREAM_3, VERSION, VERSION_VALKEY};
 
 /// Marks the types that only Valkey has. No type byte of a file or payload has this bit.
 pub(super) const VALKEY_ONLY: u8 = 0x80;
@@ -21,18 +25,14 @@ pub(super) const VALKEY_ONLY: u8 = 0x80;
 pub enum Dialect {
     /// Redis, and Valkey before version 9.
     Redis,
-    /// Valkey 9.
+    /// Valkey from version 9 on.
     Valkey,
 }
 
 impl Dialect {
-    /// The dialect of an RDB version; `None` if the version is not supported.
-    pub const fn of_version(version: u16) -> Option<Self> {
-        match version {
-            0..=VERSION_MAX => Some(Self::Redis),
-            VERSION_VALKEY => Some(Self::Valkey),
-            _ => None,
-        }
+    /// The dialect of an RDB version.
+    pub const fn of_version(version: u16) -> Self {
+        if version < VERSION_VALKEY { Self::Redis } else { Self::Valkey }
     }
 
     /// The `TYPE_*` constant that a type byte stands for; `None` if the byte cannot be a type.

@@ -24,6 +24,9 @@
 //! 20     string: listpack                                set
 //! 15, 19, 21, 26, 27                                     stream: see [`stream`]
 //! 22 to 25, Valkey's 22                                  hash with field expiry: see [`hash_expiry`]
+//! 29 to 32                                               hash with a template: see [`templates`]
+//! 33                                                     bitmap: see [`strings`]
+//! 34                                                     set: see [`set_expiry`]
 //! ```
 //! The writers emit types 0, 1, 2, 4, 5, 7 and 19, and 24 or Valkey's 22 for field expiry. Numbers other than
 //! lengths are little-endian. A payload is untrusted: allocations follow the bytes present, not the declared
@@ -38,8 +41,11 @@ pub mod module;
 mod packed;
 pub mod producers;
 pub mod reader;
+pub mod set_expiry;
 pub mod stream;
 mod stream_writer;
+pub mod strings;
+pub mod templates;
 pub mod unsupported;
 pub mod value;
 pub mod writer;
@@ -51,9 +57,9 @@ pub use writer::{Writer, payload};
 
 use crc::crc64;
 
-/// The newest supported RDB version, that of Redis 8.10.
-pub const VERSION_MAX: u16 = 15;
-/// The version of Valkey 9, which is read too.
+/// The version of Redis 8.10, which replicates payloads without a CRC.
+const VERSION_OPTIONAL_CRC: u16 = 15;
+/// The version of Valkey 9.0. Lower numbers belong to Redis.
 pub const VERSION_VALKEY: u16 = 80;
 /// The version that is written unless a value needs a newer one: see [`dialect::version_of`].
 pub const VERSION: u16 = 9;
@@ -81,6 +87,7 @@ pub const TYPE_SET_LISTPACK: u8 = 20;
 pub const TYPE_STREAM_3: u8 = 21;
 pub const TYPE_STREAM_4: u8 = 26;
 pub const TYPE_STREAM_5: u8 = 27;
+pub const TYPE_BITMAP: u8 = 33;
 /// Valkey's type 22: a hash with field expiry. See [`Dialect::value_type`].
 pub const TYPE_HASH_VALKEY: u8 = dialect::VALKEY_ONLY | 22;
 
@@ -92,18 +99,22 @@ pub const TYPE_OF_STREAMS: u8 = TYPE_STREAM_2;
 pub struct Body<'p> {
     /// The dialect in which the type byte is interpreted.
     pub dialect: Dialect,
+    /// The RDB version of its writer.
+    pub version: u16,
     /// Type and value.
     pub bytes: &'p [u8],
 }
 
-/// Validates a payload's version and CRC, and returns its body.
+/// Validates a payload's CRC, and returns its body. Any version is read, as far as its types are known.
 pub fn body(payload: &[u8]) -> Option<Body<'_>> {
     let (bytes, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_BYTES)?)?;
     let (version, crc) = footer.split_first_chunk::<2>()?;
     let crc: [u8; 8] = crc.try_into().ok()?;
     let covered = &payload[..payload.len() - crc.len()];
-    let dialect = Dialect::of_version(u16::from_le_bytes(*version))?;
-    (u64::from_le_bytes(crc) == crc64(covered)).then_some(Body { dialect, bytes })
+    let version = u16::from_le_bytes(*version);
+    let is_unchecked = crc == [0; 8] && (VERSION_OPTIONAL_CRC..VERSION_VALKEY).contains(&version);
+    let body = Body { dialect: Dialect::of_version(version), version, bytes };
+    (is_unchecked || u64::from_le_bytes(crc) == crc64(covered)).then_some(body)
 }
 
 #[cfg(test)]

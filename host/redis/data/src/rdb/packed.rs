@@ -170,16 +170,23 @@ fn listpack_entry<'p>(reader: &mut Reader<'p>, what: u8) -> Option<Item<'p>> {
         _ => return None,
     };
 
-    // Skip the entry's trailing length, which only a backward walk needs.
-    let backwards = match len {
+    // Skip the entry's trailing length, which only a backward walk needs. Most releases give a length of only
+    // ones a needless leading zero, but those of Redis from 8.8.0 to 8.10.2 do not.
+    let has_two_forms = matches!(len, 16_383 | 2_097_151 | 268_435_455);
+    let is_short = reader.byte()? != 0 && has_two_forms;
+    reader.bytes(u64::from(backward_bytes(len) - 1 - u8::from(is_short)))?;
+    Some(element)
+}
+
+/// The size of the length that ends a listpack entry of `len` bytes.
+const fn backward_bytes(len: u64) -> u8 {
+    match len {
         0..=127 => 1,
         128..=16_382 => 2,
         16_383..=2_097_150 => 3,
         2_097_151..=268_435_454 => 4,
         _ => 5,
-    };
-    reader.bytes(backwards)?;
-    Some(element)
+    }
 }
 
 /// Writes a listpack.
@@ -201,13 +208,7 @@ impl Listpack {
     fn end(&mut self, start: usize) {
         self.count += 1;
         let len = self.items.len() - start;
-        let groups = match len {
-            0..=127 => 1,
-            128..=16_382 => 2,
-            16_383..=2_097_150 => 3,
-            2_097_151..=268_435_454 => 4,
-            _ => 5,
-        };
+        let groups = backward_bytes(len as u64);
         for group in (0..groups).rev() {
             let seven = (len >> (7 * group)) as u8 & 0x7f;
             self.items.push(if group + 1 == groups { seven } else { seven | 0x80 });

@@ -1,6 +1,7 @@
 //! Decodes RDB lengths and strings. Lengths are checked against the remaining input before allocating.
 
 use std::borrow::Cow;
+use std::io::{Cursor, Read};
 
 use super::lzf;
 use crate::commands::args::STRING_BYTES_MAX;
@@ -11,7 +12,7 @@ pub const UNPACKED_BYTES_MAX: usize = STRING_BYTES_MAX;
 const LZF_RATIO_MAX: u64 = 88;
 
 /// Reads a payload from its start.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Reader<'p> {
     rest: &'p [u8],
     unpacked_left: usize,
@@ -22,6 +23,37 @@ pub struct Reader<'p> {
 enum Length {
     Bytes(u64),
     Form(u8),
+}
+
+/// A string that is not decompressed yet.
+pub(super) enum Encoded<'p> {
+    Plain(Cow<'p, [u8]>),
+    Compressed { packed: &'p [u8], len: usize },
+}
+
+impl<'p> Encoded<'p> {
+    /// The length without compression.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Plain(bytes) => bytes.len(),
+            Self::Compressed { len, .. } => *len,
+        }
+    }
+
+    /// All bytes at once; `None` if they are corrupt.
+    pub(super) fn into_bytes(self) -> Option<Cow<'p, [u8]>> {
+        match self {
+            Self::Plain(bytes) => Some(bytes),
+            Self::Compressed { packed, len } => lzf::unpack(packed, len).map(Cow::Owned),
+        }
+    }
+
+    pub(super) fn into_reader(self) -> Box<dyn Read + 'p> {
+        match self {
+            Self::Plain(bytes) => Box::new(Cursor::new(bytes)),
+            Self::Compressed { packed, len } => Box::new(lzf::Unpacker::new(packed, len)),
+        }
+    }
 }
 
 impl<'p> Reader<'p> {
@@ -79,9 +111,13 @@ impl<'p> Reader<'p> {
     }
 
     pub fn string(&mut self) -> Option<Cow<'p, [u8]>> {
-        let text = |number: i32| Some(Cow::Owned(number.to_string().into_bytes()));
+        self.encoded()?.into_bytes()
+    }
+
+    pub(super) fn encoded(&mut self) -> Option<Encoded<'p>> {
+        let text = |number: i32| Some(Encoded::Plain(number.to_string().into_bytes().into()));
         match self.length_or_form()? {
-            Length::Bytes(len) => self.bytes(len).map(Cow::Borrowed),
+            Length::Bytes(len) => Some(Encoded::Plain(self.bytes(len)?.into())),
             Length::Form(0) => text(i8::from_le_bytes(self.array()?).into()),
             Length::Form(1) => text(i16::from_le_bytes(self.array()?).into()),
             Length::Form(2) => text(i32::from_le_bytes(self.array()?)),
@@ -95,7 +131,7 @@ impl<'p> Reader<'p> {
                 let len = usize::try_from(len).ok()?;
                 self.is_over_limit = len > self.unpacked_left;
                 self.unpacked_left = self.unpacked_left.checked_sub(len)?;
-                lzf::unpack(packed, len).map(Cow::Owned)
+                Some(Encoded::Compressed { packed, len })
             }
             Length::Form(_) => None,
         }

@@ -18,7 +18,7 @@ enum Loaded {
 }
 
 pub(super) const fn redis(bytes: &[u8]) -> Body<'_> {
-    Body { dialect: Dialect::Redis, bytes }
+    Body { dialect: Dialect::Redis, version: VERSION, bytes }
 }
 
 fn load(body: &[u8]) -> Option<Loaded> {
@@ -122,9 +122,9 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 #[test]
 fn the_footer_is_checked() {
     let good = payload(b"\x00\x01a", 11);
-    assert_eq!(body(&good), Some(redis(b"\x00\x01a")));
-    let dialects = [15, 16, 79, 80, 81].map(|version| body(&payload(b"", version)).map(|body| body.dialect));
-    assert_eq!(dialects, [Some(Dialect::Redis), None, None, Some(Dialect::Valkey), None]);
+    assert_eq!(body(&good), Some(Body { version: 11, ..redis(b"\x00\x01a") }));
+    let dialects = [15, 79, 80, 81].map(|version| body(&payload(b"", version)).map(|body| body.dialect));
+    assert_eq!(dialects, [Dialect::Redis, Dialect::Redis, Dialect::Valkey, Dialect::Valkey].map(Some));
     for at in 0..good.len() {
         let mut bad = good.clone();
         bad[at] ^= 1;

@@ -7,14 +7,23 @@
 //! module part    := 1 length | 2 length | 3 f32 | 4 f64 | 5 string
 //! ```
 
+use super::dialect::{VALKEY_ONLY, type_byte};
 use super::reader::Reader;
-use super::value::DAMAGED;
+use super::value::{DAMAGED, kind_of, open};
+use super::{Body, TYPE_BITMAP, TYPE_MODULE, VERSION_VALKEY, module, set_expiry, strings};
 use crate::fail::{Answer, Fail};
 
 /// Precedes the type of a key to which modules attached metadata. Valkey gives this opcode another meaning.
 pub const OP_KEY_METADATA: u8 = 0xf3;
 /// An array of Redis 8.8.
 pub const TYPE_ARRAY: u8 = 28;
+/// The state of a rate limiter, in some builds of Redis 8.12.
+pub const TYPE_GCRA: u8 = 36;
+/// A path hash of Valkey 9.2.
+pub const TYPE_PATH_HASH: u8 = VALKEY_ONLY | 23;
+
+pub const EXPIRING_SET: &str = "set with expiring members";
+pub const PATH_HASH: &str = "pathhash";
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -22,14 +31,17 @@ fn characters(bits: u64, count: u32) -> String {
     (0..count).rev().map(|at| char::from(ALPHABET[(bits >> (6 * at)) as usize & 63])).collect()
 }
 
-/// The name of a type, as `TYPE` gives it. `module` is the id of a module value. `None` if no release has
-/// this type.
+/// The name of a value that is not stored here, mostly as `TYPE` gives it. `module` is the id of a module
+/// value. `None` if the type is not known.
 pub fn type_name(of: u8, module: u64) -> Option<String> {
     match of {
         6 | 7 => Some(characters(module >> 10, 9)),
         9 => Some("hash (zipmap of Redis 2.4)".to_owned()),
         TYPE_ARRAY => Some("array".to_owned()),
-        29..=32 => Some("hash (with a template of Redis 8.10)".to_owned()),
+        TYPE_BITMAP => Some("bitmap of more than 512 MiB".to_owned()),
+        set_expiry::TYPE_LISTPACK | set_expiry::TYPE_TABLE => Some(EXPIRING_SET.to_owned()),
+        TYPE_GCRA => Some("gcra".to_owned()),
+        TYPE_PATH_HASH => Some(PATH_HASH.to_owned()),
         _ => None,
     }
 }
@@ -64,17 +76,22 @@ pub(super) fn skip_metadata(reader: &mut Reader<'_>) -> Answer<()> {
     Ok(())
 }
 
-/// The name of a payload's type, if it is a known type that this server does not store.
-pub fn of_payload(body: super::Body<'_>) -> Option<String> {
-    let (of, mut reader) = super::value::open(body).ok()?;
-    if super::value::kind_of(of).is_some() {
-        return None;
+/// The name of a payload's type, if this server does not store its value. A type of a later release is named
+/// by its number.
+pub fn of_payload(body: Body<'_>) -> Option<String> {
+    let (of, mut reader) = open(body).ok()?;
+    match of {
+        TYPE_MODULE | 6 => {
+            let id = reader.length()?;
+            type_name(of, id).take_if(|_| of != TYPE_MODULE || module::kind_of(id).is_none())
+        }
+        TYPE_BITMAP if strings::bitmap_len(reader.length()?).is_none() => type_name(of, 0),
+        set_expiry::TYPE_LISTPACK if set_expiry::has_expiry(reader) => type_name(of, 0),
+        _ if kind_of(of).is_some() => None,
+        // All types of these versions are known, so any other is corruption.
+        _ if matches!(body.version, 0..=14 | VERSION_VALKEY) => type_name(of, 0),
+        _ => type_name(of, 0).or_else(|| Some(format!("{} of RDB version {}", type_byte(of), body.version))),
     }
-    let module = reader.length()?;
-    if of == super::TYPE_MODULE && super::module::kind_of(module).is_some() {
-        return None;
-    }
-    type_name(of, module)
 }
 
 /// A key as errors and logs show it: escaped, and cut after 64 bytes.

@@ -1,6 +1,7 @@
 //! Streaming decoder for the value of a payload. Each element lives only for the duration of its callback.
 //!
-//! 1. At most one decompressed string of packed elements is in memory at a time.
+//! 1. At most one decompressed string of packed elements, or one piece of a long string, is in memory at a
+//!    time.
 //! 2. Output is bounded by the payload size: strings by LZF's maximum ratio and by [`UNPACKED_BYTES_MAX`] in
 //!    total, and elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`, since each costs a write. A packed
 //!    element takes at least two bytes, so only long runs of equal elements approach the bound.
@@ -15,7 +16,7 @@ use nokv_core::formats::redis::Kind;
 use nokv_core::formats::redis::stream::{Part, State};
 
 use super::packed::{Form, Packed};
-use super::reader::{Reader, score};
+use super::reader::{Encoded, Reader, score};
 use super::*;
 use crate::fail::{Answer, Fail};
 
@@ -24,7 +25,8 @@ use crate::fail::{Answer, Fail};
 pub enum Element<'e> {
     /// The string, an element of a list, or a member of a set.
     Single(&'e [u8]),
-    /// A part of a long string in a file. The pieces come in order, and each begins where a chunk does.
+    /// A part of a long string. The pieces come in order, each begins where a chunk does, and the last ends
+    /// with the string. The bytes between two pieces are zeros.
     Piece {
         /// The length of the whole string.
         len: usize,
@@ -74,14 +76,14 @@ pub const fn elements_max(bytes: usize) -> u64 {
 /// The data type for an RDB type, if it is supported and not a module type.
 pub fn kind_of(of: u8) -> Option<Kind> {
     Some(match of {
-        TYPE_STRING => Kind::String,
+        TYPE_STRING | TYPE_BITMAP => Kind::String,
         TYPE_LIST | TYPE_LIST_ZIPLIST | TYPE_LIST_QUICKLIST | TYPE_LIST_QUICKLIST_2 => Kind::List,
-        TYPE_SET | TYPE_SET_INTSET | TYPE_SET_LISTPACK => Kind::Set,
+        TYPE_SET | TYPE_SET_INTSET | TYPE_SET_LISTPACK | set_expiry::TYPE_LISTPACK => Kind::Set,
         TYPE_SORTED_SET_TEXT | TYPE_SORTED_SET | TYPE_SORTED_SET_ZIPLIST | TYPE_SORTED_SET_LISTPACK => {
             Kind::SortedSet
         }
         TYPE_HASH | TYPE_HASH_ZIPLIST | TYPE_HASH_LISTPACK => Kind::Hash,
-        _ if hash_expiry::is_type(of) => Kind::Hash,
+        _ if hash_expiry::is_type(of) || templates::is_type(of) => Kind::Hash,
         TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => Kind::Stream,
         _ => return None,
     })
@@ -181,7 +183,9 @@ pub fn each(body: Body<'_>, mut take: impl FnMut(Element<'_>) -> Answer<()>) -> 
 /// Reads an element, or a string of packed ones.
 pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     match of {
-        TYPE_STRING | TYPE_LIST | TYPE_SET => take(Element::Single(&string(reader)?)),
+        TYPE_STRING => strings::read_string(reader, take),
+        TYPE_BITMAP => strings::read_bitmap(reader, take),
+        TYPE_LIST | TYPE_SET => take(Element::Single(&string(reader)?)),
         TYPE_HASH => {
             let field = string(reader)?;
             take(Element::Pair(&field, &string(reader)?))
@@ -206,6 +210,8 @@ pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -
         },
         TYPE_LIST_QUICKLIST | TYPE_LIST_ZIPLIST => singles(&string(reader)?, Form::Ziplist, take),
         _ if hash_expiry::is_type(of) => hash_expiry::read(reader, of, take),
+        templates::TYPE_LISTPACK | templates::TYPE_ARRAY => templates::read(reader, of, take),
+        set_expiry::TYPE_LISTPACK => set_expiry::read(reader, take),
         TYPE_SET_INTSET => singles(&string(reader)?, Form::Intset, take),
         TYPE_SET_LISTPACK => singles(&string(reader)?, Form::Listpack, take),
         TYPE_HASH_ZIPLIST | TYPE_SORTED_SET_ZIPLIST => pairs(&string(reader)?, Form::Ziplist, of, take),
@@ -215,7 +221,11 @@ pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -
 }
 
 pub fn string<'p>(reader: &mut Reader<'p>) -> Answer<Cow<'p, [u8]>> {
-    let string = reader.string();
+    encoded(reader)?.into_bytes().ok_or(DAMAGED)
+}
+
+pub(super) fn encoded<'p>(reader: &mut Reader<'p>) -> Answer<Encoded<'p>> {
+    let string = reader.encoded();
     string.ok_or(if reader.is_over_limit() { TOO_LARGE } else { DAMAGED })
 }
 

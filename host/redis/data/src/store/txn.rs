@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use nokv_core::formats::redis::collection_prefix;
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
@@ -292,6 +293,15 @@ impl Txn {
     /// Removes a range.
     pub fn delete_range(&mut self, table: Table, lower: &[u8], upper: Option<&[u8]>) {
         self.changes.delete_range(table, lower, upper);
+    }
+
+    /// Keeps the transaction's flush from deleting the rows that a collection writes ahead of the commit. No
+    /// row of that collection may be stored yet. A cluster's flush cannot make such exceptions.
+    pub(super) fn spare_new_collection(&mut self, space: u8, number: u64) {
+        let [lower, upper] = [number, number + 1].map(|number| collection_prefix(space, number));
+        for table in [Table::Elements, Table::Scores] {
+            self.changes.spare_range(table, &lower, &upper);
+        }
     }
 
     /// A cursor over `lower..upper` with the transaction's own writes so far.

@@ -86,11 +86,11 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn tops(table: &'static Table) -> impl Iterator<Item = &'static Entry> {
-    table.entries().iter().filter(|entry| entry.parent.is_none())
+    table.listed().filter(|entry| entry.parent.is_none())
 }
 
 fn named(table: &'static Table, name: &[u8]) -> Option<&'static Entry> {
-    table.entries().iter().find(|entry| entry.full.as_bytes().eq_ignore_ascii_case(name))
+    table.listed().find(|entry| entry.full.as_bytes().eq_ignore_ascii_case(name))
 }
 
 fn infos(call: &mut Call<'_>) -> Answer<Reply> {
@@ -132,8 +132,7 @@ fn info(table: &'static Table, entry: &'static Entry) -> Reply {
     // A container only runs its subcommands, which have their own categories.
     let is_container = command.arity == -2 && !command.subcommands.is_empty() && command.name != "debug";
     let categories = entry.categories.names().filter(|name| !is_container || *name == "slow");
-    let subs =
-        table.entries().iter().filter(|sub| sub.parent.is_some_and(|parent| parent.name == entry.full));
+    let subs = table.listed().filter(|sub| sub.parent.is_some_and(|parent| parent.name == entry.full));
 
     Reply::Array(vec![
         Reply::bulk(&entry.full),
@@ -253,7 +252,7 @@ fn keys_of<'a>(table: &'static Table, args: &[&'a [u8]]) -> Answer<Vec<(&'a [u8]
 }
 
 fn list(call: &mut Call<'_>) -> Answer<Reply> {
-    let all = call.state.table.entries().iter();
+    let all = call.state.table.listed();
     let names: Vec<&Entry> = match &call.args[2..] {
         [] => all.collect(),
         [by, kind, name] if is(by, "filterby") => match kind.to_ascii_lowercase().as_slice() {
@@ -306,8 +305,7 @@ fn doc(table: &'static Table, entry: &'static Entry) -> Reply {
         pairs.push((Reply::Text("arguments"), Reply::Array(arguments)));
     }
     let subs: Vec<_> = table
-        .entries()
-        .iter()
+        .listed()
         .filter(|sub| sub.parent.is_some_and(|parent| parent.name == entry.full))
         .map(|sub| (Reply::bulk(&sub.full), doc(table, sub)))
         .collect();

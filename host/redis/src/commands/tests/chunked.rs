@@ -335,7 +335,119 @@ fn a_hole_of_a_sparse_string_is_zeros_but_a_lost_chunk_fails_a_whole_read() {
     assert_eq!([bench.run("GETBIT s 400000"), bench.run("BITCOUNT s")], [":0", ":4"]);
 
     lose_chunk(&mut bench, 6);
-    for command in ["GET s", "GETRANGE s 0 -1", "DUMP s", "COPY s t"] {
+    for command in ["GET s", "GETRANGE s 0 -1", "DUMP s", "COPY s t", "BITOP OR t s"] {
         assert!(bench.run(command).contains("has lost a chunk"), "{command}");
+    }
+}
+
+/// Runs a command with binary arguments.
+fn run_bytes(bench: &mut Bench, args: &[&[u8]]) -> Vec<u8> {
+    let client = bench.client.clone();
+    bench.server.request(&client, args);
+    while bench.server.go_on(&client) {}
+    std::mem::take(&mut client.borrow_mut().output.buffer)
+}
+
+fn value_of(bench: &mut Bench, key: &str) -> Vec<u8> {
+    bench.server.keys.begin(0);
+    let found = bench.server.keys.find(0, key.as_bytes()).expect("a read");
+    found.map_or_else(Vec::new, |found| found.value.into_vec())
+}
+
+#[test]
+fn bitop_gives_the_same_bytes_for_every_form_of_its_sources() {
+    const WINDOW: usize = 1 << 20;
+    let mut bench = optimized(&MemFs::new());
+    let pattern = |len: usize, step: usize| Vec::from_iter((0..len).map(|at| (at * step % 251) as u8));
+    run_bytes(&mut bench, &[b"SET", b"short", &pattern(100, 3)]);
+    run_bytes(&mut bench, &[b"SET", b"whole", &pattern(WINDOW + 3000, 5)]);
+    run_bytes(&mut bench, &[b"SETRANGE", b"dense", b"0", &pattern(WINDOW + 9000, 7)]);
+    for at in [50, WINDOW - 2, WINDOW + 8000, 2 * WINDOW + 5000] {
+        bench.run(&format!("SETRANGE sparse {at} some"));
+    }
+
+    for (operation, sources) in [
+        ("AND", "dense sparse"),
+        ("AND", "sparse whole"),
+        ("AND", "dense missing"),
+        ("OR", "short sparse"),
+        ("XOR", "dense whole dense sparse"),
+        ("NOT", "sparse"),
+        ("DIFF", "dense short sparse"),
+        ("DIFF1", "whole sparse"),
+        ("ANDOR", "sparse whole dense"),
+        ("ONE", "dense whole sparse result"),
+    ] {
+        let values = Vec::from_iter(sources.split(' ').map(|key| value_of(&mut bench, key)));
+        let len = values.iter().map(Vec::len).max().expect("a source");
+        let byte_at = |at: usize| {
+            let mut bytes = values.iter().map(|value| value.get(at).copied().unwrap_or(0));
+            let first = bytes.next().expect("a source");
+            let others = bytes.clone().fold(0, |all, byte| all | byte);
+            match operation {
+                "AND" => bytes.fold(first, |all, byte| all & byte),
+                "OR" => first | others,
+                "XOR" => bytes.fold(first, |all, byte| all ^ byte),
+                "NOT" => !first,
+                "DIFF" => first & !others,
+                "DIFF1" => !first & others,
+                "ANDOR" => first & others,
+                _ => {
+                    bytes.fold((first, first), |(once, any), byte| (once & !byte | byte & !any, any | byte)).0
+                }
+            }
+        };
+
+        assert_eq!(bench.run(&format!("BITOP {operation} result {sources}")), format!(":{len}"));
+        let result = value_of(&mut bench, "result");
+        assert!(result.into_iter().eq((0..len).map(byte_at)), "{operation} {sources}");
+        assert!(is_chunked(&mut bench, 0, "result"));
+    }
+    bench.check_counters();
+}
+
+#[test]
+fn a_transaction_builds_chunked_strings_after_a_flush() {
+    let mut bench = optimized(&MemFs::new());
+    bench.run("SETRANGE old 20000 x");
+    for command in ["MULTI", "FLUSHDB", "SETBIT s 24000000 1", "BITOP NOT t s", "SETBIT t 0 0"] {
+        bench.run(command);
+    }
+    assert_eq!(bench.run("EXEC"), "[+OK :0 :3000001 :1]");
+    assert_eq!(
+        [bench.run("DBSIZE"), bench.run("BITCOUNT s"), bench.run("BITCOUNT t")],
+        [":2", ":1", ":24000006"]
+    );
+    assert_eq!(rows(&mut bench, Table::Elements, b""), 1 + 3_000_001_usize.div_ceil(2048));
+    bench.check_counters();
+}
+
+#[test]
+fn a_bit_of_a_loaded_or_restored_string_costs_one_chunk() {
+    let mut source = optimized(&MemFs::new());
+    source.run(&format!("SET dense {}", text(70_000)));
+    source.run("SETRANGE sparse 6000000 x");
+    let dump = rdb_file(&mut source);
+
+    let inner = keyspace(&MemFs::new()).txn().backend().clone();
+    let counted = Arc::new(Counted { inner, bytes: AtomicUsize::new(0) });
+    let mut keys = Keyspace::transient(counted.clone(), std::array::from_fn(|space| space as u8), 1..100);
+    load(&dump[..], &mut keys, 1_000, Expired::LeftOut, &mut Loaded::default(), &mut |_| Ok(()))
+        .expect("a load");
+    let mut bench = Bench::on(keys);
+
+    for key in ["dense", "sparse"] {
+        let reply = run_bytes(&mut source, &[b"DUMP", key.as_bytes()]);
+        let payload =
+            &reply[reply.iter().position(|byte| *byte == b'\n').expect("a length") + 1..reply.len() - 2];
+        assert!(payload.len() < 100_000, "the holes of a payload are compressed");
+        assert_eq!(run_bytes(&mut bench, &[b"RESTORE", b"copy", b"0", payload, b"REPLACE"]), b"+OK\r\n");
+
+        for name in [key, "copy"] {
+            assert!(value_of(&mut bench, name) == value_of(&mut source, key));
+            counted.bytes.store(0, Ordering::Relaxed);
+            bench.run(&format!("GETBIT {name} 500000"));
+            assert!(counted.bytes.load(Ordering::Relaxed) <= 2048 + 256, "{name} of {key}");
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.10 and Valkey up
-//! to 9 write.
+//! Reads a whole snapshot file (`dump.rdb`) as a stream. A file of any version is read, up to a type or
+//! opcode that is not known. It may be [compressed](compression).
 //!
 //! ```text
 //! file    := ("REDIS" version 4 digits | "VALKEY" version 3 digits), { record }, 0xff,
@@ -11,6 +11,8 @@
 //!          | 0xf7 length, { module part }    module aux data
 //!          | 0xf4 length length length       sizes of a cluster slot
 //!          | 0xf3 ...                        Redis: metadata of the next key; Valkey: a slot import
+//!          | 0xf2 ...                        Redis: a template of hashes; Valkey: a command, which is refused
+//!          | 0xf1                            Redis: the next key is exempt from eviction
 //!          | type u8, string, value          a key
 //! ```
 //! Lengths, strings and values are those of [`super`].
@@ -21,10 +23,12 @@
 //! 3. Records are returned before the checksum is verified. Run [`check`] first if they must be trusted.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::io::Read;
 
 use nokv_core::formats::redis::Kind;
 
+use self::compression::Decompressed;
 pub use self::rest::{Rest, rest_of};
 pub(crate) use self::validate::refusal;
 pub use self::validate::{SKIP_ADVICE, check, check_supported, check_with};
@@ -34,14 +38,16 @@ use super::*;
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 
+mod compression;
 mod hash_expiry;
 mod input;
-mod long_string;
 mod module;
 mod pieces;
 mod records;
 mod rest;
 mod skip;
+mod strings;
+mod templates;
 mod validate;
 mod values;
 
@@ -51,13 +57,15 @@ pub(crate) const MAGIC_BYTES_MAX: u64 = MAGIC_VALKEY.len() as u64;
 
 /// Whether `start` is the beginning of a dump.
 pub(crate) fn is_magic(start: &[u8]) -> bool {
-    [MAGIC, MAGIC_VALKEY].iter().any(|magic| start.starts_with(magic.as_bytes()))
+    [MAGIC, MAGIC_VALKEY, compression::MAGIC].iter().any(|magic| start.starts_with(magic.as_bytes()))
 }
 
 /// The first version with a checksum at its end.
 const VERSION_WITH_CRC: u16 = 5;
-const VERSION_WITH_TEMPLATES: u16 = 15;
 
+const OP_NO_EVICTION: u8 = 0xf1;
+const OP_TEMPLATE: u8 = 0xf2;
+const OP_COMMAND: u8 = 0xf2;
 const OP_SLOT_IMPORT: u8 = 0xf3;
 const OP_SLOT_SIZES: u8 = 0xf4;
 pub(super) const OP_FUNCTION: u8 = 0xf5;
@@ -88,6 +96,8 @@ struct Limit(u64, &'static str);
 
 impl Limit {
     const VALUE: Self = Self(STRING_BYTES_MAX as u64, "a string is longer than 512 MiB");
+    /// The longest string with the headers of its containers.
+    const BITMAP: Self = Self(ELEMENT_BYTES_MAX as u64, "a bitmap is longer than 544 MiB");
     /// The limit for keys, members and fields. It exceeds what can be stored, because the key may turn out to
     /// be expired, and so that an error can name the key.
     const NAME: Self = Self(16 << 20, "a key, member or field is longer than 65500 bytes");
@@ -155,9 +165,11 @@ pub struct Key {
     pub expires_at: u64,
     /// Its type; `None` for those that this server does not have.
     pub kind: Option<Kind>,
+    /// Redis would not evict it.
+    pub(super) is_exempt_from_eviction: bool,
     of: u8,
-    /// The id of the module, for a module's value.
-    module: u64,
+    /// The number with which its value begins: the id of a module, or the length of a bitmap.
+    first_number: u64,
     /// The name of a module metadata class that is required to load this key, if any.
     metadata: Option<String>,
 }
@@ -169,7 +181,10 @@ impl Key {
             (Some(_), _) => return None,
             (None, Some(class)) => format!("module metadata {class}"),
             (None, None) => {
-                format!("type {}", type_name(self.of, self.module).unwrap_or_else(|| self.of.to_string()))
+                format!(
+                    "type {}",
+                    type_name(self.of, self.first_number).unwrap_or_else(|| self.of.to_string())
+                )
             }
         };
         Some(format!("key {} of database {} has the unsupported {what}", shown(&self.name), self.db))
@@ -177,8 +192,9 @@ impl Key {
 }
 
 /// A streaming RDB reader.
-pub struct FileReader<R> {
-    input: R,
+pub struct FileReader<R: Read> {
+    input: Decompressed<R>,
+    /// The position in the file without its compression.
     offset: u64,
     crc: u64,
     version: u16,
@@ -186,17 +202,31 @@ pub struct FileReader<R> {
     db: u8,
     /// The raw bytes of the current element.
     raw: Vec<u8>,
+    /// The encoded field names of each template of hashes, and the memory of all.
+    templates: HashMap<u64, Vec<u8>>,
+    template_bytes: usize,
 }
 
 impl<R: Read> FileReader<R> {
     /// Reads the header from `input`, which should be buffered.
     ///
     /// # Errors
-    /// The input is not an RDB file, or its version is unsupported.
+    /// The input is not an RDB file.
     pub fn new(input: R) -> Outcome<Self> {
-        let mut reader =
-            Self { input, offset: 0, crc: 0, version: 0, dialect: Dialect::Redis, db: 0, raw: Vec::new() };
         let wrong = |what: Cow<'static, str>| Trouble::File { offset: 0, what };
+        let input = Decompressed::new(input)
+            .map_err(|error| wrong(format!("the file cannot be read ({error})").into()))?;
+        let mut reader = Self {
+            input,
+            offset: 0,
+            crc: 0,
+            version: 0,
+            dialect: Dialect::Redis,
+            db: 0,
+            raw: Vec::new(),
+            templates: HashMap::new(),
+            template_bytes: 0,
+        };
         let first: [u8; 9] = reader.array().map_err(|trouble| match trouble {
             Trouble::File { what, .. } if what == TRUNCATED => {
                 wrong("this is no RDB file: it is too short".into())
@@ -213,26 +243,12 @@ impl<R: Read> FileReader<R> {
             (_, Some(version)) => (Dialect::Valkey, version),
             _ => return Err(wrong("this is no RDB file: it does not begin with REDIS and a version".into())),
         };
-
-        if Dialect::of_version(reader.version) != Some(reader.dialect) {
-            let what = format!(
-                "the file has RDB version {}: supported are Redis' versions up to {VERSION_MAX} and Valkey's \
-                 version {VERSION_VALKEY}",
-                reader.version
-            );
-            return Err(wrong(what.into()));
-        }
         Ok(reader)
     }
 
     /// Bytes read so far.
     pub const fn offset(&self) -> u64 {
         self.offset
-    }
-
-    /// Returns the underlying reader.
-    pub fn into_inner(self) -> R {
-        self.input
     }
 }
 
@@ -256,6 +272,8 @@ pub struct Checked {
     pub unknown: u64,
 }
 
+#[cfg(test)]
+mod current_tests;
 #[cfg(test)]
 mod newer_tests;
 #[cfg(test)]

@@ -39,18 +39,18 @@ const ARRAY: &str = "\
     742d736d616c6c0e00b7e0a141c454cb4e\
 ";
 
-fn bytes(hex: &str) -> Vec<u8> {
+pub(super) fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("a byte")).collect()
 }
 
-fn loaded(file: &[u8]) -> Bench {
+pub(super) fn loaded(file: &[u8]) -> Bench {
     let mut bench = Bench::new();
     let keys = &mut bench.server.keys;
     load(file, keys, 1_000, Expired::LeftOut, &mut Loaded::default(), &mut |_| Ok(())).expect("a valid file");
     bench
 }
 
-fn unsupported(file: &[u8]) -> Vec<String> {
+pub(super) fn unsupported(file: &[u8]) -> Vec<String> {
     let mut all = Vec::new();
     let checked = check_with(file, &mut |record| {
         if let Record::Key(key) = record {
@@ -63,7 +63,7 @@ fn unsupported(file: &[u8]) -> Vec<String> {
     all
 }
 
-fn restore(bench: &mut Bench, payload: &[u8]) -> String {
+pub(super) fn restore(bench: &mut Bench, payload: &[u8]) -> String {
     let client = bench.client.clone();
     bench.server.request(&client, &[b"RESTORE", b"k", b"0", payload, b"REPLACE"]);
     replies(&client)
@@ -95,8 +95,8 @@ fn unsupported_types_are_named_with_their_keys() {
     bench.run("SET k before");
     assert_eq!(restore(&mut bench, &bytes(ARRAY)), "-ERR key k has the unsupported type array");
     assert_eq!(bench.run("GET k"), "before");
-    let error = check(&b"VALKEY080\x17\x01k"[..]).expect_err("a type of Redis only").to_string();
-    assert!(error.starts_with("key k has the type 23"), "{error}");
+    let error = check(&b"VALKEY080\x19\x01k"[..]).expect_err("a type of Redis only").to_string();
+    assert!(error.starts_with("key k has the type 25"), "{error}");
 }
 
 #[test]
@@ -115,14 +115,4 @@ fn opcode_243_depends_on_the_dialect() {
     };
     assert_eq!(restore(&mut Bench::new(), &payload(1)), "+OK");
     assert!(restore(&mut Bench::new(), &payload(0)).contains("metadata AAAB"));
-}
-
-#[test]
-fn version_15_loads_unless_it_has_hash_templates() {
-    let file = |of: u8| [&b"REDIS0015"[..], &[of], b"\x01k\x01v\xff", &[0; 8]].concat();
-    assert_eq!(loaded(&file(TYPE_STRING)).run("GET k"), "v");
-    for of in 29..=32 {
-        let error = check(&file(of)[..]).expect_err("a template").to_string();
-        assert!(error.starts_with("key k has the type hash (with a template"), "{error}");
-    }
 }

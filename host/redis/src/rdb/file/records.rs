@@ -2,16 +2,22 @@
 
 use std::io::Read;
 
-use nokv_core::formats::redis::SPACES;
-use nokv_redis_data::rdb::unsupported::{OP_KEY_METADATA, TYPE_ARRAY, shown, type_name};
+use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_redis_data::rdb::reader::Reader;
+use nokv_redis_data::rdb::unsupported::{
+    OP_KEY_METADATA, TYPE_ARRAY, TYPE_GCRA, TYPE_PATH_HASH, shown, type_name,
+};
 use nokv_redis_data::rdb::value::kind_of;
-use nokv_redis_data::rdb::{Dialect, TYPE_MODULE, module};
+use nokv_redis_data::rdb::{Dialect, TYPE_BITMAP, TYPE_MODULE, module, set_expiry, strings};
 
 use super::{
-    FileReader, Key, Limit, OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY, OP_EXPIRY_MS, OP_FREQUENCY,
-    OP_FUNCTION, OP_FUNCTION_EARLY, OP_IDLE, OP_MODULE, OP_SIZES, OP_SLOT_IMPORT, OP_SLOT_SIZES, Outcome,
-    Record, TYPE_MODULE_EARLY, Trouble, VERSION_WITH_CRC, VERSION_WITH_TEMPLATES,
+    FileReader, Key, Limit, OP_ABOUT, OP_COMMAND, OP_DATABASE, OP_END, OP_EXPIRY, OP_EXPIRY_MS, OP_FREQUENCY,
+    OP_FUNCTION, OP_FUNCTION_EARLY, OP_IDLE, OP_MODULE, OP_NO_EVICTION, OP_SIZES, OP_SLOT_IMPORT,
+    OP_SLOT_SIZES, OP_TEMPLATE, Outcome, Record, TYPE_MODULE_EARLY, Trouble, VERSION_WITH_CRC,
 };
+
+/// The types that are not stored, and whose values can be skipped.
+const SKIPPED_TYPES: [u8; 5] = [TYPE_MODULE, TYPE_ARRAY, set_expiry::TYPE_TABLE, TYPE_GCRA, TYPE_PATH_HASH];
 
 impl<R: Read> FileReader<R> {
     /// Returns the next record, or `None` at the end, after verifying the checksum. The previous key's value
@@ -22,6 +28,7 @@ impl<R: Read> FileReader<R> {
     pub fn next_record(&mut self) -> Outcome<Option<Record>> {
         let mut expires_at = 0;
         let mut metadata = None;
+        let mut is_exempt_from_eviction = false;
         loop {
             let at = self.offset;
             let of = self.byte()?;
@@ -49,6 +56,13 @@ impl<R: Read> FileReader<R> {
                     }
                 }
                 OP_SLOT_IMPORT if self.dialect == Dialect::Valkey => self.skip_slot_import()?,
+                OP_COMMAND if self.dialect == Dialect::Valkey => {
+                    let what = "the file is a full sync with commands among its keys (opcode 242): \
+                                run SAVE on its server, and use that dump";
+                    return Err(self.damaged(at, what));
+                }
+                OP_TEMPLATE => self.template()?,
+                OP_NO_EVICTION if self.dialect == Dialect::Redis => is_exempt_from_eviction = true,
                 OP_KEY_METADATA => metadata = metadata.or(self.skip_key_metadata()?),
                 OP_EXPIRY => {
                     let seconds = i32::from_le_bytes(self.array()?);
@@ -75,33 +89,56 @@ impl<R: Read> FileReader<R> {
                     );
                 }
                 byte => {
-                    let hint = match self.version {
-                        VERSION_WITH_TEMPLATES => "; the hash templates of Redis 8.10 are not supported",
-                        _ => "",
+                    let (of, name) = self.type_and_name(at, byte)?;
+                    let (kind, first_number) = self.begin_value(of)?;
+                    let kind = if metadata.is_none() { kind } else { None };
+                    let db = self.db;
+                    let key = Key {
+                        db,
+                        name,
+                        expires_at,
+                        kind,
+                        is_exempt_from_eviction,
+                        of,
+                        first_number,
+                        metadata,
                     };
-                    let unknown = || Trouble::File {
-                        offset: at,
-                        what: format!("opcode {byte} is not known{hint}").into(),
-                    };
-                    let of = self.dialect.value_type(byte).ok_or_else(unknown)?;
-
-                    let name = self.string(Limit::NAME)?;
-                    let module =
-                        if matches!(of, TYPE_MODULE_EARLY | TYPE_MODULE) { self.length()? } else { 0 };
-                    let kind =
-                        if metadata.is_none() { kind_of(of).or(module::kind_of(module)) } else { None };
-                    let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
-
-                    if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
-                        let name = shown(&key.name);
-                        let of = type_name(of, module).unwrap_or_else(|| byte.to_string());
-                        let what =
-                            format!("key {name} has the type {of}, which cannot be read or skipped").into();
-                        return Err(Trouble::File { offset: at, what });
-                    }
                     return Ok(Some(Record::Key(key)));
                 }
             }
+        }
+    }
+
+    /// Reads the name of the key whose type `byte` is at the offset `at`. Fails if its value can be neither
+    /// read nor skipped.
+    fn type_and_name(&mut self, at: u64, byte: u8) -> Outcome<(u8, Vec<u8>)> {
+        let version = self.version;
+        let refusal = |what: String| Trouble::File { offset: at, what: what.into() };
+        let unknown = |what: &str| refusal(format!("{what} {byte} of RDB version {version} is not known"));
+        let of = self.dialect.value_type(byte).ok_or_else(|| unknown("opcode"))?;
+        if kind_of(of).is_some() || SKIPPED_TYPES.contains(&of) {
+            return Ok((of, self.string(Limit::NAME)?));
+        }
+
+        let name = shown(&self.string(Limit::NAME).map_err(|_| unknown("type"))?);
+        let module = if of == TYPE_MODULE_EARLY { self.length()? } else { 0 };
+        let of = type_name(of, module).unwrap_or_else(|| format!("{byte} of RDB version {version}"));
+        Err(refusal(format!("key {name} has the type {of}, which cannot be read or skipped")))
+    }
+
+    /// Reads as much of a value as shows whether it can be stored. Returns its type here, and the number with
+    /// which it begins.
+    fn begin_value(&mut self, of: u8) -> Outcome<(Option<Kind>, u64)> {
+        match of {
+            TYPE_MODULE => self.length().map(|id| (module::kind_of(id), id)),
+            TYPE_BITMAP => self.length().map(|len| (strings::bitmap_len(len).and(kind_of(of)), len)),
+            set_expiry::TYPE_LISTPACK => {
+                self.raw.clear();
+                self.copy(8)?;
+                self.copy_string()?;
+                Ok((if set_expiry::has_expiry(Reader::new(&self.raw)) { None } else { kind_of(of) }, 0))
+            }
+            _ => Ok((kind_of(of), 0)),
         }
     }
 
@@ -111,12 +148,13 @@ impl<R: Read> FileReader<R> {
         }
         let at = self.offset;
         let wanted = self.crc;
-        match u64::from_le_bytes(self.array()?) {
-            // `rdbchecksum no`
-            0 => Ok(()),
-            crc if crc == wanted => Ok(()),
-            _ => Err(self.damaged(at, "the checksum is wrong: the file is damaged")),
+        // 0 stands for `rdbchecksum no`.
+        if ![0, wanted].contains(&u64::from_le_bytes(self.array()?)) {
+            return Err(self.damaged(at, "the checksum is wrong: the file is damaged"));
         }
+        let unreadable =
+            |error| Trouble::File { offset: at, what: format!("the file cannot be read ({error})").into() };
+        self.input.end().map_err(unreadable)
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! array        := count length, (0 | 1, insert position length), { index length, element }
 //! element      := 0 string | 1 i64 | 2 f64 | 3 string
+//! path hash    := count length, { path string, count length, { field string, value string } }
 //! slot import  := job string, ranges length, { first slot length, last slot length }
 //! ```
 //! Key metadata is described in [`unsupported`].
@@ -48,6 +49,26 @@ impl<R: Read> FileReader<R> {
                 1 | 2 => self.copy(8)?,
                 _ => return Err(self.damaged(at, DAMAGED)),
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn skip_path_hash(&mut self) -> Outcome<()> {
+        for _ in 0..self.length()? {
+            self.skip_string()?;
+            for _ in 0..self.length()? {
+                self.skip_string()?;
+                self.skip_string()?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn skip_expiring_set(&mut self) -> Outcome<()> {
+        let _earliest = self.array::<8>()?;
+        for _ in 0..self.length()? {
+            self.length()?;
+            self.skip_string()?;
         }
         Ok(())
     }

@@ -237,14 +237,6 @@ fn unsupported_file_formats_are_rejected() {
     for (file, what) in [
         (&b"REDIS"[..], "this is no RDB file: it is too short"),
         (b"hello world", "this is no RDB file: it does not begin with REDIS and a version"),
-        (
-            b"REDIS0016\xff",
-            "the file has RDB version 16: supported are Redis' versions up to 15 and Valkey's version 80",
-        ),
-        (
-            b"VALKEY081\xff",
-            "the file has RDB version 81: supported are Redis' versions up to 15 and Valkey's version 80",
-        ),
     ] {
         let Err(Trouble::File { what: said, .. }) = check(file) else { panic!("{what}") };
         assert_eq!(said, what);
@@ -298,8 +290,9 @@ fn the_element_limit_does_not_apply_to_the_sum_of_ordinary_blocks() {
 #[test]
 fn payloads_name_the_limit_of_their_compressed_strings() {
     let string = [&[0], &lzf(b"ab", (512 << 20) / 264 + 1)[..]].concat();
-    let fail = nokv_redis_data::rdb::check(Body { dialect: Dialect::Redis, bytes: &string }, |_| Ok(()))
-        .expect_err("too large");
+    let fail =
+        nokv_redis_data::rdb::check(Body { dialect: Dialect::Redis, version: 9, bytes: &string }, |_| Ok(()))
+            .expect_err("too large");
     assert_eq!(fail.line(), "ERR Bad data format: compressed strings expand to more than 512 MiB");
     let library = [&[0xf5], &lzf(b"ab", (64 << 20) / 264 + 1)[..], &[10, 0]].concat();
     let library = [&library[..], &crc::crc64(&library).to_le_bytes()].concat();

@@ -5,11 +5,11 @@ use std::io::Read;
 
 use nokv_core::formats::redis::Kind;
 use nokv_redis_data::rdb::reader::Reader;
-use nokv_redis_data::rdb::unsupported::{TYPE_ARRAY, shown};
+use nokv_redis_data::rdb::unsupported::{TYPE_ARRAY, TYPE_GCRA, TYPE_PATH_HASH, shown};
 use nokv_redis_data::rdb::value::{Element, TOO_MANY, elements_max, exceeded_limit, kind_of, one};
 use nokv_redis_data::rdb::{
-    TYPE_HASH, TYPE_LIST, TYPE_LIST_QUICKLIST, TYPE_LIST_QUICKLIST_2, TYPE_MODULE, TYPE_SET, TYPE_SORTED_SET,
-    TYPE_SORTED_SET_TEXT, TYPE_STRING,
+    TYPE_BITMAP, TYPE_HASH, TYPE_LIST, TYPE_LIST_QUICKLIST, TYPE_LIST_QUICKLIST_2, TYPE_MODULE, TYPE_SET,
+    TYPE_SORTED_SET, TYPE_SORTED_SET_TEXT, TYPE_STRING, set_expiry, templates,
 };
 
 use super::{FileReader, Key, Limit, Outcome, PIECE_BYTES, Taker, Trouble};
@@ -32,9 +32,21 @@ impl<R: Read> FileReader<R> {
 
     fn elements(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
         match key.of {
-            TYPE_MODULE if key.kind.is_some() => return self.module(key.module, take),
+            TYPE_MODULE if key.kind.is_some() => return self.module(key.first_number, take),
             TYPE_MODULE => return self.skip_module(),
+            TYPE_BITMAP if key.kind.is_some() => return self.bitmap(key.first_number as usize, take),
+            TYPE_BITMAP => return self.skip_string(),
             TYPE_ARRAY => return self.skip_array(),
+            TYPE_GCRA => return self.length().map(drop),
+            TYPE_PATH_HASH => return self.skip_path_hash(),
+            set_expiry::TYPE_TABLE => return self.skip_expiring_set(),
+            // The record of its key has read this value already.
+            set_expiry::TYPE_LISTPACK if key.kind.is_none() => return Ok(()),
+            set_expiry::TYPE_LISTPACK => {
+                let at = self.offset - self.raw.len() as u64;
+                return self.decode_element(at, take, |reader, mut take| one(reader, key.of, &mut take));
+            }
+            of if templates::is_type(of) => return self.hash_of_template(of, take),
             of if kind_of(of) == Some(Kind::Stream) => return self.stream(of, take),
             of if nokv_redis_data::rdb::hash_expiry::is_type(of) => return self.expiring_hash(of, take),
             _ => {}

@@ -415,3 +415,89 @@ fn a_replica_drops_the_slots_that_its_master_gives_up() {
     assert_eq!(bench.run("MGET a b c {b}early {b}late"), "[1 nil nil nil 1]");
     assert_eq!(noted(&mut bench), Some((bytes.len() as u64, 0)));
 }
+
+/// Applies `commands` on a new replica in both stored forms, and returns the replies to `reads`.
+fn state_after(commands: &[&str], reads: &[&str]) -> String {
+    let [in_rows, packed] = [false, true].map(|packs| {
+        let (mut bench, mut master) = replica();
+        bench.server.keys.set_packing(packs);
+        master.apply(&mut bench.server, &stream(commands)).expect("a stream");
+        bench.check_counters();
+        Vec::from_iter(reads.iter().map(|read| bench.run(read))).join(" ")
+    });
+    assert_eq!(in_rows, packed, "{commands:?}");
+    packed
+}
+
+#[test]
+fn moves_between_lists_of_redis_8_10_are_applied() {
+    for (arguments, expected) in [
+        ("s d LEFT LEFT", "[b c d] [a x y]"),
+        ("s d LEFT LEFT COUNT 2 OBO", "[c d] [b a x y]"),
+        ("s d LEFT LEFT COUNT 2 BULK", "[c d] [a b x y]"),
+        ("s d LEFT RIGHT EXACTLY 2 BULK", "[c d] [x y a b]"),
+        ("s d RIGHT LEFT COUNT 2 OBO", "[a b] [c d x y]"),
+        ("s d RIGHT RIGHT COUNT 2 OBO", "[a b] [x y d c]"),
+        ("s d RIGHT RIGHT COUNT 9 BULK", "[] [x y a b c d]"),
+        ("s d LEFT LEFT EXACTLY 9 OBO", "[a b c d] [x y]"),
+        ("s s LEFT LEFT COUNT 3 OBO", "[c b a d] [x y]"),
+        ("s s LEFT RIGHT COUNT 4 BULK", "[a b c d] [x y]"),
+        ("s new LEFT RIGHT COUNT 3 BULK", "[d] [x y]"),
+    ] {
+        let commands = ["RPUSH s a b c d", "RPUSH d x y", &format!("LMOVEM {arguments}")];
+        assert_eq!(state_after(&commands, &["LRANGE s 0 -1", "LRANGE d 0 -1"]), expected, "{arguments}");
+    }
+}
+
+#[test]
+fn moves_between_sorted_sets_of_redis_8_12_are_applied() {
+    for (command, expected) in [
+        ("ZMOVE s d MIN", "[b c] [a 1 b 9]"),
+        ("ZMOVE s d MAX COUNT 2", "[a] [b 2 c 3]"),
+        ("ZMOVE s d BYSCORE -inf +inf", "[] [a 1 b 2 c 3]"),
+        ("ZMOVE s d BYSCORE (1 3 COUNT 1", "[a c] [b 2]"),
+        ("ZMOVE s s MIN", "[a b c] [b 9]"),
+        ("ZMOVEMEMBER s d MEMBERS 3 c none c", "[a b] [c 3 b 9]"),
+        ("ZMOVEMEMBER s d NX MEMBERS 2 a b", "[b c] [a 1 b 9]"),
+        ("ZMOVEMEMBER s d MEMBERS 2 a b XX", "[a c] [b 2]"),
+    ] {
+        let commands = ["ZADD s 1 a 2 b 3 c", "ZADD d 9 b", command];
+        let reads = ["ZRANGE s 0 -1", "ZRANGE d 0 -1 WITHSCORES"];
+        assert_eq!(state_after(&commands, &reads), expected, "{command}");
+    }
+}
+
+#[test]
+fn commands_of_current_masters_with_an_equivalent_are_applied() {
+    let bitmaps = ["BITCONVERT a", "BITCONVERT b", "SETBIT b 9 1", "BITCONVERT b", "BITROAROP NOT c b"];
+    assert_eq!(state_after(&bitmaps, &["EXISTS a", "BITCOUNT b", "BITCOUNT c"]), ":1 :1 :15");
+
+    let sets = ["SADDEX s MNX MEMBERS 2 ex px", "BLESS SET s NO-EVICT", "SPERSIST s MEMBERS 1 ex"];
+    assert_eq!(state_after(&sets, &["SMISMEMBER s ex px 2"]), "[:1 :1 :0]");
+
+    let moves = ["SELECT 1", "RPUSH k old", "SELECT 0", "SET k new", "MULTI", "MOVE k 1 REPLACE", "EXEC"];
+    assert_eq!(state_after(&moves, &["EXISTS k", "SELECT 1", "GET k"]), ":0 +OK new");
+}
+
+#[test]
+fn clients_neither_see_nor_run_the_commands_of_masters() {
+    let mut bench = Bench::new();
+    bench.run("RPUSH s a");
+    assert!(bench.run("LMOVEM s d LEFT LEFT").starts_with("-ERR unknown command"));
+    assert_eq!(bench.run("COMMAND LIST FILTERBY PATTERN *movem*"), "[]");
+}
+
+#[test]
+fn a_set_whose_member_gets_an_expiry_stops_the_stream_or_is_deleted() {
+    for command in ["SPEXPIREAT s 4102444800000 MEMBERS 1 a", "SADDEX s PXAT 4102444800000 MEMBERS 1 b"] {
+        let bytes = stream(&["SADD s a", command]);
+        let (mut bench, mut master) = replica();
+        let error = master.apply(&mut bench.server, &bytes).err().expect("an expiry");
+        assert!(error.contains("set with expiring members"), "{error}");
+
+        let (mut bench, mut master) = replica();
+        assert_eq!(bench.run("CONFIG SET nokv-skip-unsupported yes"), "+OK");
+        master.apply(&mut bench.server, &bytes).expect("a stream");
+        assert_eq!(bench.run("EXISTS s"), ":0");
+    }
+}

@@ -44,13 +44,10 @@ impl State {
         answer.unwrap_or_default()
     }
 
-    /// Caches the position that a peer has answered for a cursor.
-    pub fn adopt_cursor(&self, cursor: u64, answer: &str) {
-        if let Ok(position) = base16ct::lower::decode_vec(answer)
-            && !position.is_empty()
-        {
-            self.cursors.adopt(cursor, position);
-        }
+    /// Caches the position that the peers have answered for a cursor, or that none knows it.
+    pub fn adopt_cursor(&self, cursor: u64, answers: &[String]) {
+        let mut positions = answers.iter().filter_map(|answer| base16ct::lower::decode_vec(answer).ok());
+        self.cursors.adopt(cursor, positions.find(|position| !position.is_empty()));
     }
 }
 

@@ -28,6 +28,8 @@ const WARNED: &[(&[&str], &str)] = &[
     (&["aof-timestamp-enabled"], "to restore to a point in time, set nokv-backup"),
     (&["availability-zone"], "clients are told no zone"),
     (&["bind-source-addr"], "the system chooses the source address of outgoing connections"),
+    (&["bitmap-default-roaring"], "a bitmap is a string, and its runs of zeros are not stored"),
+    (&["cluster-bus-port-protected-mode"], "the TLS flags and tokens of the nodes protect a cluster"),
     (
         &["cluster-allow-pubsubshard-when-down", "cluster-allow-reads-when-down"],
         "a gateway that is cut off serves neither reads nor Pub/Sub",
@@ -57,14 +59,17 @@ const WARNED: &[(&[&str], &str)] = &[
     (&["locale-collate"], "SORT ALPHA and scripts compare bytes"),
     (&["log-format", "log-timestamp-format"], "the flag --log-format chooses the format of the log"),
     (&["lua-enable-insecure-api"], "the set of Lua functions is fixed"),
+    (&["maxclients-reserved", "priority-subnets"], "all clients share maxclients"),
+    (&["maxmemory-scripts"], "the cache of scripts has its own limit"),
     (&["nokv-chunk-all-databases"], "a large string of any database is split once a part of it changes"),
     (
         &["propagation-error-behavior", "replica-ignore-disk-write-errors"],
         "a replica stops following at a command that fails, and serves its older data",
     ),
-    (&["rdb-version-check"], "a dump of an unknown version is refused"),
+    (&["rdb-version-check"], "a dump of any version loads, unless it has an unknown type or opcode"),
     (&["rdbchecksum"], "checksums are always written and verified"),
     (&["repl-diskless-load"], "a full sync goes through a file, and clients get LOADING while it is stored"),
+    (&["repl-throttling-enabled"], "writers are not slowed down for a replica that lags"),
     (&["replica-ignore-maxmemory"], "a replica never evicts keys"),
     (&["shutdown-on-sigint"], "shutdown-on-sigterm applies to SIGINT too"),
     (

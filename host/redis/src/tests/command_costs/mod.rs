@@ -63,8 +63,7 @@ fn each_command_stays_within_its_documented_complexity() {
 fn each_data_command_has_a_cost_case() {
     let (table, cases) = (Table::shared(), cases());
     let missing: Vec<String> = table
-        .entries()
-        .iter()
+        .listed()
         // Help and the self-test access no key.
         .filter(|entry| table.data(entry).is_some() && !["help", "pfselftest"].contains(&entry.command.name))
         .map(|entry| entry.full.to_uppercase().replace('|', " "))

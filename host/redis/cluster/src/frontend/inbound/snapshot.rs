@@ -90,7 +90,7 @@ pub(super) fn check_sizes(input: impl Read) -> Outcome<()> {
 
 /// A second reader of a dump, which prefetches the keys of each batch in one round trip. The load would read
 /// them one by one.
-struct ReadAhead<R> {
+struct ReadAhead<R: Read> {
     reader: Option<FileReader<R>>,
     /// The end offset, the database and the name of the next keys.
     names: VecDeque<(u64, u8, Vec<u8>)>,

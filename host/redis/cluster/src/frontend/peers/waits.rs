@@ -86,15 +86,19 @@ impl Task {
         }
     }
 
-    /// Asks the peers for the cursors of `units` that this gateway does not know. That is cheaper than the
-    /// search for their positions, which follows if no peer answers.
-    pub(in crate::frontend) async fn fetch_cursors(&self, units: &[Pending]) {
-        let is_unknown = |cursor: &u64| !self.server().state.cursors.knows(*cursor);
-        for cursor in units.iter().filter_map(|unit| unit.cursor).filter(is_unknown).take(QUERIES_MAX) {
-            let answers = self.ask_peers(&[b"cursor", cursor.to_string().as_bytes()], FRESH_WAIT_MS).await;
-            for answer in answers.unwrap_or_default() {
-                self.server().state.adopt_cursor(cursor, &answer);
-            }
+    /// Asks the peers for those of `cursors` that this gateway does not know. That is cheaper than the search
+    /// for their positions, which follows if no peer answers.
+    pub(in crate::frontend) async fn fetch_cursors(&self, cursors: Vec<u64>) {
+        // A slow peer delays a request only this often. Its other cursors are searched for.
+        let deadline_ms = self.router.now_ms() + QUERIES_MAX as u64 * FRESH_WAIT_MS;
+        for cursor in cursors {
+            let asks = self.has_peers()
+                && !self.server().state.cursors.knows(cursor)
+                && self.router.now_ms() < deadline_ms;
+            let text = cursor.to_string();
+            let answers =
+                if asks { self.ask_peers(&[b"cursor", text.as_bytes()], FRESH_WAIT_MS).await } else { None };
+            self.server().state.adopt_cursor(cursor, &answers.unwrap_or_default());
         }
     }
 

@@ -74,6 +74,8 @@ impl Flags {
     pub const MEMBERS_WITH_VALUES: Self = Self(1 << 23);
     /// The arguments after its key are scores, each followed by a member.
     pub const SCORES_WITH_MEMBERS: Self = Self(1 << 24);
+    /// Only a master or an append-only file may send it. Clients see no such command.
+    pub const OF_MASTERS: Self = Self(1 << 25);
     /// Keyless, but shows or depends on the state that gateways share, so a gateway synchronizes first.
     pub const READS_SHARED: Self = Self(1 << 27);
     /// Keyless, but may change the state that gateways share, which takes a transaction on a cluster.

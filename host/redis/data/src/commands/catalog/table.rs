@@ -22,6 +22,7 @@ static GROUPS: &[&[Command]] = &[
     lists::COMMANDS,
     lists::blocking::COMMANDS,
     messaging::COMMANDS,
+    moves::COMMANDS,
     sets::COMMANDS,
     streams::COMMANDS,
     streams::claims::COMMANDS,

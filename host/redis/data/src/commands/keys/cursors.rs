@@ -5,7 +5,8 @@
 //! any.
 //!
 //! A gateway first asks its peers for a cursor that it does not know, so a client can change gateways without
-//! a search.
+//! a search. It does so ahead of a command that names the cursor. A script shows its cursor only as it runs, so
+//! its attempt fails as after a conflict, and the gateway asks before the next one.
 
 use crate::commands::Call;
 use crate::cursors::{CURSORS, Scope};
@@ -49,6 +50,9 @@ impl Call<'_> {
 
         // No position is known, so search for the name that has this cursor.
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
+        if self.keys.is_shared() && cursors.want(cursor) {
+            return Err(nokv_core::Error::Conflict.into());
+        }
         let cursor_of = scope.cursor_of();
         let mut searched = 0;
         while names.advance()? {

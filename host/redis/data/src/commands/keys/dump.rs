@@ -1,6 +1,7 @@
 //! `DUMP` and `RESTORE`, with payloads that are compatible with Redis 7.
 
-use super::transfer::{Filling, score};
+use super::decoded::ValueWriter;
+use super::transfer::score;
 use crate::budget::Budget;
 use crate::commands::args::{STRING_BYTES_MAX, check_name, integer, is};
 use crate::commands::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -8,7 +9,7 @@ use crate::envelope;
 use crate::rdb::{self, Element, Writer, hash_expiry};
 use crate::store::backend::Table;
 use crate::store::effects::Class;
-use crate::store::keyspace::part_of;
+use crate::store::keyspace::{is_chunked, part_of};
 use nokv_core::formats::redis::Kind;
 
 /// The commands.
@@ -47,7 +48,13 @@ fn dump(call: &mut Call<'_>) -> Answer<Reply> {
 /// # Errors
 /// A storage operation failed, or the payload is too large.
 pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
-    let Some(found) = call.read(key)? else { return Ok(None) };
+    let Some(found) = call.read_stored(key)? else { return Ok(None) };
+    if is_chunked(&found) {
+        let string = call.keys.collection_of(call.db, key, &found)?;
+        call.keys.budget().check_tentative(found.value_len().unwrap_or(0) as usize)?;
+        let mut chunks = call.keys.all_elements(&string)?;
+        return Ok(Some(rdb::payload(rdb::strings::write_chunked(&string.head, &mut *chunks)?)));
+    }
 
     // The payload counts as one value. Only `DUMP` sends it to the client.
     let is_reply = call.command.name == "dump";
@@ -193,6 +200,11 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     }
 
     // Validate the whole payload before changing anything.
+    if let Some(len) = rdb::strings::len_of(body) {
+        call.check_store_limit(len)?;
+        call.keys.budget().check_tentative(len)?;
+        call.keys.budget().note_value(len);
+    }
     let kind = rdb::check(body, check_name)?;
     if kind == Kind::Json {
         rdb::each(body, |element| match element {
@@ -212,7 +224,9 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Ok);
     }
 
-    store(call, key, kind, body, expires_at)?;
+    let mut value = ValueWriter::new(call.keys, call.db, key, kind);
+    rdb::each(body, |element| value.add(call.keys, element))?;
+    value.finish(call.keys, expires_at)?;
     if call.keys.effects().stream.is_on {
         replicate_portably(call, kind, body, expires_at)?;
     }
@@ -270,10 +284,13 @@ fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expi
     }
 
     let sent = call.args[3];
-    let version = sent[body.bytes.len()..].first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
-    if version > COMMON_VERSION
-        && let Some(own) = payload(call, key)?
-    {
+    let own = match body.bytes {
+        _ if body.version <= COMMON_VERSION => None,
+        // Every version has this form, and it may be much shorter than the string.
+        [rdb::TYPE_STRING, ..] => Some(rdb::payload(body.bytes.to_vec())),
+        _ => payload(call, key)?,
+    };
+    if let Some(own) = own {
         let time = time.as_bytes();
         call.replicate_as(|| vec![words(&[b"RESTORE", key, time, &own, b"REPLACE", b"ABSTTL"])]);
         // Only the original has a stream's idempotent producers, and the active times of its consumers. The
@@ -283,20 +300,4 @@ fn replicate_portably(call: &mut Call<'_>, kind: Kind, body: rdb::Body<'_>, expi
         }
     }
     Ok(())
-}
-
-/// Streams a payload's elements into a key, which must not exist.
-fn store(call: &mut Call<'_>, key: &[u8], kind: Kind, body: rdb::Body<'_>, expires_at: u64) -> Answer<()> {
-    let keys = &mut *call.keys;
-    let db = call.db;
-    if kind.is_single() {
-        return rdb::each(body, |element| {
-            let Element::Single(value) = element else { return Ok(()) };
-            let slot = keys.slot(db, key)?;
-            keys.put_as(slot, kind, value.to_vec(), expires_at)
-        });
-    }
-    let mut filling = Filling::new(keys, db, key, kind);
-    rdb::each(body, |element| filling.add(keys, element))?;
-    filling.finish(keys, expires_at)
 }

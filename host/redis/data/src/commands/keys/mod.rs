@@ -2,6 +2,7 @@
 
 pub(super) mod cursors;
 pub mod databases;
+pub mod decoded;
 pub mod dump;
 pub mod expiry;
 pub mod object;
@@ -256,16 +257,26 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn move_key(call: &mut Call<'_>) -> Answer<Reply> {
+    move_to_database(call, false)
+}
+
+/// Runs `MOVE key db`. With `replaces`, it overwrites a key of that name there.
+pub(super) fn move_to_database(call: &mut Call<'_>, replaces: bool) -> Answer<Reply> {
     let key = call.args[1];
     let db = database(call.args[2])?;
     if db == call.db {
         return Err(SAME);
     }
     let slot = call.keys.stored_slot(call.db, key)?;
-    let Some(found) = slot.found.clone() else { return Ok(Reply::Int(0)) };
-    if call.keys.find_metadata(db, key)?.is_some() {
+    let Some(found) = slot.found.clone() else {
+        return Ok(Reply::flag(replaces && drop_target_of_skipped(call, db, key)?));
+    };
+
+    let target = call.keys.metadata_slot(db, key)?;
+    if target.found.is_some() && !replaces {
         return Ok(Reply::Int(0));
     }
+    call.keys.remove(&target)?;
     transfer::copy(call.keys, (call.db, key), found, (db, key))?;
     call.keys.remove(&slot)?;
     call.event(Class::GENERIC, "move_from", key);

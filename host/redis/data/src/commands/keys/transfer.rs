@@ -131,7 +131,7 @@ impl<'k> Filling<'k> {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    pub fn add(&mut self, keys: &mut Keyspace, element: Element<'_>) -> Answer<()> {
+    pub(super) fn add(&mut self, keys: &mut Keyspace, element: Element<'_>) -> Answer<()> {
         match element {
             Element::Single(element) if self.0.collection.kind == Kind::List => {
                 self.push(keys, element.to_vec())

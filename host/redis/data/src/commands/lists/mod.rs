@@ -213,7 +213,7 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 /// Saves the collection after a removal. Emits `event`, and `del` if it is now empty.
-fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -> Answer<()> {
+pub(super) fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -> Answer<()> {
     call.keys.save(of)?;
     call.event(Class::LIST, event, of.key);
     if of.head.count == 0 {
@@ -222,14 +222,14 @@ fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -
     Ok(())
 }
 
-const fn push_event(side: Side) -> &'static str {
+pub(super) const fn push_event(side: Side) -> &'static str {
     match side {
         Side::Left => "lpush",
         Side::Right => "rpush",
     }
 }
 
-const fn pop_event(side: Side) -> &'static str {
+pub(super) const fn pop_event(side: Side) -> &'static str {
     match side {
         Side::Left => "lpop",
         Side::Right => "rpop",

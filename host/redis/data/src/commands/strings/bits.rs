@@ -1,9 +1,9 @@
 //! Bitmap commands. Bit 0 is the most significant bit of the first byte.
 
-use crate::commands::args::{STRING_BYTES_MAX, check_name, integer, is, parse_integer};
+use crate::commands::args::{STRING_BYTES_MAX, integer, is, parse_integer};
 use crate::commands::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
-use crate::store::keyspace::{Parts, pad};
+use crate::store::keyspace::Parts;
 
 const BITS: Command = Command { keys: Keys::ONE, group: "bitmap", ..Command::NEW };
 
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE.and(Flags::GROWS),
         keys: Keys::Range { first: 2, last: -1, step: 1 },
-        handler: bitop,
+        handler: super::bitop::run,
         since: "2.6.0",
         summary: "Combines strings bit by bit into a destination key.",
         usage: "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
@@ -250,80 +250,4 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
         None if !bit && end.is_none() => Reply::count(8 * string.len()),
         None => Reply::Int(-1),
     })
-}
-
-fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
-    let names = ["and", "or", "xor", "not", "diff", "diff1", "andor", "one"];
-    let op = *names.iter().find(|name| is(call.args[1], name)).ok_or(Fail::SYNTAX)?;
-    let to = call.args[2];
-    let from = &call.args[3..];
-    if op == "not" && from.len() != 1 {
-        return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
-    }
-
-    // These operations combine the first source with the OR of the others, so the first source is processed
-    // last.
-    let is_first_apart = matches!(op, "diff" | "diff1" | "andor");
-    if is_first_apart && from.len() < 2 {
-        let op = op.to_ascii_uppercase();
-        return Err(Fail::text(format!("ERR BITOP {op} must be called with at least two source keys.")));
-    }
-    let (last, others) = from.split_at(usize::from(is_first_apart));
-    check_name(to)?;
-
-    // Sources are loaded one at a time to bound memory: a command may name the same large key many times.
-    let mut result = Vec::new();
-    // From this offset on, the result of AND is already zero.
-    let mut live = 0;
-    // For `BITOP ONE`: the bits that are set in more than one source.
-    let mut repeated = Vec::new();
-    for (at, key) in others.iter().chain(last).enumerate() {
-        let source = call.read_string(key)?;
-        let source: &[u8] = source.as_deref().unwrap_or_default();
-        pad(&mut result, source.len());
-        if at == 0 {
-            live = source.len();
-        }
-
-        let (shared, behind) = result.split_at_mut(source.len());
-        let pairs = shared.iter_mut().zip(source);
-        match op {
-            "not" => pairs.for_each(|(to, from)| *to = !from),
-            "and" if at > 0 => {
-                pairs.for_each(|(to, from)| *to &= from);
-                behind[..live.saturating_sub(source.len())].fill(0);
-                live = live.min(source.len());
-            }
-            "diff" if at == others.len() => {
-                pairs.for_each(|(to, from)| *to = from & !*to);
-                behind.fill(0);
-            }
-            "diff1" if at == others.len() => pairs.for_each(|(to, from)| *to &= !from),
-            "andor" if at == others.len() => {
-                pairs.for_each(|(to, from)| *to &= from);
-                behind.fill(0);
-            }
-            "one" => {
-                pad(&mut repeated, source.len());
-                for ((to, from), repeated) in pairs.zip(&mut repeated) {
-                    *repeated |= *to & from;
-                    *to = (*to | from) & !*repeated;
-                }
-            }
-            "xor" => pairs.for_each(|(to, from)| *to ^= from),
-            _ => pairs.for_each(|(to, from)| *to |= from),
-        }
-    }
-
-    let len = result.len();
-    let slot = call.keys.metadata_slot(call.db, to)?;
-    if result.is_empty() {
-        if call.keys.remove(&slot)? {
-            call.event(Class::GENERIC, "del", to);
-        }
-    } else {
-        call.keys.put_in_place(slot, result, 0)?;
-        call.event(Class::STRING, "set", to);
-    }
-    Ok(Reply::count(len))
 }

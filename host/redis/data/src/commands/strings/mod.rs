@@ -1,6 +1,7 @@
 //! String commands.
 
 pub mod bitfield;
+mod bitop;
 pub mod bits;
 pub(super) mod conditions;
 pub mod hyperloglog;

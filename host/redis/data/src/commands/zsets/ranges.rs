@@ -135,7 +135,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-fn score_bound(arg: &[u8]) -> Answer<ScoreBound> {
+pub(in crate::commands) fn score_bound(arg: &[u8]) -> Answer<ScoreBound> {
     let (text, is_open) = match arg {
         [b'(', rest @ ..] => (rest, true),
         _ => (arg, false),

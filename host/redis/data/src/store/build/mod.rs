@@ -25,8 +25,8 @@
 //! backend also deletes large collections this way, by writing a record for them.
 //!
 //! 1. A collection that fits in one piece is written entirely by the command's commit.
-//! 2. Nothing is written ahead into a range that the transaction deletes, because the commit would delete it
-//!    too.
+//! 2. The commit of a flush would delete what is written ahead, so the flush spares the new collection. On a
+//!    cluster it cannot, and nothing is written ahead.
 //! 3. Another server treats every record as abandoned when it starts. It rewrites the record before deleting
 //!    anything, and c commits only if the record is unchanged.
 
@@ -45,6 +45,9 @@ const PIECE_BYTES: u64 = 1 << 20;
 pub(super) const WRITE_BYTES: u64 = 32;
 /// Key bytes, including per-write overhead, that one sweep step deletes on a backend without range deletes.
 const STEP_BYTES: usize = 256 << 10;
+
+/// The tables that hold the rows of collections.
+pub(super) const ROW_TABLES: [Table; 2] = [Table::Elements, Table::Scores];
 
 /// Space and collection number.
 type Which = (u8, u64);
@@ -306,16 +309,16 @@ impl Build<'_> {
         }
         keys.check_numbers()?;
 
-        let changes = keys.txn().changes();
-        let is_first = self.ahead.is_none();
-        if is_first && [Table::Elements, Table::Scores].iter().any(|table| changes.hides(*table, key)) {
-            self.move_to(keys);
-            return Ok(());
-        }
-
-        if is_first {
+        if self.ahead.is_none() {
             let space = self.collection.space();
             let collection = self.collection.head.collection;
+            if !keys.is_shared() {
+                keys.txn().spare_new_collection(space, collection);
+            } else if ROW_TABLES.iter().any(|table| keys.txn().changes().hides(*table, key)) {
+                self.move_to(keys);
+                return Ok(());
+            }
+
             let record = Put { value: vec![space], kind: 0, expires_at: 0 };
             self.pending.put(Table::System, &record_name(collection), record);
             // Register first: a write that reports an error may still have been applied.

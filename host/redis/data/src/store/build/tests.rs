@@ -157,16 +157,23 @@ fn small_build_takes_one_commit() {
 }
 
 #[test]
-fn nothing_is_written_ahead_under_a_flush() {
-    let fs = MemFs::new();
-    let mut keys = small_pieces(&fs);
-    keys.flush_all();
-    let mut build = keys.build(0, b"k", Kind::SortedSet);
-    fill(&mut keys, &mut build, 0..MEMBERS);
-    assert_eq!(stored(&mut keys), NOTHING);
-    build.finish(&mut keys).expect("a head");
-    keys.commit().expect("a commit");
-    assert_eq!(stored(&mut keys), WHOLE);
+fn a_flush_spares_what_is_written_ahead_after_it_and_nothing_else() {
+    for (flushes_again, expected) in [(false, WHOLE), (true, NOTHING)] {
+        let mut keys = small_pieces(&MemFs::new());
+        for round in 0..2 {
+            keys.begin(0);
+            keys.flush_all();
+            let mut build = keys.build(0, b"k", Kind::SortedSet);
+            fill(&mut keys, &mut build, 0..MEMBERS);
+            assert_eq!(records(&mut keys), 1);
+            build.finish(&mut keys).expect("a head");
+            if flushes_again && round == 1 {
+                keys.flush_all();
+            }
+            keys.commit().expect("a commit");
+        }
+        assert_eq!(stored(&mut keys), expected);
+    }
 }
 
 #[test]

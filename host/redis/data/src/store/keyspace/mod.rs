@@ -58,9 +58,8 @@ pub use order::in_redis_order;
 pub use packed::packed_elements;
 pub use prepared::Footprint;
 pub use sampler::{SampleSpec, Sampler};
-pub(crate) use strings::is_chunked;
-pub use strings::{ChunkWriter, in_order};
-pub(crate) use strings::{Parts, pad};
+pub use strings::in_order;
+pub(crate) use strings::{ChunkWriter, Parts, is_chunked, is_split, pad};
 
 /// What applies to one command of a transaction.
 #[derive(Default)]

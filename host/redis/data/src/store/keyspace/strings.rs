@@ -1,7 +1,8 @@
 //! Access to parts of a string in both of its forms: whole in its key's row, or in [chunks](chunked).
 //!
-//! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its
-//!    expiry changes again. The split is part of the command's commit.
+//! 1. A string that a client sets is stored whole. A large one is split when a part of it changes, or its
+//!    expiry changes again. The split is part of the command's commit. A large string that is loaded, restored
+//!    or computed goes through a [`ChunkWriter`], and is never whole in memory.
 //! 2. A chunk of zeros need not be stored, so a sparse bitmap costs only its bits, also when it is copied.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
 //! 4. The head counts the stored chunks. So a read of the whole string notices a lost one, and a read of a part
@@ -29,7 +30,7 @@ const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or c
 const LOST: Fail = Fail::of("ERR storage: a string has lost a chunk");
 
 /// Returns whether a change to a part of a string of this length splits it.
-pub(super) const fn is_split(len: usize) -> bool {
+pub(crate) const fn is_split(len: usize) -> bool {
     len > WHOLE_BYTES_MAX
 }
 
@@ -64,27 +65,32 @@ const fn chunks_in(range: Range<usize>) -> u32 {
     }
 }
 
-/// Passes each chunk to `take`, with its offset. Fails if there are fewer than `stored`.
+/// Passes each chunk to `take`, with its offset. Returns their number, and fails if it is below `stored`.
 fn each_chunk(
     chunks: &mut dyn Cursor,
     stored: u32,
     mut take: impl FnMut(usize, &dyn Cursor) -> Answer<()>,
-) -> Answer<()> {
+) -> Answer<u32> {
     let mut found = 0;
     while chunks.advance()? {
         take(chunked::offset_of(part_of(chunks.key())).ok_or(CORRUPT)?, chunks)?;
         found += 1;
     }
-    chunked::require_chunks(found, stored).map_err(|_| LOST)
+    chunked::require_chunks(found, stored).map(|()| found).map_err(|_| LOST)
 }
 
 /// The bytes in `range`, given the chunks that overlap it, of which there must be at least `stored`.
 fn gather(chunks: &mut dyn Cursor, range: Range<usize>, stored: u32) -> Answer<Vec<u8>> {
     let mut bytes = vec![0; range.len()];
-    each_chunk(chunks, stored, |at, chunk| {
-        Ok(chunk.with_value(&mut |chunk| overlay(&mut bytes, range.start, chunk, at))?)
-    })?;
+    overlay_chunks(&mut bytes, range.start, chunks, stored)?;
     Ok(bytes)
+}
+
+/// Copies chunks into a piece of their string that starts at `at`. Counts them like [`each_chunk`].
+fn overlay_chunks(piece: &mut [u8], at: usize, chunks: &mut dyn Cursor, stored: u32) -> Answer<u32> {
+    each_chunk(chunks, stored, |start, chunk| {
+        Ok(chunk.with_value(&mut |chunk| overlay(piece, at, chunk, start))?)
+    })
 }
 
 /// Passes the length of a chunked string to `begin`, and then all its bytes to `take`, a chunk at a time.
@@ -140,6 +146,8 @@ pub(crate) struct Parts<'k> {
     dense_len: usize,
     /// No chunk that begins at or above this offset is stored.
     stored_len: usize,
+    /// The chunks that [`Parts::read_on`] has met.
+    chunks_read: u32,
 }
 
 impl<'k> Parts<'k> {
@@ -155,7 +163,7 @@ impl<'k> Parts<'k> {
         }
         let len = chunks.as_ref().map_or(Ok(whole.len()), |of| length_of(&of.head))?;
         let dense_len = chunks.as_ref().map_or(0, |of| dense_len(&of.head, len));
-        Ok(Self { slot, len, whole, chunks, dense_len, stored_len: len })
+        Ok(Self { slot, len, whole, chunks, dense_len, stored_len: len, chunks_read: 0 })
     }
 
     /// The chunk that begins at `start`; `None` for a hole.
@@ -212,6 +220,24 @@ impl<'k> Parts<'k> {
         }
     }
 
+    /// Reads the bytes in `range` that the string has, for a caller that reads all of it in order. Each range
+    /// begins where a chunk does. Unlike [`Parts::read`], this notices a lost chunk of a sparse string.
+    pub(crate) fn read_on(&mut self, keys: &mut Keyspace, range: Range<usize>) -> Answer<Cow<'_, [u8]>> {
+        let range = range.start.min(self.len)..range.end.min(self.len);
+        let Some(of) = self.chunks.as_ref() else { return Ok(Cow::Borrowed(&self.whole[range])) };
+        let mut bytes = vec![0; range.len()];
+        if range.is_empty() {
+            return Ok(bytes.into());
+        }
+
+        let lower = of.element(&chunked::part_at(range.start));
+        let upper = of.element(&chunked::part_at(range.end.next_multiple_of(CHUNK_BYTES)));
+        let mut chunks = keys.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
+        let stored = if range.end == self.len { of.head.longest.saturating_sub(self.chunks_read) } else { 0 };
+        self.chunks_read += overlay_chunks(&mut bytes, range.start, &mut *chunks, stored)?;
+        Ok(bytes.into())
+    }
+
     fn take_whole(&mut self) -> Vec<u8> {
         std::mem::replace(&mut self.whole, Value::owned(Vec::new())).into_vec()
     }
@@ -220,9 +246,7 @@ impl<'k> Parts<'k> {
     /// it.
     pub(crate) fn grow(&mut self, keys: &mut Keyspace, len: usize) -> Answer<()> {
         self.len = self.len.max(len);
-        // After a flush, chunks cannot be written ahead, and would count toward the size of the commit.
-        let is_flushed = || keys.txn.changes().hides(Table::Keys(keys.space(self.slot.db)), self.slot.key);
-        if self.chunks.is_none() && is_split(self.len) && !is_flushed() {
+        if self.chunks.is_none() && is_split(self.len) {
             let whole = self.take_whole();
             self.stored_len = whole.len();
             self.chunks = Some(keys.split(&self.slot, &whole, self.slot.expires_at())?);
@@ -363,14 +387,14 @@ impl Keyspace {
 }
 
 /// Builds a new string in chunks. It may exceed one write batch.
-pub struct ChunkWriter<'k> {
+pub(crate) struct ChunkWriter<'k> {
     build: Build<'k>,
     len: usize,
 }
 
 impl<'k> ChunkWriter<'k> {
     /// Starts a string of `len` zeros. The key must not exist when [`ChunkWriter::finish`] is called.
-    pub fn new(keys: &mut Keyspace, db: u8, key: &'k [u8], len: usize) -> Self {
+    pub(crate) fn new(keys: &mut Keyspace, db: u8, key: &'k [u8], len: usize) -> Self {
         let mut build = keys.build(db, key, chunked::KIND);
         let of = &mut build.collection;
         of.head.flags = Head::CHUNKED_STRING;
@@ -380,10 +404,7 @@ impl<'k> ChunkWriter<'k> {
     }
 
     /// Writes `bytes` at `at`, where a chunk begins that has not been written yet.
-    ///
-    /// # Errors
-    /// A storage operation failed.
-    pub fn write(&mut self, keys: &mut Keyspace, at: usize, bytes: &[u8]) -> Answer<()> {
+    pub(crate) fn write(&mut self, keys: &mut Keyspace, at: usize, bytes: &[u8]) -> Answer<()> {
         debug_assert!(at.is_multiple_of(CHUNK_BYTES), "a piece begins inside a chunk");
         self.build.unpack(keys)?;
         for (start, chunk) in (at..).step_by(CHUNK_BYTES).zip(bytes.chunks(CHUNK_BYTES)) {
@@ -397,10 +418,7 @@ impl<'k> ChunkWriter<'k> {
     }
 
     /// Stores the string under its key.
-    ///
-    /// # Errors
-    /// A storage operation failed.
-    pub fn finish(mut self, keys: &mut Keyspace, expires_at: u64) -> Answer<Collection<'k>> {
+    pub(crate) fn finish(mut self, keys: &mut Keyspace, expires_at: u64) -> Answer<Collection<'k>> {
         self.build.collection.expires_at = expires_at;
         self.build.finish(keys)
     }

@@ -12,13 +12,12 @@ use nokv_core::{Error, ErrorKind, Result};
 use super::changed;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Table, Unchanged};
-use crate::store::build::{WRITE_BYTES, record_name};
+use crate::store::build::{ROW_TABLES, WRITE_BYTES, record_name};
 use crate::store::changes::{Changes, Put};
 use crate::store::keyspace::{Found, Keyspace};
 
 /// The size below which rows are not worth moving out of the commit: a head and a record take as much.
 const BYTES_MIN: usize = 64;
-const ROW_TABLES: [Table; 2] = [Table::Elements, Table::Scores];
 
 /// The next batch of rows.
 #[derive(Default)]
@@ -35,15 +34,24 @@ impl Keyspace {
         let mut created = std::mem::take(&mut self.builds().created);
         created.sort_unstable();
         for of in changed(self.txn().changes()).collect::<Vec<_>>() {
-            let changes = self.txn().changes();
-            let (lower, upper) = of.bounds();
-            if ROW_TABLES.iter().any(|table| !changes.ranges_in(*table, &lower, Some(&upper)).is_empty())
-                || of.sum(changes, |key, put| key.len() + put.map_or(0, |put| put.value.len())) < BYTES_MIN
-            {
+            let bytes = |key: &[u8], put: Option<&Put>| key.len() + put.map_or(0, |put| put.value.len());
+            if of.sum(self.txn().changes(), bytes) < BYTES_MIN {
                 continue;
             }
 
-            if created.binary_search(&of.head.collection).is_ok() {
+            let is_new = created.binary_search(&of.head.collection).is_ok();
+            let is_unwritten =
+                is_new && !self.txn().changes().has_written(Table::System, &record_name(of.head.collection));
+            if is_unwritten && !self.is_shared() {
+                self.txn().spare_new_collection(of.space, of.head.collection);
+            }
+            let changes = self.txn().changes();
+            let (lower, upper) = of.bounds();
+            if ROW_TABLES.iter().any(|table| !changes.ranges_in(*table, &lower, Some(&upper)).is_empty()) {
+                continue;
+            }
+
+            if is_new {
                 self.move_rows(&mut piece, of.space, of.head.collection)?;
             } else if self.is_shared() {
                 // A cluster deletes the old rows of a copy one by one, and its chunks are smaller than whole

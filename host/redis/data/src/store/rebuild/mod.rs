@@ -9,8 +9,8 @@
 //! 2. Every change to a collection saves its head, so the heads in a transaction identify the changed
 //!    collections.
 //! 3. If no collection has many changes, `layouts` removes what the optimized format added. If the batch is
-//!    still too large, the whole transaction fails. Nothing can be written ahead into a database that it
-//!    flushes.
+//!    still too large, the whole transaction fails. On a cluster, nothing can be written ahead into a
+//!    database that it flushes.
 //!
 //! A cluster uses the same mechanism to co-locate a small collection with its key, and to move a collection
 //! away when an element name is too long for a co-located row.
@@ -122,11 +122,13 @@ impl Keyspace {
     fn most_changed(&mut self) -> Option<Changed> {
         let next = self.next_number();
         let piece_bytes = self.builds().piece_bytes();
+        let is_shared = self.is_shared();
         let changes = self.txn().changes();
         let bytes =
             |key: &[u8], put: Option<&Put>| key.len() + put.map_or(0, |put| put.value.len()) + WRITE_BYTES;
-        let free = changed(changes)
-            .filter(|of| !changes.hides(Table::Elements, &redis::collection_prefix(of.space, next)));
+        let free = changed(changes).filter(|of| {
+            !is_shared || !changes.hides(Table::Elements, &redis::collection_prefix(of.space, next))
+        });
         let (bytes, most) =
             free.map(|of| (of.sum(changes, bytes), of)).min_by_key(|(bytes, _)| Reverse(*bytes))?;
         (bytes as u64 > piece_bytes).then_some(most)

@@ -11,7 +11,7 @@ use crate::rdb::reader::Reader;
 use crate::rdb::value::{DAMAGED, exceeded_limit};
 
 /// The file as the module's decoder sees it.
-struct FileInput<'r, R> {
+struct FileInput<'r, R: Read> {
     file: &'r mut FileReader<R>,
     /// Why the file could not be read, which the decoder's error type cannot carry.
     trouble: Option<Trouble>,
