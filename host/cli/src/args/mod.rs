@@ -165,8 +165,9 @@ Examples:
     /// looks like the header, put only its key into quotes.
     ///
     /// In tsv, a first line of key, TAB, value is a header, unless you pass --escapes yes. The lines below it
-    /// are a table, so quotes around a cell are removed. Without a header, quotes are data, and those that
-    /// look like a spreadsheet's stop the import unless you pass --escapes.
+    /// are a table, so quotes around a cell are removed. Without a header, quotes are data, but doubled ones
+    /// stop the import unless you pass --escapes. With a CR or a byte order mark in the file, so do quotes
+    /// around a separator.
     ///
     /// A table may have 16,384 columns, with 1 MiB of names. Consecutive blank lines are limited to about 4
     /// million, or 128 MiB. --max-record-bytes does not apply to rdb.

@@ -26,9 +26,9 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
         Some(b'{') => Some(InputFormat::Jsonl),
         _ => None,
     };
-    // A key of TSV may start with a bracket too, as in `{user}:1`, or with "#".
+    // A key of TSV may start with a bracket too, as in `{user}:1`, or with "#", or be empty.
     let mut lines = text.split(|b| *b == b'\n').filter(|line| !tsv::is_skipped(line));
-    let is_tsv = lines.clone().next().is_some_and(|line| line.starts_with(b"#"));
+    let is_tsv = lines.clone().next().is_some_and(|line| matches!(line, [b'#' | b'\t', ..]));
     if json.is_some() && !is_tsv && (is_open || parsed.is_ok()) {
         return json;
     }

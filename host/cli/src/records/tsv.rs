@@ -166,11 +166,11 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// Splits a line into key and value. Further cells must be empty.
+/// Splits a line into key and value. Further cells must be empty, and not those of a record behind a CR.
 pub(super) fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut cells = line.trim_suffix(b"\r").split(|b| *b == b'\t');
     let pair = (cells.next()?, cells.next()?);
-    cells.all(<[u8]>::is_empty).then_some(pair)
+    cells.all(|cell| cell.is_empty() && !pair.1.contains(&b'\r')).then_some(pair)
 }
 
 /// The error for a line that [`split`] refuses.

@@ -29,8 +29,6 @@ pub(crate) const CURSORS: Range<u64> = 10_u64.pow(13)..10_u64.pow(14);
 const POSITIONS_MAX: usize = 1 << 16;
 /// Memory limit of the cache.
 const BYTES_MAX: usize = 64 << 20;
-/// Maximum number of cursors that wait for a question to the peers.
-const WANTED_MAX: usize = 64;
 /// Memory overhead of a cached position.
 const POSITION_BYTES: usize = 128;
 
@@ -134,7 +132,6 @@ impl Cursors {
     /// answer, a search follows.
     pub fn adopt(&self, cursor: u64, position: Option<Vec<u8>>) {
         let mut positions = self.0.lock();
-        positions.wanted.retain(|wanted| *wanted != cursor);
         match position {
             Some(position) => positions.insert(cursor, position, None),
             // A search that has not begun in any scope.
@@ -143,24 +140,6 @@ impl Cursors {
             }
             None => {}
         }
-    }
-
-    /// Records that a command needs the other servers' answer for a cursor. Returns false if they have been
-    /// asked already.
-    pub(crate) fn want(&self, cursor: u64) -> bool {
-        let mut positions = self.0.lock();
-        if positions.by_cursor.contains_key(&cursor) {
-            return false;
-        }
-        if positions.wanted.len() < WANTED_MAX && !positions.wanted.contains(&cursor) {
-            positions.wanted.push(cursor);
-        }
-        true
-    }
-
-    /// The cursors for which commands wait. Each stays wanted until [`Cursors::adopt`].
-    pub fn wanted(&self) -> Vec<u64> {
-        self.0.lock().wanted.clone()
     }
 
     /// The position at which a client's cursor resumes; `None` for cursor 0.
@@ -188,12 +167,22 @@ impl Cursors {
     }
 }
 
+/// What a transaction does with a cursor that its server does not know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownCursor {
+    /// It searches for the position.
+    Search,
+    /// It fails as after a conflict, so that its gateway can ask the peers before the next attempt.
+    Ask,
+    /// It has failed for this cursor.
+    Asked(u64),
+}
+
 #[derive(Debug, Default)]
 struct Positions {
     by_cursor: BTreeMap<u64, Entry>,
     /// Cursors in eviction order.
     order: BTreeMap<EvictionRank, u64>,
-    wanted: Vec<u64>,
     bytes: usize,
     uses: u64,
 }

@@ -174,6 +174,13 @@ fn scripts_and_transactions_get_their_cursors_from_another_gateway() {
         "redis.call('incr', KEYS[1]) redis.call('scan', '{fourth}') return redis.call('scan', '{fifth}')"
     );
     assert_eq!(two.pipeline(&format!("EVAL \"{script}\" 1 a\nGET a")), ["[0 [z]]", "2"]);
+
+    // Each attempt of this script has a new cursor, which nobody knows.
+    let script = format!(
+        "local now = redis.call('time') \
+         return redis.call('scan', string.format('%d', {first} + 1 + now[1] % 100 * 1000000 + now[2]))"
+    );
+    assert_eq!(two.ask(&format!("EVAL \"{script}\" 0")), "[0 [a z]]");
 }
 
 #[test]

@@ -86,8 +86,8 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
                 Box::new(tsv::Table::new(table(input, b'\t'), escapes, head.had_mark))
             }
             (Some(tsv::Header::Possible), None) => {
-                let next = "pass the key column with --key, or add --escapes yes or --escapes no if the line is a record";
-                return Err(Failure::new("the first line may be a header", name, next));
+                let next = "pass the key column with --key, or add --escapes yes or --escapes no if all lines are records";
+                return Err(Failure::new("the first pair may be a header", name, next));
             }
             (_, escapes) => {
                 let reader = tsv::Reader::new(lines(input), escapes, head.had_mark);
@@ -142,9 +142,9 @@ fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
 /// record.
 pub(crate) fn header_note(args: &args::Import, head: &Head) -> Option<&'static str> {
     match header(args, head) {
-        Some(tsv::Header::KeyValue | tsv::Header::Table) => {
-            Some("the first line is read as a header: add --escapes yes if it is a record")
-        }
+        Some(tsv::Header::KeyValue | tsv::Header::Table) => Some(
+            "the line of key and value is read as a header, and any above it as titles: add --escapes yes if they are records",
+        ),
         None if may_have_header(args) && tsv::first_record_stands_out(head) => {
             Some("the first line is read as a record: pass the key column with --key if it is a header")
         }

@@ -15,7 +15,7 @@
 //! Otherwise they are data, but a key that starts or ends with one must be in quotes.
 //!
 //! Joined files repeat their header, in any order and spelling of the names. A row that names the key column
-//! and only some of the others is an error. Quotes around the key alone mark any such row as a record.
+//! and other columns than the first header is an error. Quotes around the key alone mark any such row as a record.
 
 mod columns;
 mod comments;
@@ -213,15 +213,19 @@ impl<R: BufRead> Reader<R> {
             Some(field) => format!("there is no column {field}, but {names}"),
             None => format!("there are no columns key and value, but {names}"),
         };
-        Err(ReadError::new(line, what, "pass the key column with --key, spelled as in the header row"))
+        let next =
+            "pass the key column with --key, spelled as in the header row; add that row if there is none";
+        Err(ReadError::new(line, what, next))
     }
 
     /// Returns whether the row is the header of a joined file, and if so applies it to `columns`.
     fn take_header(&mut self, columns: &mut Columns, line: u64) -> Result<bool, ReadError> {
         let Some(names) = columns.names_in(&self.cells) else { return Ok(false) };
         let is_complete = names.len() == columns.fields.len() && names.len() == self.filled();
-        // One name is ordinary data, such as "word" in a list of words.
-        let is_data = names.len() == 1 && !is_complete;
+        // One name is ordinary data, such as "word" in a list of words, unless all cells could be names.
+        // `export` writes the key "key" without quotes.
+        let has_only_names = self.field.is_some() && self.filled() > 1 && self.cells.iter().all(may_be_name);
+        let is_data = names.len() == 1 && !is_complete && !has_only_names;
         if !self.raw.has_mark && (is_data || self.is_quoted_as_record(columns)) {
             return Ok(false);
         }
@@ -233,7 +237,8 @@ impl<R: BufRead> Reader<R> {
             return Err(ReadError::new(line, what, next));
         }
         if self.may_follow_title {
-            let next = "remove the titles between the tables, or import each table separately";
+            let next = "remove the titles between the tables, or import each table separately; \
+                        then delete the key that the title may have become";
             return Err(ReadError::new(line, "the row above this repeated header may be a title", next));
         }
 
@@ -342,7 +347,7 @@ impl<R: BufRead> Reader<R> {
             && !first.iter().any(|b| *b == b' ' || SEPARATORS.contains(b));
         if cells == 1 && !is_word {
             let what = format!("the row has one cell, and there are {names} columns");
-            let next = "remove the line if it is a note, or add the separators of the other cells";
+            let next = "remove the line if it is a note, or give it the header's separator between all cells";
             return Err(ReadError::new(line, what, next));
         }
 
@@ -383,6 +388,15 @@ impl<R: BufRead> Reader<R> {
             }
         }
     }
+}
+
+/// Returns whether `cell` is empty, or looks like the name of a column: a few words, and no number.
+fn may_be_name(cell: &[u8]) -> bool {
+    let name = cell.trim_ascii();
+    let is_of_word = |byte: &u8| byte.is_ascii_alphanumeric() || !byte.is_ascii() || b" _-".contains(byte);
+    !name.first().is_some_and(u8::is_ascii_digit)
+        && name.iter().all(is_of_word)
+        && name.split(|byte| *byte == b' ').count() <= 3
 }
 
 /// Appends `text` as a JSON string. Escaping can grow it sixfold, so the limit is checked chunk by chunk.

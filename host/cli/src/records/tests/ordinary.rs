@@ -82,7 +82,7 @@ fn unclear_files_name_the_cause() {
         ("id,name\n1,x\n", "--key ib", "there is no column ib, but id, name"),
         ("id\tname\n1\tx\n", "--key ib", "there is no column ib, but id, name"),
         ("id;name\n1;x\n", "", "there are no columns key and value, but id, name"),
-        ("id\tname\n1\tx\n", "", "the first line may be a header"),
+        ("id\tname\n1\tx\n", "", "the first pair may be a header"),
         ("Package: a\nSize: 1\n \nPackage: b\n", "--key Package", "line 3: the field Package appears twice"),
         ("Package: a, b\nSize: 1\n", "--key Pakage", "no field Pakage, but Package, Size"),
         ("{\"id\":1,\"a\":2}\n", "--key ib", "there is no field ib, but id, a"),

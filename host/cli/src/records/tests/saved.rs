@@ -52,6 +52,9 @@ fn joined_pairs_do_not_store_their_header() {
 fn a_column_name_may_be_data() {
     for (text, flags, records) in [
         ("word,count\nword,7\ncount,3\n", "--key word", 2),
+        ("word,meaning\nword,a unit of a language\n", "--key word", 1),
+        ("key,value\nkey,other\n", "", 1),
+        ("\t\n{\"key\":\"a\",\"value\":\"b\"}\t\n", "", 2),
         ("id,red,green\n1,red,green\n", "--key id", 1),
         ("id,name\n\"id\",name\n", "--key id", 1),
         ("word\n\"word\"\n", "--key word", 1),
@@ -123,6 +126,9 @@ fn an_unclear_table_names_the_cause() {
         ("id,a,b\n1,x,y\nid,a,c\n2,x,y\n", "--key id", "line 3: the row may be the header of another table"),
         ("id,a,b\n1,x,y\nb,id\ny,2\n", "--key id", "line 3: the row may be the header"),
         ("id,a\n1,x\n\u{feff}id,b\n2,y\n", "--key id", "line 3: the row may be the header"),
+        ("id,name\nuser:1,a\nid,city\nuser:2,b\n", "--key id", "line 3: the row may be the header"),
+        ("id,name,age\n1,a,7\nzip code,id\n9,2\n", "--key id", "line 3: the row may be the header"),
+        ("a\t1\nb\t2\rc\t\n", "--format tsv", "line 2: there is a CR inside the line"),
         ("id\n1\nid\n2\n", "--key id", "line 3: the row may be the header"),
         ("May,\nid,a\n1,x\nJune,\nid,a\n2,y\n", "--key id", "line 5: the row above this repeated header"),
         ("a\t1\nb\t\"5\"\" disk\"\n", "", "line 2: key or value may be in quotes"),

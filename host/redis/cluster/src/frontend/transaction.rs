@@ -26,6 +26,7 @@ use nokv_redis::server::clients::client::ClientRef;
 use nokv_redis::server::state::Server;
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
+use nokv_redis_data::cursors::UnknownCursor;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::lead::Lead;
@@ -34,6 +35,10 @@ use super::waiters::{Member, may_join};
 use super::{Frontend, Task};
 use crate::callers::rows_of;
 use crate::services::{Lease, Transaction};
+
+/// How often a script runs again for a cursor that the peers may know. Each cursor repeats all of the work
+/// before it, so the further ones are searched for.
+const CURSORS_ASKED_MAX: usize = 4;
 
 /// Small commands move to a worker after this many rounds of fetching.
 const FETCHES_MAX: usize = 4;
@@ -130,6 +135,7 @@ impl Task {
 
         self.waiters.borrow_mut().note_begin(regions.as_ref(), self.router.now_ms());
         let mut lead = Lead::default();
+        let mut cursors_asked = 0;
         for attempt in 1.. {
             // A late attempt fails below. A stale one returns its units, to be admitted again under the new
             // shared state.
@@ -141,8 +147,6 @@ impl Task {
 
             if attempt > 1 {
                 client.borrow_mut().end_attempt();
-                let wanted = self.server().state.cursors.wanted();
-                Box::pin(self.fetch_cursors(wanted)).await;
             }
             let begun_ms = self.router.now_ms();
             let reads_end_ms =
@@ -181,7 +185,11 @@ impl Task {
             }
 
             lead.apply(&*transaction);
-            let mut ended = self.attempt(client, &transaction, units, &keys).await?;
+            let mut fork = self.server().keys.fork(transaction.clone(), keys.clone(), 0);
+            if cursors_asked < CURSORS_ASKED_MAX && self.has_peers() {
+                fork.unknown_cursor = UnknownCursor::Ask;
+            }
+            let mut ended = self.attempt(client, &transaction, fork, units).await?;
             let Ended { ran, committed } = &mut ended;
             let has_written = !ran.keys.txn_ref().changes().is_empty()
                 && (ran.responses.is_ok() || ran.units[0].is_watch());
@@ -212,6 +220,7 @@ impl Task {
                 Err(CommitError::Store(_)) => {}
             }
 
+            let unknown_cursor = fork.unknown_cursor;
             let unprotected = self.deliver_owed(client, &*transaction, &ended, &keys).await;
             let again = self.finish_transaction(&mut self.server(), client, &*transaction, ended, started);
             for (db, key) in unprotected {
@@ -227,6 +236,11 @@ impl Task {
 
             if client.borrow().lacks_memory() || client.borrow().is_cancelled() {
                 break;
+            }
+            if let UnknownCursor::Asked(cursor) = unknown_cursor {
+                cursors_asked += 1;
+                Box::pin(self.fetch_cursors(vec![cursor])).await;
+                continue;
             }
             // A pipeline that keeps failing stops sharing a transaction, and its commands are routed again.
             if count > 1 && ((attempt > 1 && contended.is_empty()) || !client.borrow().routing.may_share()) {
@@ -288,11 +302,9 @@ impl Task {
         &self,
         client: &ClientRef,
         transaction: &Arc<dyn Transaction>,
+        fork: Keyspace,
         units: Vec<Pending>,
-        keys: &[SpaceKey],
     ) -> Option<Ended> {
-        let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
-
         let first = &units[0];
         let is_small = !first.is_compound() && !first.scans_all() && first.bytes <= SHARED_BYTES_MAX;
         let (fork, units) = if is_small || first.needs_server {

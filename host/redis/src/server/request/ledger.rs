@@ -199,7 +199,8 @@ impl State {
             };
             let Some(at) = (0..all.len()).max_by_key(rank) else { break };
             total -= all[at].evictable_bytes();
-            self.ledger.evict(&mut all.swap_remove(at), "maxmemory-clients exceeded");
+            let cause = format!("maxmemory-clients exceeded ({max} bytes; by default a share of --memory)");
+            self.ledger.evict(&mut all.swap_remove(at), &cause);
         }
 
         self.ledger.headroom.set(max.checked_sub(total).unwrap_or(max / 16).min(HEADROOM_BYTES_MAX));

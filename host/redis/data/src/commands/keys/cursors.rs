@@ -6,10 +6,10 @@
 //!
 //! A gateway first asks its peers for a cursor that it does not know, so a client can change gateways without
 //! a search. It does so ahead of a command that names the cursor. A script shows its cursor only as it runs, so
-//! its attempt fails as after a conflict, and the gateway asks before the next one.
+//! its attempt fails as after a conflict, and the gateway asks before the next one: see [`UnknownCursor`].
 
 use crate::commands::Call;
-use crate::cursors::{CURSORS, Scope};
+use crate::cursors::{CURSORS, Scope, UnknownCursor};
 use crate::fail::Answer;
 use crate::store::backend::Cursor;
 use crate::store::keyspace::{Keyspace, part_of};
@@ -50,7 +50,8 @@ impl Call<'_> {
 
         // No position is known, so search for the name that has this cursor.
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
-        if self.keys.is_shared() && cursors.want(cursor) {
+        if self.keys.unknown_cursor != UnknownCursor::Search && !cursors.knows(cursor) {
+            self.keys.unknown_cursor = UnknownCursor::Asked(cursor);
             return Err(nokv_core::Error::Conflict.into());
         }
         let cursor_of = scope.cursor_of();

@@ -28,6 +28,7 @@ use super::ranks::Ranks;
 use super::txn::Txn;
 use super::uses::Uses;
 use crate::budget::Budget;
+use crate::cursors::UnknownCursor;
 use crate::fail::Answer;
 
 mod charges;
@@ -108,6 +109,8 @@ pub struct Keyspace {
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
     is_shared: bool,
+    /// Set by a gateway for one attempt.
+    pub unknown_cursor: UnknownCursor,
     /// False only in tests.
     packs: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
@@ -162,6 +165,7 @@ impl Keyspace {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
             is_shared: txn.backend().is_shared(),
+            unknown_cursor: UnknownCursor::Search,
             packs: true,
             origin: None,
             footprint: None,
