@@ -311,7 +311,7 @@ fn serve(
     let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
     backend.get_or_init(|| Arc::downgrade(&gateway));
     tracing::info!("the Redis gateway is serving");
-    let served = bound.run_with(rows, Some(gateway.server_connector()), stopped);
+    let served = bound.run_with(rows, Some(gateway.router()), stopped);
     client.close();
     served.map_err(|error| error.to_string())
 }

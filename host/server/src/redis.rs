@@ -20,7 +20,7 @@ use nokv_db::origin::{COPIED_FILE, Origin};
 use nokv_db::{Db, OPTION_FIELDS, Options};
 use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
-use nokv_redis::internal::{Connector, Directory, require_usable_ports};
+use nokv_redis::internal::{Directory, Router, require_usable_ports};
 use nokv_redis::store::backend::Backend;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
@@ -238,10 +238,10 @@ impl Server {
     pub fn run(
         self,
         backend: Arc<dyn Backend>,
-        connector: Option<Box<dyn Connector>>,
+        router: Option<Arc<dyn Router>>,
         stop: oneshot::Receiver<()>,
     ) -> Result<()> {
-        let served = with_storage_log(self.db, || self.bound.run_with(backend.clone(), connector, stop));
+        let served = with_storage_log(self.db, || self.bound.run_with(backend.clone(), router, stop));
 
         // The last flush must not drop expired keys that the stored counters include.
         backend.keep_expired_from(0);

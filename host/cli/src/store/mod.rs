@@ -293,11 +293,11 @@ pub trait Backend {
     ) -> Result<WalEnd>;
 }
 
-/// The backend of a Redis server, and its connector if it is a cluster.
+/// The backend of a Redis server, and its router if it is a cluster.
 #[cfg(feature = "redis")]
 pub(crate) type RedisStore = (
     std::sync::Arc<dyn nokv_redis::store::backend::Backend>,
-    Option<Box<dyn nokv_redis::internal::Connector>>,
+    Option<std::sync::Arc<dyn nokv_redis::internal::Router>>,
 );
 
 /// An open database as the commands see it. All keys are in the default column family.

@@ -1,14 +1,11 @@
-//! Ties the work of a gateway's other threads to the requests that it serves: their cancellation, and their
-//! memory.
+//! Ties the work of a gateway's other threads to the cancellation of the requests that it serves.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_client::internal::{Presence, RowMeter};
+use nokv_client::internal::Presence;
 use nokv_client::{Cluster, Net};
-use nokv_redis::internal::{Cancellation, Meter};
-
-use crate::reader::CACHE_BYTES_MAX;
+use nokv_redis::internal::gateway::Cancellation;
 
 /// The connection thread checks its clients ten times a second. Without a check for this long, it is paused
 /// or stuck.
@@ -45,16 +42,4 @@ impl Watched {
             }
         })
     }
-}
-
-/// Charges the rows of a transaction to one client's attempt.
-pub(crate) fn rows_of(meter: Arc<Meter>) -> RowMeter {
-    Arc::new(move |bytes| meter.add_rows(bytes, CACHE_BYTES_MAX))
-}
-
-/// Limits the rows of a read that several clients share. If they are larger, each client reads and pays for
-/// its own.
-pub(crate) fn rows_up_to(bytes_max: usize) -> RowMeter {
-    let read = AtomicUsize::new(0);
-    Arc::new(move |bytes| read.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max)
 }

@@ -3,7 +3,7 @@
 //! 1. Keys that were read are checked for writes since the snapshot, and so are the ranges of keys that were
 //!    scanned.
 //! 2. A transaction must commit before the first expiry among the keys that it has seen alive. One that
-//!    [runs ahead](crate::services::Transaction::run_ahead) must not commit before its own time either.
+//!    [runs ahead](nokv_redis::internal::gateway::Transaction::run_ahead) must not commit before its own time either.
 
 use std::sync::atomic::Ordering;
 

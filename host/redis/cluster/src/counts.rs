@@ -5,11 +5,11 @@
 
 use nokv_client::internal::RegionTotals;
 use nokv_client::{BlockingNet, Cluster, Net, Span};
-use nokv_core::formats::redis::SPACES;
 use nokv_core::formats::redis::counters::Totals;
 use nokv_db::{Error, Result};
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::Region;
+use nokv_redis::internal::gateway::ClusterTotals;
 use nokv_redis::store::backend::{KeyCount, Table};
 
 use crate::gateway::Gateway;
@@ -17,9 +17,6 @@ use crate::gateway::Gateway;
 /// Counters include expired keys until they are deleted. A database with up to this many keys is scanned if
 /// any of them may have expired.
 const SCANNED_KEYS_MAX: i64 = 256;
-
-/// A timestamp, and the totals of each space with at least all commits up to it.
-pub(crate) type ClusterTotals = (u64, [Totals; SPACES]);
 
 pub(crate) fn sum(regions: &[RegionTotals], space: u8) -> Totals {
     let mut sum = Totals::ZERO;

@@ -1,4 +1,4 @@
-//! Reads the expiry index for a cleanup transaction, without waiting for [late regions](crate::late_regions).
+//! Reads the expiry index for a cleanup transaction, without waiting for [late regions](nokv_redis::internal::gateway::LateRegions).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +7,9 @@ use nokv_client::{BlockingNet, Bytes, NextStep, Page, Span};
 use nokv_db::core::formats::redis::split_expiry_key;
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
+use nokv_redis::internal::gateway::{DueKey, region_timeout_ms};
 
 use crate::gateway::Shared;
-use crate::late_regions::{DueKey, region_timeout_ms};
 use crate::reader::Reader;
 use crate::rows::{Expiry, owner_of};
 

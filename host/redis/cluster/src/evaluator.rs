@@ -9,13 +9,14 @@ use nokv_client::{Bytes, ClusterError};
 use nokv_proto::v1::{RedisBatch, RedisCommand, RedisProgram, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
+use nokv_redis::internal::gateway::BATCH_UNITS_MAX;
 use nokv_redis::internal::{Parts, leader_runner};
 use nokv_redis::store::backend::Table;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_executor::batch::Stop;
 use nokv_redis_executor::leader::Runner;
 
-use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use crate::batcher::PROGRAM_BYTES_MAX;
 use crate::layout::key_of;
 use crate::region::Region;
 use crate::units;
@@ -85,7 +86,7 @@ impl Evaluator for Commands {
             return None;
         }
         let program = RedisProgram::decode(program.clone()).ok()?;
-        if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
+        if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > BATCH_UNITS_MAX {
             return None;
         }
         let mut runner = RUNNER.take().unwrap_or_else(leader_runner);

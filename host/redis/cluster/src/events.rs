@@ -18,13 +18,13 @@ use nokv_client::internal::Reach;
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_db::internal::within_budget;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
-use nokv_redis::internal::{ClusterVersion, Later, Peer};
+use nokv_redis::internal::Later;
+use nokv_redis::internal::gateway::{Bus, BusEvent, BusUpdate, ClusterVersion, Peer};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::layout::Layout;
-use crate::messages::{self, BusEvent, BusUpdate};
-use crate::services::Bus;
+use crate::messages;
 use crate::version::VersionWatch;
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
@@ -309,7 +309,10 @@ impl<N: Net> Shared<N> {
             self.is_joined.store(true, Ordering::Relaxed);
 
             if let Some(response) = response {
-                let _ = self.answers.send(BusUpdate { reach, ..response }).await;
+                let _ = self
+                    .answers
+                    .send(BusUpdate { missed_nodes: reach.missed, is_behind: reach.is_behind, ..response })
+                    .await;
             }
         }
     }
@@ -366,7 +369,7 @@ impl Inbox {
         self.has_caught_up.then(|| BusUpdate {
             peers: Some(self.members.values().cloned().collect()),
             events,
-            reach: Reach::default(),
+            ..BusUpdate::default()
         })
     }
 }

@@ -11,12 +11,12 @@ use nokv_client::space::front;
 use nokv_client::{Bytes, Cluster, ClusterError, Feed, Net, Position, Span, Value};
 use nokv_db::{Error, Result};
 use nokv_proto::v1::Change;
+use nokv_redis::internal::gateway::{KeyChanges, KeyFeed, NextChanges};
 use nokv_redis::store::backend::Table;
 use nokv_redis_data::store::sizes;
 
 use crate::layout::Layout;
 use crate::rows::name_of;
-use crate::services::{KeyChanges, KeyFeed, NextChanges};
 
 /// The keys whose values one request fetches.
 const READ_KEYS: usize = 256;

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Net, SnapshotPin, Span, Value, Wire};
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
-use nokv_redis::internal::Cancellation;
-use nokv_redis::store::backend::{Admin, Clock, Placement};
+use nokv_redis::internal::gateway::{Cancellation, Fence, LateRegions, Router};
 use nokv_redis::store::backend::{
-    Backend, BatchLimit, CommitError, Conditions, Cursor, KeyCount, Stored, Table, Unchanged, View,
+    Admin, Backend, BatchLimit, Clock, CommitError, Conditions, Cursor, KeyCount, Placement, Stored, Table,
+    Unchanged, View,
 };
 use nokv_redis::store::changes::Changes;
 use parking_lot::Mutex;
@@ -27,11 +27,9 @@ use crate::counts::Counts;
 use crate::cursor::PageCursor;
 use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
-use crate::late_regions::LateRegions;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
 use crate::sample::{Draws, Weights};
-use crate::services::Fence;
 use crate::snapshots::{Begun, Snapshots};
 use crate::view::DumpView;
 
@@ -110,7 +108,7 @@ pub(crate) struct Snapshot<N: Net> {
     seq: u64,
     /// The cluster time by which it judges expiry: that of its start, unless it [runs ahead](Self::is_ahead).
     pub(crate) unix_ms: u64,
-    /// See [`Transaction::run_ahead`](crate::services::Transaction::run_ahead).
+    /// See [`Transaction::run_ahead`](nokv_redis::internal::gateway::Transaction::run_ahead).
     pub(crate) is_ahead: bool,
     /// The start timestamp, and the monotonic time before it was requested, until a commit has used them.
     pub(crate) unused: Option<(u64, u64)>,
@@ -237,10 +235,10 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    /// The connector that attaches a Redis server to this gateway.
+    /// This gateway as the router of a Redis server. It is never inlined, so that this package compiles it.
     #[inline(never)]
-    pub fn server_connector(self: Arc<Self>) -> Box<dyn nokv_redis::internal::Connector> {
-        crate::frontend::connector(self)
+    pub fn router(self: Arc<Self>) -> Arc<dyn Router> {
+        self
     }
 
     /// Another blocking backend. It has no snapshot before [`Backend::begin`].

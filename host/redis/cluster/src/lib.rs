@@ -4,14 +4,12 @@
 //! coprocessor that executes its commands at the leader of a region.
 //!
 //! ```text
-//! frontend       on the server's connection thread: routes units, and keeps the state that gateways share
-//! services       the frontend's view of a gateway
 //! gateway        the backend; each transaction is one more value of it
 //!   snapshots    begins transactions: many share one timestamp and one read per region
 //!   reader       the reads of one transaction: a cache, and speculation; `collections` saves some
 //!   commit       its commit; `flush` deletes large databases
 //!   counts       numbers of keys; `sample` draws a random one
-//!   router       implements `services`
+//!   router       implements the `Router` and `Transaction` that the server's gateway calls
 //!   batcher      queues units per region, and sends them to the leaders
 //!   loader       moves data in: fenced commits
 //!   view         one snapshot for a dump
@@ -45,9 +43,7 @@ mod expiry_index;
 mod feed;
 mod field_expiry;
 mod flush;
-mod frontend;
 mod gateway;
-mod late_regions;
 mod layout;
 mod loader;
 mod messages;
@@ -59,7 +55,6 @@ mod router;
 #[doc(hidden)]
 pub mod rows;
 mod sample;
-mod services;
 mod snapshots;
 mod units;
 mod version;
@@ -71,8 +66,9 @@ pub use gateway::Gateway;
 /// For the other packages of NoKV. It is not offered to other programs, and changes freely.
 #[doc(hidden)]
 pub mod internal {
+    pub use nokv_redis::internal::gateway::{
+        ROLE_ROW, Router, SharedRow, Target, is_of_role, is_partial_role,
+    };
+
     pub use crate::admission::check_row;
-    pub use crate::frontend::SharedRow;
-    pub use crate::frontend::inbound::{ROLE_ROW, is_of_role, is_partial_role};
-    pub use crate::services::{Router, Target};
 }

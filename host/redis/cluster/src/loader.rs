@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use nokv_client::BlockingNet;
+use nokv_core::formats::redis::Kind;
 use nokv_db::{Error, Result};
 use nokv_redis::internal::Later;
+use nokv_redis::internal::gateway::{Bus, BusEvent, Loader, Transaction};
+use nokv_redis::rdb::Element;
 use nokv_redis::store::backend::{Backend, Conditions, Table};
 
+use crate::admission;
 use crate::gateway::Gateway;
-use crate::messages::BusEvent;
-use crate::services::{Bus, Loader, Transaction};
 
 impl<N: BlockingNet> Gateway<N> {
     /// Returns `unchanged` with the condition of the fence, or `None` without a fence.
@@ -40,6 +42,19 @@ impl<N: BlockingNet> Loader for Gateway<N> {
         self.reader.wait(self.shared.cluster().announce(version))?;
         self.shared.event_bus.publish(BusEvent::StateChanged);
         Ok(())
+    }
+
+    fn check_key(&self, space: u8, name: &[u8]) -> std::result::Result<usize, String> {
+        admission::check_key(space, name)
+    }
+
+    fn check_element(
+        &self,
+        key_bytes: usize,
+        kind: Kind,
+        element: &Element<'_>,
+    ) -> std::result::Result<(), String> {
+        admission::check_element(key_bytes, kind, element)
     }
 
     fn wait(&self, work: Later<()>) {

@@ -3,7 +3,7 @@
 use nokv_db::core::formats::redis::SPACES;
 use nokv_proto::v1::{RedisCard, RedisKey, RedisMessage, RedisNews, redis_news};
 use nokv_proto::{Bytes, Message};
-use nokv_redis::internal::Peer;
+use nokv_redis::internal::gateway::{BusEvent, Peer};
 use nokv_redis::store::effects::{Class, Listeners};
 
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
@@ -15,28 +15,6 @@ const NUMBER: &[u8] = &[0x99, 0x05];
 
 /// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.
 const SIGNAL: u8 = 0;
-
-/// An event on the message bus.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BusEvent {
-    /// A published message: channel kind, channel and payload.
-    Message(Listeners, Vec<u8>, Vec<u8>),
-    /// A key of a database was written.
-    Written(u8, Vec<u8>),
-    /// The shared state has changed, for example the mapping of databases.
-    StateChanged,
-    /// An encoded signal of the frontend.
-    Signal(Vec<u8>),
-}
-
-/// A response of the message bus.
-#[derive(Debug, Default)]
-pub struct BusUpdate {
-    /// The other gateways; `None` while the bus is unavailable.
-    pub(crate) peers: Option<Vec<Peer>>,
-    pub(crate) events: Vec<BusEvent>,
-    pub(crate) reach: nokv_client::internal::Reach,
-}
 
 /// Validates the number of a Redis database or space.
 pub(crate) fn space(number: u32) -> Option<u8> {

@@ -10,26 +10,33 @@ use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
-use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
-use nokv_redis::store::backend::Clock;
-use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis::internal::gateway::{
+    self, Bus, Cancellation, ClusterTotals, Fence, KeyFeed, LateRegions, Lease, Loader, Location, Router,
+    Target, Transaction,
+};
+use nokv_redis::internal::{Later, UnitBatch, UnitReport};
+use nokv_redis::store::backend::{Backend, Clock, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
 use parking_lot::MutexGuard;
 
 use crate::batcher::Wake;
-use crate::counts::{self, ClusterTotals};
+use crate::counts;
 use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
-use crate::late_regions::LateRegions;
 use crate::layout::key_of;
 use crate::rows::name_of;
-use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Target, Transaction};
 
 /// The duration of a lease, and the limits up to which it takes single keys. A region refuses somewhat larger
 /// leases.
 const LEASE_MS: u64 = 1000;
 const LEASE_SPANS_MAX: usize = 48;
 const LEASE_BYTES_MAX: usize = 15 << 10;
+
+fn of_client(spans: &[gateway::Span]) -> Vec<Span> {
+    let convert =
+        |span: gateway::Span| Span { start: span.start.into(), end: span.end.into(), ..Span::default() };
+    spans.iter().cloned().map(convert).collect()
+}
 
 impl<N: BlockingNet> Gateway<N> {
     pub(crate) fn send(
@@ -172,7 +179,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
         &self,
         previous: Option<Lease>,
         keys: &[SpaceKey],
-        mut spans: Vec<Span>,
+        mut spans: Vec<gateway::Span>,
         deadline_ms: u64,
     ) -> Later<Option<Lease>> {
         let old = previous.as_ref().map_or(&[][..], |lease| &lease.spans);
@@ -180,7 +187,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
         spans.extend_from_slice(old);
 
         for start in keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()) {
-            let span = Span { end: [&start[..], &[0]].concat().into(), start, ..Span::default() };
+            let span = start.to_vec()..[&start[..], &[0]].concat();
             let bytes: usize =
                 spans.iter().chain([&span]).map(|span| span.start.len() + span.end.len()).sum();
             if spans.len() >= LEASE_SPANS_MAX {
@@ -202,14 +209,14 @@ impl<N: BlockingNet> Router for Gateway<N> {
                     Lease {
                         id,
                         spans: Vec::new(),
-                        release: Box::new(move |spans| cluster.release_ranges(spans, id)),
+                        release: Box::new(move |spans| cluster.release_ranges(&of_client(spans), id)),
                     }
                 }
             };
 
             lease.spans = spans;
             // A lease only reduces conflicts, so the transaction goes on without it.
-            let _ = cluster.lease_ranges(&lease.spans, lease.id, LEASE_MS).await;
+            let _ = cluster.lease_ranges(&of_client(&lease.spans), lease.id, LEASE_MS).await;
             Some(lease)
         })
     }
@@ -297,8 +304,8 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
         snapshot.is_ahead = true;
     }
 
-    fn scanned(&self) -> Vec<Span> {
-        self.reader.scanned().into_iter().map(|(span, _)| span).collect()
+    fn scanned(&self) -> Vec<gateway::Span> {
+        self.reader.scanned().into_iter().map(|(span, _)| span.start.into()..span.end.into()).collect()
     }
 
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64> {

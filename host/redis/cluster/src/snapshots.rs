@@ -21,11 +21,10 @@ use std::sync::Arc;
 use futures_util::future::{join_all, select};
 use nokv_client::internal::RowMeter;
 use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Value};
+use nokv_redis::internal::gateway::rows_up_to;
 use nokv_redis::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::callers::rows_up_to;
 
 type Result<T> = std::result::Result<T, ClusterError>;
 

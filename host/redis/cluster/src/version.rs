@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nokv_client::{Cluster, Net};
 use nokv_proto::features::{NEWEST_VERSION, held_back_by};
 use nokv_proto::v1::StoreOverview;
-use nokv_redis::internal::ClusterVersion;
+use nokv_redis::internal::gateway::ClusterVersion;
 use parking_lot::Mutex;
 
 /// The interval between two requests for the store list. None is sent at the newest version.

@@ -26,7 +26,7 @@ impl<N: BlockingNet> DumpView<N> {
 
 impl<N: BlockingNet> View for DumpView<N> {
     fn check_complete(&self) -> nokv_redis::fail::Answer<()> {
-        crate::frontend::check_complete(self)
+        nokv_redis::internal::gateway::check_complete(self)
     }
 
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {

@@ -241,9 +241,9 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     ];
     fields.extend(
         call.state
-            .remote
+            .gateway
             .clone()
-            .map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
+            .map(|gateway| (Reply::Text("owner"), Reply::Text(gateway.owner_of(&user.name)))),
     );
     Ok(Reply::Map(fields))
 }

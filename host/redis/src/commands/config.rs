@@ -282,9 +282,9 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     call.change(Change::Begin)?;
     let (mut config, mut users) = call
         .state
-        .remote
+        .gateway
         .as_ref()
-        .and_then(|remote| remote.own_configuration(call.state))
+        .map(|gateway| gateway.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.access.acl.all().cloned().collect()));
     if let Some(file) = &config.acl_file {
         users.clear();

@@ -14,25 +14,21 @@ use tokio::task::LocalSet;
 use super::access::ports::{NativePort, Ports};
 use super::background::syncer::Syncer;
 use super::clients::client::Close;
-use super::clock::Clock;
-use super::clock::now_ms;
+use super::clock::{Clock, now_ms};
 use super::diagnostics::role_status::SharedStanding;
 use super::diagnostics::saturation::Saturation;
 use super::dispatch::WORKER_STACK_BYTES;
+use super::gateway::Router;
 use super::memory::cache_loan::CacheLoan;
 use super::memory::eviction;
 use super::net::accept::accept;
-use super::net::descriptors;
 use super::net::io::{DESCRIPTORS, Threads};
-use super::net::listeners;
 use super::net::listeners::{Host, Listening};
 use super::net::tls::Tls;
 use super::net::tls_client::TlsClient;
 use super::net::unix_socket::UnixSocket;
-use super::remote;
-use super::state::Server;
-use super::state::Shared;
-use super::state::State;
+use super::net::{descriptors, listeners};
+use super::state::{Server, Shared, State};
 use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
@@ -250,7 +246,7 @@ impl Bound {
     async fn serve(
         mut self,
         backend: Arc<dyn Backend>,
-        connector: Option<Box<dyn remote::Connector>>,
+        router: Option<Arc<dyn Router>>,
         stop: oneshot::Receiver<()>,
     ) -> Result<(), ServeError> {
         // ORDER: what is loaded depends on the role.
@@ -291,7 +287,7 @@ impl Bound {
         state.diagnostics.health.standing = self.standing;
         state.config.log_ignored_settings();
         super::memory::oom::follow_role(&state.config);
-        eviction::configure(&mut keys, &state.config, connector.is_some())?;
+        eviction::configure(&mut keys, &state.config, router.is_some())?;
         state.persistence.sync = Some(syncer.handle());
         let io_threads = state.config.io_threads - 1;
         let kept = self.descriptors_kept.saturating_add(io_threads * DESCRIPTORS);
@@ -323,14 +319,14 @@ impl Bound {
         let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
         let start_worker = |work| drop(tokio::task::spawn_blocking(work));
         let timeout = tokio::time::sleep(BEFORE_SERVING);
-        super::dispatch::attach(&shared, connector, start_worker, bound.map(|at| at.ip()), timeout).await?;
+        super::dispatch::attach(&shared, router, start_worker, bound.map(|at| at.ip()), timeout).await?;
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), load_dir, name));
         }
 
-        let routed = shared.server.borrow().state.remote.clone();
+        let routed = shared.server.borrow().state.gateway.clone();
         let following = match routed {
-            Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
+            Some(gateway) => tokio::task::spawn_local(gateway.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),
         };
 
@@ -475,7 +471,7 @@ impl Bound {
         self.descriptors_kept = count;
     }
 
-    /// Serves `backend` like [`Bound::run`]. Given the `connector` of a remote `backend`, the server is its
+    /// Serves `backend` like [`Bound::run`]. Given the `router` of a remote `backend`, the server is its
     /// gateway.
     ///
     /// # Errors
@@ -483,13 +479,13 @@ impl Bound {
     pub fn run_with(
         self,
         backend: Arc<dyn Backend>,
-        connector: Option<Box<dyn remote::Connector>>,
+        router: Option<Arc<dyn Router>>,
         stop: oneshot::Receiver<()>,
     ) -> Result<(), ServeError> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.thread_name("nokv-redis-work").thread_stack_size(WORKER_STACK_BYTES);
         let runtime = runtime.enable_io().enable_time().build()?;
-        let result = LocalSet::new().block_on(&runtime, self.serve(backend, connector, stop));
+        let result = LocalSet::new().block_on(&runtime, self.serve(backend, router, stop));
         // A worker may be waiting for a region that is down.
         runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         result
@@ -615,8 +611,8 @@ impl Server {
 
     /// Makes the last writes, such as the counts of keys for the next start.
     pub(crate) fn finish(&mut self) {
-        if let Some(remote) = &self.state.remote {
-            remote.close();
+        if let Some(gateway) = &self.state.gateway {
+            gateway.close();
         }
         // The counts do not include a commit whose effects are not published. So they are not stored then.
         if self.state.is_gateway() || self.state.is_committing() {

@@ -11,6 +11,7 @@
 //! connection/   one client: bytes in, requests to the routes, bytes out
 //!
 //! dispatch/     admits a request, and routes its unit
+//! gateway/      the routes and the tasks of a cluster's gateway; `no_gateway` stands in without that feature
 //! pipeline/     cheap commands in a row share one commit
 //! streamed/     writes a large reply in steps
 //! shutdown      waits for replicas, and ends the server
@@ -29,7 +30,7 @@
 //! background/   expiry, syncs, erasure and slow jobs
 //! memory/       eviction, and the other memory limits
 //! diagnostics/  counters, latency, health, role and audit records
-//! remote/       the interface to a store that other servers share
+//! remote/       what the server knows of a store that other servers share
 //!
 //! state/        the server as one value, and its parts
 //! socket        a client's socket
@@ -47,6 +48,8 @@ pub(crate) mod connection;
 pub mod diagnostics;
 mod directory;
 pub(crate) mod dispatch;
+#[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]
+pub(crate) mod gateway;
 pub mod listen;
 pub mod memory;
 pub(crate) mod net;

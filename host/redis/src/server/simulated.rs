@@ -16,8 +16,9 @@ use super::background::syncer::SyncHandle;
 use super::clients::client::{Client, ClientRef};
 use super::clock::Clock;
 use super::connection::serve_requests;
+use super::gateway::Router;
 use super::listen::ServeError;
-use super::remote::{Connector, Later};
+use super::remote::Later;
 use super::state::{Counters, Server, Shared, State};
 use crate::config::Config;
 use crate::store::backend::Backend;
@@ -36,7 +37,7 @@ impl Driven {
     /// The cluster cannot be read.
     pub async fn start(
         backend: Arc<dyn Backend>,
-        connector: Box<dyn Connector>,
+        router: Arc<dyn Router>,
         spawn: impl Fn(Later<()>) + 'static,
         start_worker: impl Fn(Work) + 'static,
         timeout: impl Future<Output = ()>,
@@ -45,7 +46,7 @@ impl Driven {
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
-        super::dispatch::attach(&shared, Some(connector), start_worker, None, timeout).await?;
+        super::dispatch::attach(&shared, Some(router), start_worker, None, timeout).await?;
         Ok(Self(shared))
     }
 

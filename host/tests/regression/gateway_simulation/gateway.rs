@@ -30,8 +30,8 @@ pub fn serve(client: &Client<Process>, mut port: UnboundedReceiver<DuplexStream>
     let backend = Arc::new(Gateway::new(client.clone()));
     let (spawn, process) = (move |task| drop(spawn.send(task)), net.clone());
     let start_worker = move |work| process.start_thread(work);
-    let connector = backend.clone().server_connector();
-    let started = Driven::start(backend, connector, spawn, start_worker, net.sleep(JOIN_MS));
+    let router = backend.clone().router();
+    let started = Driven::start(backend, router, spawn, start_worker, net.sleep(JOIN_MS));
     let Ok(server) = net.block_on(started) else { return };
     let ticks = async {
         loop {

@@ -265,7 +265,7 @@ impl<B: Backend> Session<'_, B> {
             let watcher = scope.spawn(|| watch(&mut local, &end));
             #[cfg(feature = "redis")]
             let served = signals::until_stop(&mut signals, |stopped| {
-                bound.run_with(rows, Some(gateway.server_connector()), stopped)
+                bound.run_with(rows, Some(gateway.router()), stopped)
             });
             #[cfg(not(feature = "redis"))]
             signals.forever().next();

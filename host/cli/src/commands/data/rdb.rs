@@ -256,11 +256,11 @@ fn store_keys(
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
-    let (backend, connector) = store.redis().map_err(refused)?;
+    let (backend, router) = store.redis().map_err(refused)?;
     let now = now_ms();
-    if let Some(connector) = connector {
+    if let Some(router) = router {
         let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
-        return connector.import(&mut input, &reopen, now, loaded);
+        return nokv_redis::internal::import(&router, &mut input, &reopen, now, loaded);
     }
 
     let mut keys = Keyspace::open(backend, now)?;

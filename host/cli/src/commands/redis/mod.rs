@@ -189,7 +189,7 @@ impl<B: Backend> Session<'_, B> {
                 None => store.serve(addr, options),
             })?;
 
-        let (backend, connector) = store.redis()?;
+        let (backend, router) = store.redis()?;
         server.check_files(&*backend)?;
 
         // Install the handlers before printing the startup line, because a script may signal the server as
@@ -207,7 +207,7 @@ impl<B: Backend> Session<'_, B> {
         process::notify_ready();
 
         let place = if backend.is_shared() { "stored in the cluster" } else { "on disk" };
-        let served = signals::until_stop(&mut signals, |stopped| server.run(backend, connector, stopped));
+        let served = signals::until_stop(&mut signals, |stopped| server.run(backend, router, stopped));
         drop(metrics);
         store.close()?;
         drop(pid_file);

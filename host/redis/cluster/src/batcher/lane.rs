@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use nokv_redis_data::unit::Code;
 
-use super::{COMMANDS_MAX, PROGRAM_BYTES_MAX, Waiter};
+use super::{BATCH_UNITS_MAX, PROGRAM_BYTES_MAX, Waiter};
 
 /// The maximum number of timestamps of one request, for new collections.
 const NUMBERS_MAX: u32 = 32 << 10;
@@ -184,7 +184,7 @@ impl Queue {
                 + waiter.encoded.len()
                 + new.iter().map(|code| FRAME_BYTES + code.text.len()).sum::<usize>();
             numbers = numbers.saturating_add(waiter.numbers);
-            let fits = commands <= COMMANDS_MAX && bytes <= PROGRAM_BYTES_MAX && numbers <= NUMBERS_MAX;
+            let fits = commands <= BATCH_UNITS_MAX && bytes <= PROGRAM_BYTES_MAX && numbers <= NUMBERS_MAX;
             if count > 0 && (!fits || waiter.version != self.waiting[0].version) {
                 break;
             }

@@ -25,7 +25,8 @@ use nokv_db::core::formats::redis::SPACES;
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::{Lock, RedisProgram, RedisReport, RedisReports};
-use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
+use nokv_redis::internal::gateway::{BATCH_UNITS_MAX, Cancellation, Target};
+use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis_data::unit::{Code, Unit};
 use parking_lot::Mutex;
@@ -35,13 +36,10 @@ use self::lane::{Lane, PACE_MS, Program};
 use crate::callers::Watched;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::Layout;
-use crate::services::Target;
 use crate::units;
 
 mod lane;
 
-/// The maximum number of units in one coprocessor request. `PROGRAM_BYTES_MAX` limits its size.
-pub(crate) const COMMANDS_MAX: usize = 1024;
 pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
 /// The maximum number of waves in flight. A second wave of writes works while the first one waits for the
 /// disks.

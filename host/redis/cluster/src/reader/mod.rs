@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::{join, join_all};
 use nokv_client::{BlockingNet, Bytes, Client, Cluster, ClusterError, Net, Page, Span, Value};
 use nokv_db::{Error, Result};
+use nokv_redis::internal::gateway::CACHE_BYTES_MAX;
 use parking_lot::Mutex;
 
 use self::ranges::Ranges;
@@ -21,8 +22,6 @@ mod speculation;
 
 type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
-/// A blocking reader forgets its rows when they take this much memory.
-pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
 const ROW_BYTES: usize = 128;
 /// A page of a collection has this many times the rows that were scanned before it, up to the maximum.
 const PAGE_GROWTH: usize = 4;

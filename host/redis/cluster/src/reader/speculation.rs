@@ -90,7 +90,7 @@ impl<N: BlockingNet> Reader<N> {
         self.cache.lock().trial.is_on = false;
     }
 
-    /// See [`crate::services::Transaction::speculate`].
+    /// See [`nokv_redis::internal::gateway::Transaction::speculate`].
     pub(crate) fn speculate(&self, run: &mut dyn FnMut()) -> Result<()> {
         let mut next = Trial { is_on: true, ..Trial::default() };
         for trials in 1.. {

@@ -23,10 +23,10 @@ impl Server {
         let room = MET_MAX - scheduler.met.borrow().len();
         scheduler.met.borrow_mut().extend(met.into_iter().take(room));
         if !scheduler.is_cleaning.replace(true) {
-            let remote = self.state.remote.clone();
+            let gateway = self.state.gateway.clone();
             scheduler.spawn(|task| async move {
-                match remote {
-                    Some(remote) => remote.clean_up().await,
+                match gateway {
+                    Some(gateway) => gateway.clean_up().await,
                     None => task.clean().await,
                 }
                 task.scheduler.is_cleaning.set(false);

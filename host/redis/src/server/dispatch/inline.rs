@@ -77,10 +77,10 @@ impl Server {
 
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
-        if let Some(remote) = self.state.remote.clone() {
+        if let Some(gateway) = self.state.gateway.clone() {
             // On a gateway, only units that need no round trip to the cluster run inline.
-            let is_local =
-                multi.map_or_else(|| remote.is_local(&self.state, entry, args), |multi| multi.is_broken);
+            let is_local = multi
+                .map_or_else(|| gateway.needs_no_round(&self.state, entry, args), |multi| multi.is_broken);
             let is_tentative = flags.has(Flags::SCRIPT);
             return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);
         }

@@ -17,7 +17,7 @@
 //! backpressure  parks writers while compaction or expiry is behind
 //! failed_sync   what may still run after a sync has failed
 //! ```
-//! A [remote store](super::remote) brings its own routes.
+//! A [gateway](super::gateway) brings its own routes.
 //!
 //! 1. The connection thread does not wait. An attempt that would is abandoned without a trace.
 //! 2. A client has at most one batch of units in flight, and runs nothing else meanwhile. So its units take

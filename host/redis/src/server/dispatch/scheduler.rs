@@ -20,8 +20,9 @@ use crate::fail::Answer;
 use crate::planted::{self, Bug};
 use crate::server::clients::client::{Client, ClientRef, Close, Unblock};
 use crate::server::clients::wait_queues::Expected;
+use crate::server::gateway::{Frontend, Router};
 use crate::server::pending::Pending;
-use crate::server::remote::{Connector, Event, Topology};
+use crate::server::remote::{Event, Topology};
 use crate::server::request::Phase;
 use crate::server::state::Server;
 use crate::server::state::Shared;
@@ -344,9 +345,9 @@ impl Task {
 
     /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
     pub(crate) async fn run(&self, client: &ClientRef, units: Vec<Pending>) -> Option<()> {
-        let remote = self.server().state.remote.clone();
-        if let Some(remote) = remote {
-            return remote.run(client.clone(), units).await;
+        let gateway = self.server().state.gateway.clone();
+        if let Some(gateway) = gateway {
+            return gateway.run(client.clone(), units).await;
         }
         for unit in units {
             // Boxed, because a gateway would otherwise allocate this large future for every command.
@@ -449,17 +450,17 @@ pub(in crate::server) async fn after_ready_tasks() {
     .await;
 }
 
-/// Gives a new server its scheduler, and attaches it to its backend if that is remote.
+/// Gives a new server its scheduler, and makes it a gateway if it has a `router`.
 pub(in crate::server) async fn attach(
     shared: &Rc<Shared>,
-    connector: Option<Box<dyn Connector>>,
+    router: Option<Arc<dyn Router>>,
     start_worker: impl Fn(Work) + 'static,
     bound: Option<std::net::IpAddr>,
     timeout: impl Future<Output = ()>,
 ) -> Answer<()> {
-    Scheduler::install(shared, connector.is_some(), start_worker);
-    if let Some(connector) = connector {
-        connector.attach(shared.clone(), bound, Box::pin(timeout)).await?;
+    Scheduler::install(shared, router.is_some(), start_worker);
+    if let Some(router) = router {
+        Frontend::attach(shared, router, bound, Box::pin(timeout)).await?;
     }
     shared.server.borrow().state.report_conditions();
     Ok(())

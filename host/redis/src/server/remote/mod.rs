@@ -1,12 +1,8 @@
-//! The server's interface to a remote store that other servers share. `nokv-redis-cluster` implements it.
+//! What a server knows of a store that other servers share, and what it reports to its gateway.
 //!
-//! All calls come from the connection thread and return at once, except [`Remote::close`] and
-//! [`Connector::import`]. What the server needs for every request is plain data in [`RemoteStatus`], which
-//! the implementation keeps current.
+//! What the server needs for every request is plain data in [`RemoteStatus`], which the gateway keeps current.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
-use std::net::IpAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -15,17 +11,11 @@ use nokv_core::formats::redis::SPACES;
 
 use super::clients::client::ClientRef;
 use super::clients::wait_queues::Key;
-use super::pending::Pending;
-use super::state::Server;
-use super::state::Shared;
-use super::state::State;
+use super::state::{Server, State};
 use crate::acl::user::hash;
 use crate::acl::{DEFAULT, User};
-use crate::commands::{Call, Entry};
-use crate::config::Config;
+use crate::commands::Call;
 use crate::fail::Answer;
-use crate::rdb::file::Outcome;
-use crate::rdb::load::Loaded;
 use crate::settings::Setting;
 use crate::store::effects::{Class, Effects, Listeners};
 
@@ -52,77 +42,7 @@ pub(crate) enum Topology {
     Gateway,
 }
 
-/// A remote store, before a server is attached to it.
-pub trait Connector {
-    /// Sets [`State::remote`]. Waits for the list of peers until `timeout` completes.
-    fn attach<'a>(
-        &'a self,
-        server: Rc<Shared>,
-        bound: Option<IpAddr>,
-        timeout: Scoped<'a, ()>,
-    ) -> Scoped<'a, Answer<()>>;
-
-    /// Adds the keys of a dump that have not expired at `now`. `reopen` gives another reader of the same
-    /// bytes.
-    fn import(
-        &self,
-        input: &mut dyn Read,
-        reopen: &dyn Fn() -> Answer<Box<dyn Read>>,
-        now: u64,
-        loaded: &mut Loaded,
-    ) -> Outcome<()>;
-}
-
-/// A remote store with an attached server.
-pub trait Remote {
-    /// Returns whether a command may run on the connection thread, without a round trip.
-    fn is_local(&self, state: &State, entry: &Entry, args: &[&[u8]]) -> bool;
-
-    /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
-    fn run(&self, client: ClientRef, units: Vec<Pending>) -> Later<Option<()>>;
-
-    /// Changes the state that all servers share, in the transaction of `call`.
-    fn change(&self, call: &mut Call<'_>, change: Change<'_>) -> Answer<()>;
-
-    /// Forwards a published message to the peers.
-    fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]);
-
-    /// Returns whether a peer has a client in this wait queue that arrived before `since_ms`.
-    fn has_older_waiter(&self, _queue: &Subscription, _since_ms: u32) -> bool {
-        false
-    }
-
-    /// The monotonic time in milliseconds, if the store has a clock of its own.
-    fn now_ms(&self) -> Option<u64> {
-        None
-    }
-
-    /// Handles an event of the server.
-    fn notify(&self, state: &mut State, event: Event<'_>);
-
-    /// Does periodic work, ten times a second.
-    fn tick(&self, server: &mut Server);
-
-    /// Deletes expired keys and orphaned elements until none are urgent.
-    fn clean_up(&self) -> Later<()>;
-
-    /// Applies the setting `replicaof`. Returns the task that follows the store's master whenever it has one.
-    fn follow(&self, master: Option<(String, u16)>) -> Later<Answer<Later<()>>>;
-
-    /// What `CONFIG REWRITE` writes, if that is not the server's current configuration.
-    fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)>;
-
-    /// Names the owner of an existing user: the servers' files or the store.
-    fn owner_of(&self, user: &str) -> &'static str;
-
-    /// The last known statistics.
-    fn statistics(&self) -> Statistics;
-
-    /// Waits briefly for outstanding writes, at shutdown.
-    fn close(&self);
-}
-
-/// An event that the server reports to its remote store: see [`Remote::notify`].
+/// An event that the server reports to its gateway.
 pub enum Event<'e> {
     /// A client has connected.
     Connected(&'e ClientRef),
@@ -131,7 +51,7 @@ pub enum Event<'e> {
     Refused(&'e ClientRef),
     /// A request has ended. It may have changed this server's [`Peer`].
     RequestEnded,
-    /// The requests of the clients that had left by this time of [`Remote::now_ms`] are cancelled.
+    /// The requests of the clients that had left by this time of the gateway's clock are cancelled.
     Watched(u64),
     /// The metrics were read. The key counts and the data size of [`Statistics`] should be refreshed.
     Scraped,
@@ -150,7 +70,7 @@ pub enum Event<'e> {
     Order(&'e [&'e [u8]]),
 }
 
-/// A change to the state that all servers share: see [`Remote::change`].
+/// A change to the state that all servers share.
 pub enum Change<'c> {
     /// Loads the users and settings as of the transaction's snapshot. It must precede any change to them.
     Begin,
@@ -235,7 +155,7 @@ impl RemoteStatus {
     }
 }
 
-/// The last known statistics of a remote store: see [`Remote::statistics`].
+/// The last known statistics of a remote store.
 #[derive(Default)]
 pub struct Statistics {
     /// The key counts, by key space.
@@ -291,7 +211,7 @@ impl Call<'_> {
     /// Changes users, settings or scripts: for the whole cluster on a gateway, and otherwise here.
     pub(crate) fn change(&mut self, change: Change<'_>) -> Answer<()> {
         self.state.admit_change(&change)?;
-        if let Some(gateway) = self.state.remote.clone() {
+        if let Some(gateway) = self.state.gateway.clone() {
             return gateway.change(self, change);
         }
 
@@ -346,13 +266,13 @@ impl State {
     }
 
     pub(crate) fn notify_remote(&mut self, event: Event<'_>) {
-        if let Some(remote) = self.remote.clone() {
-            remote.notify(self, event);
+        if let Some(gateway) = self.gateway.clone() {
+            gateway.notify(self, event);
         }
     }
 
     pub(crate) fn remote_statistics(&self) -> Option<Statistics> {
-        self.remote.as_ref().map(|remote| remote.statistics())
+        self.gateway.as_ref().map(|gateway| gateway.statistics())
     }
 
     /// The keyspace events that any server asks for.
@@ -373,8 +293,8 @@ impl State {
 
     /// Publishes a message on all servers. Returns the number of local subscribers.
     pub(crate) fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
-        if let Some(remote) = &self.remote {
-            remote.publish(to, channel, message);
+        if let Some(gateway) = &self.gateway {
+            gateway.publish(to, channel, message);
         }
         self.deliver(to, channel, message)
     }
@@ -435,11 +355,11 @@ impl State {
 
 impl Server {
     pub(super) fn tick_remote(&mut self) {
-        if let Some(remote) = self.state.remote.clone() {
+        if let Some(gateway) = self.state.gateway.clone() {
             self.state.check_contact();
             self.state.publish_switches();
             self.state.invalidate_expired(self.clock.unix_ms());
-            remote.tick(self);
+            gateway.tick(self);
             self.serve_overdue();
         }
     }

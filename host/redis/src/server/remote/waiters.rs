@@ -82,14 +82,14 @@ impl State {
 
     /// Returns whether a client has to let a peer's client go first. Its key is then tried again later.
     pub(crate) fn yields_to_peer(&mut self, client: &ClientRef, key: &Key) -> bool {
-        let Some(remote) = &self.remote else { return false };
+        let Some(gateway) = &self.gateway else { return false };
         if !self.remote_status.peers_block() {
             return false;
         }
         let Some((class, since_ms)) = self.clients.common.waiting.arrival_of(client.borrow().id) else {
             return false;
         };
-        let yields = name_of(key, &class).is_some_and(|queue| remote.has_older_waiter(&queue, since_ms));
+        let yields = name_of(key, &class).is_some_and(|queue| gateway.peer_waits_longer(&queue, since_ms));
         if yields {
             self.remote_status.yielded.entry(key.clone()).or_default();
         }

@@ -57,7 +57,7 @@ impl State {
         if !self.is_gateway() && !self.is_draining(Instant::now()) {
             self.watch.stall.note_tick(Instant::now());
         }
-        let now_ms = self.remote.clone().and_then(|remote| remote.now_ms());
+        let now_ms = self.gateway.as_ref().map(|gateway| gateway.now_ms());
         self.watch_requests_at(
             now_ms.unwrap_or_else(|| self.diagnostics.started.elapsed().as_millis() as u64),
         );

@@ -19,9 +19,10 @@ use super::diagnostics::audit;
 pub use super::diagnostics::counters::{CommandCounters, Counters, Rate};
 use super::diagnostics::latency::{Slow, cut, without_values};
 use super::dispatch::Scheduler;
+use super::gateway::Frontend;
 use super::net::descriptors;
 use super::net::io::Threads;
-use super::remote::{Event, Later, Remote, RemoteStatus, Topology};
+use super::remote::{Event, Later, RemoteStatus, Topology};
 use super::request::{Ledger, Pool, Watch};
 use crate::acl::User;
 use crate::commands::migrate::connections::Connections;
@@ -61,8 +62,8 @@ pub struct State {
     pub access: Access,
     pub persistence: Persistence,
     pub diagnostics: Diagnostics,
-    /// The store, if other servers share it.
-    pub remote: Option<Rc<dyn Remote>>,
+    /// Set if the data is in a cluster.
+    pub(crate) gateway: Option<Rc<Frontend>>,
     pub remote_status: RemoteStatus,
     pub(crate) topology: Topology,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
@@ -184,7 +185,7 @@ impl State {
             diagnostics: Diagnostics::new(table),
             replication: Replication::new(),
             config,
-            remote: None,
+            gateway: None,
             remote_status: RemoteStatus::default(),
             topology: Topology::Standalone,
             scheduler: None,

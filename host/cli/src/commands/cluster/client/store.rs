@@ -485,7 +485,7 @@ impl Store for ClusterStore {
         let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(self.client.clone());
         let counted = Arc::downgrade(&gateway);
         self.counters.get_or_init(|| Box::new(move || counted.upgrade()?.metrics()));
-        Ok((rows, Some(gateway.server_connector())))
+        Ok((rows, Some(gateway.router())))
     }
 
     fn compact(&self, _: &Progress) -> Result<Json> {

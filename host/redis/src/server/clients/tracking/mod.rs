@@ -6,8 +6,7 @@
 //! 3. The table is bounded. An evicted entry is invalidated, so no client caches an untracked key.
 //! 4. While no client uses tracking, nothing is recorded, here or in transactions.
 //!
-//! A gateway learns of other writers later than of its own commits: see `frontend/tracking.rs` in the package
-//! `nokv-redis-cluster`.
+//! A gateway learns of other writers later than of its own commits: see `server/gateway/tracking.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
