@@ -55,7 +55,7 @@ impl<'r> From<Request<'r>> for executor::Request<'r> {
 }
 
 /// Returns whether a command counts as a use of its keys, for the eviction policies.
-pub fn is_use(command: &Command, is_no_touch: bool) -> bool {
+pub(crate) fn is_use(command: &Command, is_no_touch: bool) -> bool {
     executor::is_use(command.name, command.flags, is_no_touch)
 }
 

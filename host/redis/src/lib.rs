@@ -70,32 +70,27 @@
 //! `DBSIZE`, `INFO keyspace` and eviction wait for that. Every start counts while that program's expiring
 //! keys remain.
 #![forbid(unsafe_code)]
+// Much of the server has callers only in `server/gateway`.
+#![cfg_attr(not(feature = "gateway"), allow(dead_code, unused_imports))]
 
-#[doc(hidden)]
-pub mod acl;
+mod acl;
 #[doc(hidden)]
 pub mod aof;
-#[doc(hidden)]
-pub mod commands;
+mod commands;
 #[doc(hidden)]
 pub mod conf_file;
 pub mod config;
-#[doc(hidden)]
 mod executor;
 #[doc(hidden)]
 pub mod internal;
-#[doc(hidden)]
-pub mod notify;
+mod notify;
 #[doc(hidden)]
 pub mod rdb;
-#[doc(hidden)]
-pub mod replication;
+mod replication;
 #[doc(hidden)]
 pub mod resp;
-#[doc(hidden)]
-pub mod scripts;
-#[doc(hidden)]
-pub mod server;
+mod scripts;
+mod server;
 #[doc(hidden)]
 pub mod settings;
 #[cfg(test)]
@@ -103,10 +98,10 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-use nokv_redis_data::budget;
+use nokv_redis_data::{budget, glob};
 #[doc(inline)]
 pub use nokv_redis_data::{eviction, store};
-pub use nokv_redis_data::{fail, glob, long_double, types};
+pub use nokv_redis_data::{fail, types};
 pub use nokv_redis_executor::planted;
 
 pub use config::{Config, SyncPolicy, TlsClients, TlsConfig};

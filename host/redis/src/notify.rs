@@ -48,7 +48,7 @@ pub fn parse(text: &str) -> Option<Class> {
 }
 
 /// The text of classes, as Redis prints it.
-pub fn print(classes: Class) -> String {
+pub(crate) fn print(classes: Class) -> String {
     let mut text = String::new();
     let has = |class: Class| classes.0 & class.0 != 0;
     if classes.0 & ALL == ALL {

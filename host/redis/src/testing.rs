@@ -26,7 +26,7 @@ pub fn database(fs: &MemFs) -> TestDb {
 }
 
 /// The database on `fs`, with these options.
-pub fn database_with(fs: &MemFs, options: Options) -> TestDb {
+pub(crate) fn database_with(fs: &MemFs, options: Options) -> TestDb {
     open_db(fs.clone(), options).expect("a database in memory")
 }
 
@@ -36,7 +36,7 @@ pub fn keyspace(fs: &MemFs) -> Keyspace {
 }
 
 /// The keys of a database. They pack no collection, so that small ones reach the code for rows.
-pub fn keyspace_with(db: TestDb) -> Keyspace {
+pub(crate) fn keyspace_with(db: TestDb) -> Keyspace {
     let backend = Embedded::new(db).expect("the families");
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
     keys.set_packing(false);
@@ -48,7 +48,7 @@ pub fn keyspace_with(db: TestDb) -> Keyspace {
 
 /// Asserts that the checker finds no fault in the committed data.
 #[track_caller]
-pub fn assert_sound(keys: &mut Keyspace) {
+pub(crate) fn assert_sound(keys: &mut Keyspace) {
     assert_eq!(faults_of(&**keys.txn().backend(), now_ms()).expect("a check"), [""; 0]);
 }
 
@@ -84,12 +84,12 @@ impl Bench {
     }
 
     /// Advances the clock to the system time, which the commands of a master use.
-    pub fn pass_to_system_time(&mut self) {
+    pub(crate) fn pass_to_system_time(&mut self) {
         self.pass(now_ms().saturating_sub(self.unix_ms));
     }
 
     /// Waits until the size of the data is known. A background thread measures it.
-    pub fn wait_for_size(&mut self) {
+    pub(crate) fn wait_for_size(&mut self) {
         let deadline = Instant::now() + Duration::from_secs(120);
         while self.server.keys.size().is_none() {
             assert!(Instant::now() < deadline, "the data is never measured");
@@ -120,7 +120,7 @@ impl Bench {
     }
 
     /// [`Bench::run`] for another client.
-    pub fn run_as(&mut self, client: &ClientRef, command: &str) -> String {
+    pub(crate) fn run_as(&mut self, client: &ClientRef, command: &str) -> String {
         let words = words(command);
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         self.server.clock = Clock::stopped_at(self.unix_ms);
@@ -135,7 +135,7 @@ impl Bench {
     }
 
     /// Switches the client to `protocol`.
-    pub fn speak(&mut self, protocol: Protocol) {
+    pub(crate) fn speak(&mut self, protocol: Protocol) {
         self.client.borrow_mut().protocol = protocol;
     }
 
@@ -159,7 +159,7 @@ impl Bench {
 
     /// Asserts that the server's counters equal a recount, and that its data is sound.
     #[track_caller]
-    pub fn check_counters(&mut self) {
+    pub(crate) fn check_counters(&mut self) {
         let keys = &mut self.server.keys;
         keys.begin(self.unix_ms);
         let counted = Counts::scan(keys.txn().backend()).expect("a scan");
@@ -171,12 +171,12 @@ impl Bench {
 
     /// Asserts that the checker finds no fault.
     #[track_caller]
-    pub fn check_data(&mut self) {
+    pub(crate) fn check_data(&mut self) {
         assert_sound(&mut self.server.keys);
     }
 
     /// Runs [`Bench::script`] on a new server that stores collections as rows, and on one that packs them.
-    pub fn script_in_both_forms(script: &str) {
+    pub(crate) fn script_in_both_forms(script: &str) {
         Self::new().script(script);
         let mut keys = keyspace(&MemFs::new());
         keys.set_packing(true);

@@ -20,7 +20,7 @@ use nokv_node::internal::self_address;
 use nokv_node::{Node, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits;
-use nokv_redis::acl::Acl;
+use nokv_redis::internal::Acl;
 use nokv_redis::internal::{NativePort, open_port, require_usable_ports};
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;

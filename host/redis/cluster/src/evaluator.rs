@@ -60,7 +60,7 @@ impl Evaluator for Commands {
                 None => vec![&unit.args],
             });
             for args in commands.filter(|args| !args.is_empty()) {
-                let mut parts = Parts::new(nokv_redis::commands::Table::shared());
+                let mut parts = Parts::new(nokv_redis::internal::Table::shared());
                 parts.add(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>(), false);
                 for args in parts.all {
                     // Each part repeats the header of its batch.

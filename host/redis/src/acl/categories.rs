@@ -43,7 +43,7 @@ impl Categories {
     }
 
     /// Returns whether the two sets intersect.
-    pub const fn meets(self, other: Self) -> bool {
+    pub(crate) const fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 

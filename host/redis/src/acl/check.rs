@@ -72,13 +72,8 @@ impl User {
         worst.map_or(Ok(()), |(denied, _)| Err(denied))
     }
 
-    /// Returns whether the user may run the command, ignoring keys and channels.
-    pub fn may_run(&self, entry: &Entry) -> bool {
-        self.all_selectors().any(|selector| selector.may_run(entry, &[]))
-    }
-
     /// Returns whether one selector permits both the command and reading every key.
-    pub fn may_read_all(&self, entry: &Entry, args: &[&[u8]]) -> bool {
+    pub(crate) fn may_read_all(&self, entry: &Entry, args: &[&[u8]]) -> bool {
         let reads_all = |selector: &Selector| {
             selector.all_keys || selector.keys.iter().any(|keys| keys.reads && keys.pattern == b"*")
         };
@@ -86,7 +81,7 @@ impl User {
     }
 
     /// Returns whether the user is permitted all of the client's subscriptions.
-    pub fn may_keep(&self, client: &Client) -> bool {
+    pub(crate) fn may_keep(&self, client: &Client) -> bool {
         let may_subscribe =
             |name: &[u8], is_pattern| self.all_selectors().any(|s| s.may_subscribe(name, is_pattern));
         client

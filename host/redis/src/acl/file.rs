@@ -78,7 +78,7 @@ impl Acl {
     ///
     /// # Errors
     /// An I/O error. The file then has either the old or the new contents.
-    pub fn save(&self, file: &Path) -> std::io::Result<()> {
+    pub(crate) fn save(&self, file: &Path) -> std::io::Result<()> {
         let mut text = Vec::new();
         for user in self.all() {
             text.extend(b"user ");

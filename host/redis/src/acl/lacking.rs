@@ -62,7 +62,7 @@ fn has(list: &str, name: &str) -> bool {
 }
 
 /// Returns whether `name` is a Redis command that may be missing here.
-pub fn has_command(name: &str) -> bool {
+pub(crate) fn has_command(name: &str) -> bool {
     has(COMMANDS, name) || is_container(name) || unsupported_type(name).is_some()
 }
 
@@ -78,11 +78,11 @@ pub(crate) fn unsupported_type(name: &str) -> Option<&'static str> {
 }
 
 /// Returns whether `name` is a listed command with subcommands.
-pub fn is_container(name: &str) -> bool {
+pub(crate) fn is_container(name: &str) -> bool {
     CONTAINERS.iter().any(|(container, _)| *container == name)
 }
 
 /// Returns whether `sub` is a listed subcommand of `name`.
-pub fn has_sub(name: &str, sub: &str) -> bool {
+pub(crate) fn has_sub(name: &str, sub: &str) -> bool {
     CONTAINERS.iter().any(|(container, subs)| *container == name && has(subs, sub))
 }

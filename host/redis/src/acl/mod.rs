@@ -113,7 +113,7 @@ impl Acl {
     ///
     /// # Errors
     /// A user definition is invalid.
-    pub fn of_lines(config: &Config) -> Result<Self, String> {
+    pub(crate) fn of_lines(config: &Config) -> Result<Self, String> {
         let mut acl = Self::empty(config.all_channels);
         for line in &config.users {
             acl.add(line)?;
@@ -208,7 +208,7 @@ impl Acl {
     }
 
     /// Replaces all users.
-    pub fn replace_all(&mut self, users: Vec<User>) {
+    pub(crate) fn replace_all(&mut self, users: Vec<User>) {
         self.users = users.into_iter().map(|user| (user.name.clone(), Rc::new(user))).collect();
     }
 
@@ -226,7 +226,7 @@ impl Acl {
     }
 
     /// Applies `requirepass` to the default user.
-    pub fn set_default_password(&mut self, password: Option<&str>) -> Option<Rc<User>> {
+    pub(crate) fn set_default_password(&mut self, password: Option<&str>) -> Option<Rc<User>> {
         let mut user = User::clone(self.users.get(DEFAULT)?);
         user.set_only_password(password);
         let user = Rc::new(user);
@@ -235,12 +235,12 @@ impl Acl {
     }
 
     /// The user of a new connection, or `None` if it must authenticate.
-    pub fn at_start(&self) -> Option<Rc<User>> {
+    pub(crate) fn at_start(&self) -> Option<Rc<User>> {
         self.users.get(DEFAULT).filter(|user| user.is_on && user.takes_any_password).cloned()
     }
 
     /// Returns the user if it is enabled and the password is valid.
-    pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Rc<User>> {
+    pub(crate) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Rc<User>> {
         let user = self.users.get(std::str::from_utf8(name).ok()?)?;
         (user.is_on && user.takes(password)).then(|| user.clone())
     }
@@ -251,7 +251,7 @@ impl Acl {
     }
 
     /// Returns whether a client without a password has fewer rights than one with a password could have.
-    pub fn has_passwords(&self) -> bool {
+    pub(crate) fn has_passwords(&self) -> bool {
         let has_other = || self.users.values().any(|user| user.is_on && !user.takes_any_password);
         self.at_start().is_none_or(|anonymous| !anonymous.is_unrestricted() && has_other())
     }

@@ -57,7 +57,7 @@ impl Selector {
     }
 
     /// Returns whether all commands, keys and channels are permitted.
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.all_keys && self.all_channels && self.commands == [(true, Which::All)]
     }
 
@@ -166,7 +166,7 @@ impl Selector {
     }
 
     /// The rules of commands as text.
-    pub fn command_rules(&self) -> String {
+    pub(crate) fn command_rules(&self) -> String {
         let mut rules: Vec<String> = Vec::new();
         if self.commands.first().is_none_or(|(_, which)| *which != Which::All) {
             rules.push("-@all".to_owned());
@@ -184,7 +184,7 @@ impl Selector {
     }
 
     /// Patterns of keys as rules.
-    pub fn key_rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn key_rules(&self) -> Vec<Vec<u8>> {
         if self.all_keys {
             return vec![b"~*".to_vec()];
         }
@@ -200,7 +200,7 @@ impl Selector {
     }
 
     /// Patterns of channels as rules.
-    pub fn channel_rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn channel_rules(&self) -> Vec<Vec<u8>> {
         if self.all_channels {
             return vec![b"&*".to_vec()];
         }

@@ -51,12 +51,12 @@ impl User {
     }
 
     /// The root selector, then the additional ones.
-    pub fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+    pub(crate) fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
     /// Returns whether the root selector permits all commands, keys and channels.
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.root.is_unrestricted()
     }
 
@@ -66,7 +66,7 @@ impl User {
     }
 
     /// Replaces all passwords with one; `None` sets `nopass`.
-    pub fn set_only_password(&mut self, password: Option<&str>) {
+    pub(crate) fn set_only_password(&mut self, password: Option<&str>) {
         self.passwords = password.iter().map(|password| hash(password.as_bytes())).collect();
         self.takes_any_password = password.is_none();
     }
@@ -168,7 +168,7 @@ pub(crate) fn may_be_secret(rule: &[u8]) -> bool {
 ///
 /// # Errors
 /// A parenthesis is not closed.
-pub fn merged(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn merged(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     let mut out: Vec<Vec<u8>> = Vec::with_capacity(words.len());
     let mut open: Option<(&[u8], Vec<u8>)> = None;
     for word in words {

@@ -94,7 +94,7 @@ impl Call<'_> {
 
 impl State {
     /// The settings that data commands depend on.
-    pub fn data_settings(&self) -> Settings {
+    pub(crate) fn data_settings(&self) -> Settings {
         Settings {
             bulk_bytes_max: self.config.bulk_bytes_max,
             request_bytes_max: self.request_bytes_max(),

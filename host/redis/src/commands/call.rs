@@ -1,7 +1,5 @@
 //! The context of a command that needs the server's state.
 
-use nokv_core::read::point::Value;
-
 use super::{Answer, Command};
 use crate::server::attempt::Staged;
 use crate::server::clients::client::ClientRef;
@@ -42,18 +40,5 @@ impl Call<'_> {
     /// A storage error.
     pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         self.with_data(|call| call.read(key))
-    }
-
-    /// Reads the string of a key for a read-only command, and counts a hit or miss.
-    ///
-    /// # Errors
-    /// As [`Call::read`]; the key holds another type.
-    pub fn read_string(&mut self, key: &[u8]) -> Answer<Option<Value>> {
-        self.with_data(|call| call.read_string(key))
-    }
-
-    /// Counts a keyspace hit or miss.
-    pub fn note_read(&mut self, key: &[u8], is_hit: bool) {
-        self.with_data(|call| call.note_read(key, is_hit));
     }
 }

@@ -33,7 +33,7 @@ pub struct Command {
 
 impl Command {
     /// Default field values, for use as `..Command::NEW`.
-    pub const NEW: Self = Self {
+    pub(crate) const NEW: Self = Self {
         name: "",
         arity: -1,
         flags: Flags(0),
@@ -53,7 +53,7 @@ impl Command {
     }
 
     /// Returns whether the command runs a script or function.
-    pub fn runs_script(&self) -> bool {
+    pub(crate) fn runs_script(&self) -> bool {
         self.flags.has(Flags::SCRIPT)
     }
 }
@@ -68,7 +68,7 @@ pub fn help(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// The subcommand `HELP`.
-pub const HELP: Command = Command {
+pub(crate) const HELP: Command = Command {
     name: "help",
     arity: 2,
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
@@ -82,6 +82,6 @@ pub const HELP: Command = Command {
 ///
 /// # Errors
 /// Always.
-pub fn unknown_subcommand(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn unknown_subcommand(call: &mut Call<'_>) -> Answer<Reply> {
     Err(data::no_such_subcommand(call.command.name, call.args))
 }

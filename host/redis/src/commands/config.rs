@@ -258,7 +258,7 @@ fn apply(state: &mut State, old: &Config) {
 }
 
 /// Returns whether `access` permits this client.
-pub fn is_allowed(call: &Call<'_>, access: DebugAccess) -> bool {
+pub(crate) fn is_allowed(call: &Call<'_>, access: DebugAccess) -> bool {
     match access {
         DebugAccess::No => false,
         DebugAccess::Local => call.client.borrow().is_local(),
@@ -331,7 +331,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Returns whether `CONFIG SET` names a setting that the servers of a remote store share.
-pub fn sets_shared_setting(args: &[&[u8]]) -> bool {
+pub(crate) fn sets_shared_setting(args: &[&[u8]]) -> bool {
     let is_shared =
         |name| settings::find(&String::from_utf8_lossy(name)).is_some_and(|found| found.is_shared);
     args.iter().copied().skip(2).step_by(2).any(is_shared)

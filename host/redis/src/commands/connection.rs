@@ -8,10 +8,8 @@ use crate::resp::reply::Protocol;
 use crate::server::clients::client::{Close, ReplyMode};
 use crate::server::diagnostics::audit;
 
-pub use nokv_redis_data::commands::connection::database;
-
 /// The Redis version whose commands and messages this server follows.
-pub const REDIS_VERSION: &str = nokv_redis_executor::REDIS_VERSION;
+pub(crate) const REDIS_VERSION: &str = nokv_redis_executor::REDIS_VERSION;
 
 const ALWAYS: Flags =
     Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT).and(Flags::KEYLESS);
@@ -134,11 +132,11 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// The error for a client name that `CLIENT LIST` could not show.
-pub const BAD_NAME: Fail =
+pub(crate) const BAD_NAME: Fail =
     Fail::of("ERR Client names cannot contain spaces, newlines or special characters.");
 
 /// Returns whether `text` is printable ASCII without spaces.
-pub fn is_plain(text: &[u8]) -> bool {
+pub(crate) fn is_plain(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
 

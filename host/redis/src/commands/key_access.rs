@@ -109,7 +109,7 @@ fn by_options(command: &Command, args: &[&[u8]]) -> Option<Access> {
 }
 
 /// Returns whether the command's key access depends on its options.
-pub fn is_variable(command: &Command) -> bool {
+pub(crate) fn is_variable(command: &Command) -> bool {
     !matches!(command.keys, Keys::None) && matches!(command.name, "set" | "bitfield" | "delex")
 }
 

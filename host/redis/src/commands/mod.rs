@@ -36,13 +36,8 @@ mod table;
 pub(crate) mod topology;
 
 pub use call::Call;
-pub use command::{Command, HELP, Handler, help, unknown_subcommand};
-pub use nokv_redis_data::commands::{
-    Flags, Keys, args, bitfield, bits, blocking_lists, bloom, collections, dump, expiry, geo, geo_search,
-    hashes, hyperloglog, json, json_arrays, json_values, keys, lcs, lists, numbers, object, scan, scans,
-    sets, sort, stream_claims, stream_groups, stream_ids, stream_info, stream_reads, streams, strings,
-    transfer, zsets, zsets_combine, zsets_pops, zsets_ranges,
-};
+pub(crate) use command::{Command, HELP, help, unknown_subcommand};
+pub use nokv_redis_data::commands::{Flags, Keys, args, dump, keys, transfer};
 pub use table::{Entry, Table};
 
 use crate::fail::{Answer, Fail};

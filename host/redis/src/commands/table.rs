@@ -83,7 +83,7 @@ impl Table {
 
     /// The table after `rename-command`, given (old, new) pairs. An empty new name disables the command. The
     /// table is leaked.
-    pub fn renamed(names: &[(String, String)]) -> &'static Self {
+    pub(crate) fn renamed(names: &[(String, String)]) -> &'static Self {
         if names.is_empty() {
             return Self::shared();
         }
@@ -145,12 +145,12 @@ impl Table {
     }
 
     /// The data command that an entry stands for; `None` if it needs the server's state.
-    pub fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
+    pub(crate) fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
         self.spec(entry).data
     }
 
     /// The command with a full name, such as `xinfo|stream`, whatever `rename-command` says.
-    pub fn by_full_name(&self, name: &str) -> Option<&Spec> {
+    pub(crate) fn by_full_name(&self, name: &str) -> Option<&Spec> {
         let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
         let entry = Self::shared().named(&[command.as_bytes(), subcommand.as_bytes()])?;
         Some(self.spec(entry))

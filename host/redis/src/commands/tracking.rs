@@ -21,7 +21,7 @@ struct Options<'a> {
 ///
 /// # Errors
 /// The options are invalid or conflict with the current mode, or the store does not support tracking.
-pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let options = options(call)?;
     let mode = call.args[2];
     if is(mode, "off") {
@@ -146,7 +146,7 @@ fn prefixes(old: Option<&Mode>, given: &[&[u8]]) -> Answer<Names> {
 ///
 /// # Errors
 /// The argument is invalid or does not match the tracking mode.
-pub fn caching(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn caching(call: &mut Call<'_>) -> Answer<Reply> {
     let mut client = call.client.borrow_mut();
     let Some(tracks) = client.tracks.as_mut().filter(|t| matches!(t.mode, Mode::OptIn | Mode::OptOut)) else {
         return Err(Fail::of(
@@ -172,7 +172,7 @@ pub fn caching(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// `CLIENT GETREDIR`: 0 for none, -1 without tracking.
-pub fn redirect(call: &Call<'_>) -> Reply {
+pub(crate) fn redirect(call: &Call<'_>) -> Reply {
     call.client.borrow().tracks.as_ref().map_or(Reply::Int(-1), |tracks| Reply::count(tracks.redirect))
 }
 

@@ -187,7 +187,7 @@ impl Argument {
 
     /// Describes the argument for `COMMAND DOCS`. `key_at` is the next key spec index; each key argument
     /// advances it.
-    pub fn to_reply(&self, key_at: &mut i64) -> Reply {
+    pub(crate) fn to_reply(&self, key_at: &mut i64) -> Reply {
         let kind = self.kind();
         let mut pairs = vec![
             (Reply::Text("name"), Reply::bulk(self.shown_name())),

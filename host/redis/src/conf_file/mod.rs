@@ -101,7 +101,7 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 ///
 /// # Errors
 /// [`ConfError`].
-pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
+pub(crate) fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     read_file(path, config, None).map(drop)
 }
 

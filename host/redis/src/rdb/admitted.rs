@@ -52,11 +52,11 @@ impl<'a, W> Admitted<'a, W> {
 
     /// Makes it fail before writers would have to wait for space: it leaves them half as much as it takes. A large
     /// file also pauses between its writes.
-    pub const fn yield_to_writers(&mut self) {
+    pub(crate) const fn yield_to_writers(&mut self) {
         self.yielding_bytes = Some(0);
     }
 
-    pub fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
+    pub(crate) fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
         self.backend.admit_copy(&self.dir, bytes, &|| self.stop.load(Ordering::Relaxed))
     }
 }

@@ -118,7 +118,7 @@ impl Out<'_> {
 }
 
 /// Converts an I/O error of the dump into a client error.
-pub fn not_written(error: &io::Error) -> Fail {
+pub(crate) fn not_written(error: &io::Error) -> Fail {
     Fail::text(format!("ERR the dump cannot be written: {error}"))
 }
 

@@ -78,7 +78,7 @@ pub fn load(
 ///
 /// # Errors
 /// As [`load`].
-pub fn load_from(
+pub(crate) fn load_from(
     mut input: impl Read,
     from: u64,
     keys: &mut Keyspace,

@@ -96,7 +96,7 @@ pub struct Saver {
 
 impl Saver {
     /// The start time of the running save, if any.
-    pub fn running_since(&self) -> Option<Instant> {
+    pub(crate) fn running_since(&self) -> Option<Instant> {
         self.running.as_ref().map(|running| running.since)
     }
 
@@ -258,7 +258,7 @@ fn start(keys: &mut Keyspace, state: &mut State, cause: Cause) -> Answer<bool> {
 ///
 /// # Errors
 /// A save is already in progress, or a storage error.
-pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn save(call: &mut Call<'_>) -> Answer<Reply> {
     if call.state.persistence.saver.is_busy() {
         return Err(RUNNING);
     }
@@ -277,7 +277,7 @@ pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
 ///
 /// # Errors
 /// A syntax error, a save already in progress, or a storage error.
-pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
     let is_scheduled = match call.args {
         [_] => false,
         [_, word] if is(word, "schedule") => true,
@@ -315,7 +315,7 @@ impl State {
 
 impl Server {
     /// Completes a finished save, replies to its clients, and starts one that is scheduled or due.
-    pub fn look_at_saver(&mut self) {
+    pub(crate) fn look_at_saver(&mut self) {
         self.complete_save();
 
         // A dump of a half-loaded database must not replace the last good one.

@@ -72,7 +72,7 @@ fn write_with_length(source: Source, dir: &Path, out: &mut Pieces, stop: &Atomic
 }
 
 /// Creates a file that the system frees when it is closed.
-pub fn unnamed_file(dir: &Path) -> io::Result<File> {
+pub(crate) fn unnamed_file(dir: &Path) -> io::Result<File> {
     let name = Temporary::new(dir, DUMP);
     let file = create_file(name.path())?;
     name.remove().map(|()| file)

@@ -28,14 +28,14 @@ pub struct Feed {
 
 impl Feed {
     /// The unsent part of the stream that counts towards `client-output-buffer-limit`.
-    pub const fn waiting_bytes(&self) -> usize {
+    pub(crate) const fn waiting_bytes(&self) -> usize {
         self.limited_bytes
     }
 }
 
 impl Client {
     /// Sends bytes to a replica, once they are as durable as `appendfsync` promises to clients.
-    pub fn push_stream(&mut self, bytes: &[u8]) {
+    pub(crate) fn push_stream(&mut self, bytes: &[u8]) {
         if self.replication.feed.is_some() && self.close.is_none() {
             self.output.buffer.extend_from_slice(bytes);
             self.output.needs_durable = self.output.needs_durable.max(self.common.committed.get());

@@ -29,10 +29,10 @@ use crate::server::state::Shared;
 /// Maximum stream bytes buffered during `CLIENT PAUSE`.
 const PAUSED_BYTES_MAX: usize = 64 << 20;
 /// The RDB file of a full sync.
-pub const SYNC_FILE: &str = "replica.rdb";
+pub(crate) const SYNC_FILE: &str = "replica.rdb";
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-pub const ACK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const ACK_EVERY: Duration = Duration::from_secs(1);
 pub(super) const READ_BYTES: usize = 64 << 10;
 /// A larger buffer is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
@@ -179,7 +179,7 @@ async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible
 }
 
 /// Authenticates and sends `PSYNC`. For a full sync, also returns the replication id and offset.
-pub async fn handshake(
+pub(crate) async fn handshake(
     shared: &Rc<Shared>,
     host: &str,
     port: u16,

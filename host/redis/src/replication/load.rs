@@ -64,7 +64,7 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
 
 /// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With
 /// `skips`, keys of unsupported types are logged instead.
-pub fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
+pub(crate) fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
     check_and_measure(input, skips).map(drop)
 }
 

@@ -34,7 +34,7 @@ const NO_REPLICAS: Fail = Fail::of("ERR this server has no replicas: its data is
 ///
 /// # Errors
 /// The Redis error for an invalid option.
-pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
+pub(crate) fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
     let id = call.client.borrow().id;
     let (options, []) = call.args[1..].as_chunks() else { return Err(Fail::SYNTAX) };
 
@@ -279,7 +279,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
 
 impl Server {
     /// Sends keepalives, disconnects replicas that timed out, and trims the backlog.
-    pub fn look_at_replicas(&mut self) {
+    pub(crate) fn look_at_replicas(&mut self) {
         let state = &mut self.state;
         if state.replication.backlog.is_none() && state.replication.replicas.is_empty() {
             return;

@@ -116,7 +116,7 @@ pub struct Link {
 
 impl Link {
     /// Records that the stream has begun.
-    pub fn set_up(&mut self) {
+    pub(crate) fn set_up(&mut self) {
         self.state = LinkState::Up;
         self.heard = Some(Instant::now());
         self.down_since = None;
@@ -173,7 +173,7 @@ pub(crate) struct Resync {
 }
 
 /// Generates a random replication id.
-pub fn new_id() -> String {
+pub(crate) fn new_id() -> String {
     let mut random = [0u8; 20];
     // The id is not a secret.
     let _ = getrandom::fill(&mut random);
@@ -203,7 +203,7 @@ impl Replication {
     }
 
     /// Updates the state on promotion to master.
-    pub fn promoted(&mut self) {
+    pub(crate) fn promoted(&mut self) {
         self.begin_history();
         // The backlog still has the former master's commands.
         self.link = Link { deletes_empty_json: self.link.deletes_empty_json, ..Link::default() };
@@ -211,7 +211,7 @@ impl Replication {
     }
 
     /// Switches to a new replication id. The old one stays valid up to the current offset.
-    pub fn begin_history(&mut self) {
+    pub(crate) fn begin_history(&mut self) {
         let before = std::mem::replace(&mut self.id, new_id());
         self.before = Some((before, self.offset));
         self.db = None;
@@ -225,7 +225,7 @@ const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale
 
 impl State {
     /// Returns whether no role check applies: not loading, not a replica, and no `min-replicas-to-write`.
-    pub const fn takes_all(&self) -> bool {
+    pub(crate) const fn takes_all(&self) -> bool {
         self.persistence.loading.is_none()
             && !self.is_replica()
             && !self.config.replicated.requires_replicas()
@@ -271,7 +271,7 @@ impl State {
     ///
     /// # Errors
     /// `LOADING`, `READONLY`, `NOREPLICAS` or `MASTERDOWN`; wrapped in `EXECABORT` for `EXEC`.
-    pub fn check_role(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) -> Answer<()> {
+    pub(crate) fn check_role(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) -> Answer<()> {
         if self.takes_all() {
             return Ok(());
         }
@@ -314,7 +314,12 @@ impl State {
     ///
     /// # Errors
     /// The replica is stale, or writes are refused.
-    pub fn check_role_in_script(&self, client: &Client, command: &Command, has_written: bool) -> Answer<()> {
+    pub(crate) fn check_role_in_script(
+        &self,
+        client: &Client,
+        command: &Command,
+        has_written: bool,
+    ) -> Answer<()> {
         if client.replication.is_master || self.takes_all() {
             return Ok(());
         }
@@ -328,7 +333,7 @@ impl State {
     }
 
     /// Unblocks the clients when the server becomes a replica, since only the master writes from then on.
-    pub fn unblock_for_master(&mut self) {
+    pub(crate) fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
         let clients: Vec<_> = self.clients.by_id.values().cloned().collect();
@@ -345,6 +350,6 @@ impl Default for Replication {
     }
 }
 
-pub fn is_replicaof(command: &Command) -> bool {
+pub(crate) fn is_replicaof(command: &Command) -> bool {
     matches!(command.name, "replicaof" | "slaveof")
 }

@@ -32,7 +32,7 @@ impl Pause {
     }
 
     /// Returns the delay after a command could not be applied. `up_for` is the stream's uptime.
-    pub fn after_rejection(&mut self, up_for: Duration) -> Duration {
+    pub(crate) fn after_rejection(&mut self, up_for: Duration) -> Duration {
         if up_for > LONGEST {
             *self = Self::NONE;
         }
@@ -40,7 +40,7 @@ impl Pause {
     }
 
     /// Doubles the delay, within its bounds.
-    pub fn grow(&mut self) -> Duration {
+    pub(crate) fn grow(&mut self) -> Duration {
         self.0 = (self.0 * 2).clamp(FIRST, LONGEST);
         self.0
     }

@@ -102,7 +102,7 @@ fn check_room(admitted: &Admitted<'_, BulkFile>, growth: &Growth, old_bytes: u64
         .map_err(|error| io::Error::other(format!("loading it takes {more_bytes} more bytes: {error}")))
 }
 
-pub fn not_stored(place: &Path, error: &io::Error) -> String {
+pub(crate) fn not_stored(place: &Path, error: &io::Error) -> String {
     format!("the master's dump cannot be written to {}: {error}", place.display())
 }
 
@@ -145,7 +145,7 @@ impl End {
 }
 
 /// Receives the dump into `out`, which is a file in `dir`.
-pub async fn receive<W: Write + Send + 'static>(
+pub(crate) async fn receive<W: Write + Send + 'static>(
     shared: &Rc<Shared>,
     wire: &mut Wire,
     dir: &Path,

@@ -253,7 +253,7 @@ impl Replication {
     }
 
     /// Replicas as INFO and ROLE show them.
-    pub fn replicas_shown(&self) -> Vec<Shown> {
+    pub(crate) fn replicas_shown(&self) -> Vec<Shown> {
         let shown = |(_, replica): (&u64, &Replica)| Shown {
             address: replica.address.clone().unwrap_or_default(),
             port: replica.port,
@@ -267,7 +267,7 @@ impl Replication {
 
 impl State {
     /// Returns whether commands must be recorded for replication.
-    pub const fn feeds_replicas(&self) -> bool {
+    pub(crate) const fn feeds_replicas(&self) -> bool {
         self.replication.backlog.is_some() && self.config.replicated.master.is_none()
     }
 
@@ -299,7 +299,7 @@ impl State {
     }
 
     /// Returns whether `min-replicas-to-write` is satisfied.
-    pub fn has_replicas(&self) -> bool {
+    pub(crate) fn has_replicas(&self) -> bool {
         let settings = &self.config.replicated;
         !settings.requires_replicas()
             || self.is_replica()
@@ -331,7 +331,7 @@ impl State {
     }
 
     /// Removes the replica state of a disconnected client.
-    pub fn forget_replica(&mut self, id: u64) {
+    pub(crate) fn forget_replica(&mut self, id: u64) {
         if let Some(replica) = self.replication.replicas.remove(&id) {
             replica.stop();
             let name = replica.name();
@@ -351,7 +351,7 @@ impl State {
     }
 
     /// Disconnects all replicas, forcing them to resync.
-    pub fn drop_replicas(&mut self) {
+    pub(crate) fn drop_replicas(&mut self) {
         let ids: Vec<u64> = self
             .replication
             .replicas()

@@ -131,7 +131,7 @@ impl Replication {
 
 impl State {
     /// Adds bytes to the stream.
-    pub fn push_stream(&mut self, bytes: &[u8]) {
+    pub(crate) fn push_stream(&mut self, bytes: &[u8]) {
         for part in bytes.chunks(CHUNK_BYTES) {
             self.replication.offset += part.len() as u64;
             if self.replication.backlog.as_mut().is_some_and(|backlog| backlog.append(part)) {

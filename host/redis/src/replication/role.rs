@@ -165,7 +165,7 @@ impl State {
     ///
     /// # Errors
     /// A storage error, or the stored position is corrupt.
-    pub fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
+    pub(crate) fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
         let Some(row) = keys.txn().backend().get(Table::System, SYSTEM_MASTER)? else { return Ok(()) };
         // A load replaces the data, and deletes the position.
         if self.persistence.loading.is_some() {
@@ -195,7 +195,7 @@ impl State {
 
 impl Server {
     /// Promotes this replica to master: starts a new replication id and deletes the stored position.
-    pub fn promote(&mut self) {
+    pub(crate) fn promote(&mut self) {
         if let Err(fail) = self.state.set_role(&mut self.keys, Role::Master) {
             self.end_for(ServeError::Store(format!("cannot become a master: {}", fail.line())));
         }

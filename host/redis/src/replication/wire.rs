@@ -75,7 +75,7 @@ impl Wire {
     }
 
     /// Reports the offsets that are applied and durable.
-    pub async fn acknowledge(&mut self, applied: u64, durable: u64) -> Followed<()> {
+    pub(crate) async fn acknowledge(&mut self, applied: u64, durable: u64) -> Followed<()> {
         let [applied, durable] = [applied, durable].map(|offset| offset.to_string());
         self.send(&[b"REPLCONF", b"ACK", applied.as_bytes(), b"FACK", durable.as_bytes()]).await
     }
@@ -97,7 +97,7 @@ impl Wire {
 
     /// Waits for more of the stream until the next acknowledgement is due, and returns whether any has come.
     /// The timeout counts from `heard`.
-    pub async fn wait_for_stream(&mut self, heard: Instant) -> Followed<bool> {
+    pub(crate) async fn wait_for_stream(&mut self, heard: Instant) -> Followed<bool> {
         match tokio::time::timeout(ACK_EVERY, self.fill()).await {
             Ok(read) => read.map(|()| true),
             Err(_) if heard.elapsed() > self.timeout => Err(SILENT.to_owned()),
@@ -156,7 +156,7 @@ impl Wire {
     }
 
     /// Buffers the stream and sends keepalives until `work` completes.
-    pub async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
+    pub(crate) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
         let mut work = std::pin::pin!(work);
         let mut life = tokio::time::interval(ACK_EVERY);
         loop {

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 /// Maximum length of an inline request or a header line.
-pub const LINE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 /// Cap on the initial argument capacity, whatever count is declared.
 const ARGS_RESERVE_MAX: usize = 64;
 
@@ -26,7 +26,7 @@ pub struct Limits {
 
 impl Limits {
     /// Limits before authentication.
-    pub const STRANGER: Self = Self { args_max: 10, bulk_bytes_max: 16 << 10 };
+    pub(crate) const STRANGER: Self = Self { args_max: 10, bulk_bytes_max: 16 << 10 };
     /// Default limits after authentication.
     pub const USUAL: Self = Self { args_max: 1 << 20, bulk_bytes_max: 512 << 20 };
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use nokv_lua::Value;
 use nokv_redis_executor::scripts::{self as executor, ScriptCache};
-pub use nokv_redis_executor::scripts::{Request, api, bridge, convert, flags, libraries, run, sha1};
+pub use nokv_redis_executor::scripts::{api, flags, libraries, run, sha1};
 
 use self::flags::ScriptFlags;
 use self::libraries::Libraries;
@@ -59,7 +59,7 @@ impl Scripts {
     }
 
     /// See [`ScriptCache::stage_flush`].
-    pub fn stage_flush(&mut self) {
+    pub(crate) fn stage_flush(&mut self) {
         self.cache.stage_flush();
     }
 
@@ -69,12 +69,12 @@ impl Scripts {
     }
 
     /// Returns whether this is the scripts' pseudo-client.
-    pub fn is_client(&self, client: &ClientRef) -> bool {
+    pub(crate) fn is_client(&self, client: &ClientRef) -> bool {
         self.client.as_ref().is_some_and(|own| Rc::ptr_eq(own, client))
     }
 
     /// The declared flags of the script that `command` would run, if it is known.
-    pub fn said_by(&self, command: &str, script: &[u8]) -> Option<ScriptFlags> {
+    pub(crate) fn said_by(&self, command: &str, script: &[u8]) -> Option<ScriptFlags> {
         match command {
             "evalsha" | "evalsha_ro" => self.find(script).map(|(_, flags)| flags),
             "eval" | "eval_ro" => flags::of_script(script).ok().map(|(flags, _)| flags),
@@ -84,7 +84,7 @@ impl Scripts {
     }
 
     /// Aborts the paused script, if any.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.replies = None;
         if let Some(mut run) = self.paused.take() {
             run.lua.end();

@@ -58,7 +58,7 @@ impl Busy {
         }
     }
 
-    pub fn is_of(&self, client: &ClientRef) -> bool {
+    pub(crate) fn is_of(&self, client: &ClientRef) -> bool {
         self.client == client.borrow().id
     }
 }
@@ -80,7 +80,7 @@ impl Server {
     }
 
     /// Returns whether the paused script belongs to this client.
-    pub fn is_busy_for(&self, client: &ClientRef) -> bool {
+    pub(crate) fn is_busy_for(&self, client: &ClientRef) -> bool {
         self.state.busy.as_ref().is_some_and(|busy| busy.is_of(client))
     }
 

@@ -39,7 +39,7 @@ impl Clock {
     }
 
     /// Starts a clock at the Unix epoch, so that no key is expired.
-    pub fn before_all() -> Self {
+    pub(crate) fn before_all() -> Self {
         Self { since: Instant::now(), unix_ms: 0, passed: Duration::ZERO, of_store: None }
     }
 

@@ -550,8 +550,7 @@ impl Server {
     }
 
     /// Refreshes the clock. The store's clock takes precedence, so that all its servers agree on expiry.
-    #[doc(hidden)]
-    pub fn refresh_clock(&mut self) {
+    pub(crate) fn refresh_clock(&mut self) {
         self.clock = Clock::of(self.keys.txn().backend().as_ref());
     }
 

@@ -92,23 +92,23 @@ impl Pending {
         self.flags.has(Flags::WRITE)
     }
 
-    pub fn is_watch(&self) -> bool {
+    pub(crate) fn is_watch(&self) -> bool {
         self.entry.command.name == "watch"
     }
 
     /// Returns whether the unit may read all keys of a database, and not only a page or a count of them.
-    pub fn scans_all(&self) -> bool {
+    pub(crate) fn scans_all(&self) -> bool {
         self.flags.has(Flags::SCANS_KEYS)
             && !matches!(self.entry.command.name, "scan" | "dbsize" | "randomkey")
     }
 
     /// Returns whether the unit runs nested commands: it is a transaction or a script.
-    pub const fn is_compound(&self) -> bool {
+    pub(crate) const fn is_compound(&self) -> bool {
         self.unit.multi.is_some() || self.flags.has(Flags::SCRIPT)
     }
 
     /// Returns whether the client's next request has to wait for its result before it is even admitted.
-    pub const fn ends_batch(&self) -> bool {
+    pub(crate) const fn ends_batch(&self) -> bool {
         self.needs_server || self.selects || self.may_block()
     }
 
@@ -128,7 +128,7 @@ impl Pending {
 
     /// Prepares to retry a unit that needed server state. A script may only have needed subscriber counts for
     /// `PUBLISH`, so it is first retried with all subscriptions, and only then on the connection thread.
-    pub const fn escalate(&mut self) {
+    pub(crate) const fn escalate(&mut self) {
         self.needs_server |= self.needs_audience || !self.flags.has(Flags::SCRIPT);
         self.needs_audience = true;
         self.needs_transaction = true;
@@ -157,7 +157,7 @@ impl Pending {
     }
 
     /// Its declared keys, in the key spaces that their databases have now.
-    pub fn space_keys<'p>(&'p self, keys: &'p Keyspace) -> impl Iterator<Item = (u8, &'p [u8])> {
+    pub(crate) fn space_keys<'p>(&'p self, keys: &'p Keyspace) -> impl Iterator<Item = (u8, &'p [u8])> {
         self.keys.iter().map(|(db, key)| (keys.space(*db), &key[..]))
     }
 }
@@ -171,7 +171,7 @@ fn may_block(entry: &Entry, args: &[&[u8]]) -> bool {
 }
 
 /// The declared keys of some units.
-pub fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
+pub(crate) fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
     units.iter().flat_map(|unit| unit.space_keys(keys)).map(|(space, key)| (space, key.to_vec())).collect()
 }
 
@@ -238,7 +238,7 @@ impl Server {
     }
 
     /// Repeats the checks of admission whose outcome may have changed while a unit waited.
-    pub fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
+    pub(crate) fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
         if pending.is_retry || pending.is_renewed {
             self.state.check_access(client, pending.entry, &borrowed(&pending.unit.args), false)?;
         }

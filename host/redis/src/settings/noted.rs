@@ -329,7 +329,7 @@ pub(super) const NOTED: &[Setting] = &[
 ];
 
 /// Test-only Redis settings. As in Redis, `CONFIG GET` patterns do not match them.
-pub const HIDDEN: [&str; 5] = [
+pub(crate) const HIDDEN: [&str; 5] = [
     "key-load-delay",
     "loading-process-events-interval-bytes",
     "rdb-key-save-delay",

@@ -9,8 +9,8 @@ use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nokv::cluster::redis::Gateway;
 use nokv_client::{BlockingNet, Client, Net};
-use nokv_redis::server::simulated::Driven;
-use nokv_redis::server::state::Counters;
+use nokv_redis::internal::Counters;
+use nokv_redis::internal::Driven;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 

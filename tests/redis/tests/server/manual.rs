@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use nokv_redis::Config;
-use nokv_redis::commands::Table;
+use nokv_redis::internal::Table;
 use nokv_redis::settings::{self, Setting};
 
 const PAGE: &str = "docs/reference/redis-compatibility.md";

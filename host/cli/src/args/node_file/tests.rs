@@ -156,7 +156,7 @@ fn a_later_file_closes_what_an_earlier_one_opened() {
     assert!(file.node_flags.is_empty(), "{:?}", file.node_flags);
     let redis = file.redis.unwrap();
     assert_eq!(redis.password.as_deref(), Some("new"));
-    assert!(nokv_redis::acl::Acl::new(&redis).unwrap().is_closed());
+    assert!(nokv_redis::internal::Acl::new(&redis).unwrap().is_closed());
     assert_eq!(file.overridden.len(), 3, "{:?}", file.overridden);
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use nokv_redis::replication::replicas::push_command;
+use nokv_redis::internal::push_command;
 
 use crate::store::{Failure, Result};
 

@@ -199,12 +199,12 @@ fn keyspace(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
 }
 
 /// Returns whether a call of `INFO` shows the numbers of keys.
-pub fn shows_keyspace(args: &[&[u8]]) -> bool {
+pub(crate) fn shows_keyspace(args: &[&[u8]]) -> bool {
     shows("keyspace", args)
 }
 
 /// Returns whether a call of `INFO` shows the size of the data.
-pub fn shows_memory(args: &[&[u8]]) -> bool {
+pub(crate) fn shows_memory(args: &[&[u8]]) -> bool {
     shows("memory", args)
 }
 

@@ -27,7 +27,7 @@ impl Info {
     }
 
     /// Writes like [`Self::figures`], with `key` appended to each name.
-    pub fn figures_of(&mut self, key: impl Display, figures: &impl Figures) {
+    pub(crate) fn figures_of(&mut self, key: impl Display, figures: &impl Figures) {
         figures.visit(&Figure::GROUP, Some(&key), &mut |figure, key, value| self.figure(figure, key, value));
     }
 

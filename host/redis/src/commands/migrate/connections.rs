@@ -54,7 +54,7 @@ impl Connections {
     }
 
     /// Closes connections that have reached the idle timeout.
-    pub fn close_idle(&self, now: Instant) {
+    pub(crate) fn close_idle(&self, now: Instant) {
         self.kept().retain(|(_, used, _)| now.saturating_duration_since(*used) < IDLE);
     }
 

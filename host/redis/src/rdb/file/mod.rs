@@ -30,8 +30,8 @@ use nokv_core::formats::redis::Kind;
 
 use self::compression::Decompressed;
 pub use self::rest::{Rest, rest_of};
-pub(crate) use self::validate::refusal;
-pub use self::validate::{SKIP_ADVICE, check, check_supported, check_with};
+pub use self::validate::{SKIP_ADVICE, check, check_with};
+pub(crate) use self::validate::{check_supported, refusal};
 use super::unsupported::{shown, type_name};
 use super::value::Element;
 use super::*;

@@ -25,7 +25,7 @@ impl<R: Read> FileReader<R> {
     ///
     /// # Errors
     /// [`Trouble::File`].
-    pub fn next_record(&mut self) -> Outcome<Option<Record>> {
+    pub(crate) fn next_record(&mut self) -> Outcome<Option<Record>> {
         let mut expires_at = 0;
         let mut metadata = None;
         let mut is_exempt_from_eviction = false;

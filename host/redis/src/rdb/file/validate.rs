@@ -48,7 +48,7 @@ fn check_records(input: &mut dyn Read, accept: &mut dyn FnMut(&Record) -> Answer
 ///
 /// # Errors
 /// Names the key and its type.
-pub fn check_supported(record: &Record, skips: bool) -> Answer<()> {
+pub(crate) fn check_supported(record: &Record, skips: bool) -> Answer<()> {
     let Record::Key(key) = record else { return Ok(()) };
     match key.unsupported() {
         Some(what) if skips => tracing::warn!("skipped: {what}"),

@@ -77,7 +77,7 @@ pub(crate) fn open(path: &Path) -> Answer<BufReader<Box<dyn Read>>> {
 ///
 /// # Errors
 /// The file is unreadable or invalid. The message gives the offset of any corruption.
-pub fn check_file(path: &Path) -> Answer<Checked> {
+pub(crate) fn check_file(path: &Path) -> Answer<Checked> {
     check(open(path)?).map_err(|trouble| Fail::text(format!("ERR {}: {trouble}", path.display())))
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn about(path: &Path, field: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// A storage error.
-pub fn is_new(backend: &dyn Backend) -> Answer<bool> {
+pub(crate) fn is_new(backend: &dyn Backend) -> Answer<bool> {
     if backend.is_shared() || backend.get(Table::System, SYSTEM_STARTED)?.is_some() {
         return Ok(false);
     }
@@ -290,7 +290,7 @@ fn clear(keys: &mut Keyspace) -> Answer<()> {
 ///
 /// # Errors
 /// A storage error.
-pub fn give_up(backend: Arc<dyn Backend>, now: u64) -> Answer<Keyspace> {
+pub(crate) fn give_up(backend: Arc<dyn Backend>, now: u64) -> Answer<Keyspace> {
     let mut keys = Keyspace::open(backend, now)?;
     keys.begin(now);
     clear(&mut keys)?;

@@ -78,7 +78,7 @@ struct Uncommitted {
 }
 
 /// Creates the client that runs a master's commands, with `db` selected.
-pub fn master_client(state: &State, db: u8) -> ClientRef {
+pub(crate) fn master_client(state: &State, db: u8) -> ClientRef {
     let mut client = Client::new(0, "master".to_owned(), String::new(), state.clients.common.clone());
     client.user = Some(Rc::new(User::everything("master")));
     client.db = db;

@@ -74,7 +74,7 @@ impl Spill {
     }
 
     /// The offsets that can be read.
-    pub fn offsets(&self) -> Range<u64> {
+    pub(crate) fn offsets(&self) -> Range<u64> {
         let chunks = self.next - self.first.load(Ordering::Relaxed);
         self.end_offset - chunks * CHUNK_BYTES as u64..self.end_offset
     }
@@ -106,7 +106,7 @@ impl Spill {
         Some(bytes)
     }
 
-    pub fn drop_before(&mut self, offset: u64) {
+    pub(crate) fn drop_before(&mut self, offset: u64) {
         self.first.fetch_max(self.number_of(offset), Ordering::Relaxed);
     }
 
@@ -116,7 +116,7 @@ impl Spill {
 
     /// Drops all chunks like [`Spill::clear`], and deletes the files. The result arrives when they are
     /// deleted.
-    pub fn erase(&mut self) -> oneshot::Receiver<io::Result<()>> {
+    pub(crate) fn erase(&mut self) -> oneshot::Receiver<io::Result<()>> {
         self.clear();
         let (reply, deleted) = oneshot::channel();
         self.send(Request::DeleteFiles { reply });

@@ -170,7 +170,7 @@ impl Server {
 impl Access {
     /// What the log may say of a failure that can quote keys. A server with passwords shows those only to its
     /// users.
-    pub fn loggable<'f>(&self, failure: &'f str) -> &'f str {
+    pub(crate) fn loggable<'f>(&self, failure: &'f str) -> &'f str {
         if self.acl.has_passwords() {
             "it may name a key, so only INFO or the command's reply has it"
         } else {
@@ -192,7 +192,7 @@ impl State {
     }
 
     /// Returns the command's flags, adjusted by the flags that its script declares, if any.
-    pub fn flags_of<A: AsRef<[u8]>>(&self, command: &Command, args: &[A]) -> Flags {
+    pub(crate) fn flags_of<A: AsRef<[u8]>>(&self, command: &Command, args: &[A]) -> Flags {
         let said = args.get(1).and_then(|script| self.scripts.said_by(command.name, script.as_ref()));
         said.map_or(command.flags, |said| said.of_command(command.flags))
     }
@@ -201,7 +201,7 @@ impl State {
     ///
     /// # Errors
     /// The Redis `NOPERM` error.
-    pub fn check_access(
+    pub(crate) fn check_access(
         &mut self,
         client: &ClientRef,
         entry: &Entry,
@@ -223,7 +223,12 @@ impl State {
     ///
     /// # Errors
     /// The Redis `NOPERM` error.
-    pub fn check_script_access(&mut self, caller: &ClientRef, entry: &Entry, args: &[&[u8]]) -> Answer<()> {
+    pub(crate) fn check_script_access(
+        &mut self,
+        caller: &ClientRef,
+        entry: &Entry,
+        args: &[&[u8]],
+    ) -> Answer<()> {
         let denied = caller.borrow().user.as_ref().map_or(Ok(()), |user| user.check(entry, args));
         denied.map_err(|denied| self.refuse(caller, entry, &denied, "lua"))
     }

@@ -184,7 +184,7 @@ impl State {
     }
 
     /// Logs a new or reset client in as the default user, if that needs no password on its port.
-    pub fn log_in_by_default(&self, client: &mut Client) {
+    pub(crate) fn log_in_by_default(&self, client: &mut Client) {
         let user = self.access.acl.at_start();
         client.link.is_shut_out = user.is_some() && self.needs_password(client);
         client.user = user.filter(|_| !client.link.is_shut_out);
@@ -225,7 +225,7 @@ impl State {
 
     /// Whether a password would close the native port. An idle gateway must then look for one, because a restore
     /// brings passwords without a word to the gateways.
-    pub fn awaits_password(&self) -> bool {
+    pub(crate) fn awaits_password(&self) -> bool {
         self.access.ports.asked == Demand::Nothing
             && demands(&self.config, true, self.access.ports.configured()).1 != Demand::Nothing
     }

@@ -91,7 +91,12 @@ impl Attempt {
     }
 
     /// Begins an attempt in a fork, while the server goes on. Its memory comes from the pool of all clients.
-    pub fn begin_in_fork(state: &mut State, fork: &mut Keyspace, client: &ClientRef, pace: Pace) -> Self {
+    pub(crate) fn begin_in_fork(
+        state: &mut State,
+        fork: &mut Keyspace,
+        client: &ClientRef,
+        pace: Pace,
+    ) -> Self {
         state.prepare_fork(fork);
         // Clients may watch keys before the fork commits.
         fork.txn().leave_traces(true);
@@ -170,7 +175,7 @@ impl Attempt {
     }
 
     /// Ends an attempt that did not commit (rule 2). Its journal stays, for the statistics and the audit log.
-    pub fn abandon(&mut self, state: &mut State, client: &ClientRef) {
+    pub(crate) fn abandon(&mut self, state: &mut State, client: &ClientRef) {
         self.session.selected = None;
         self.session.rest = None;
         self.staged.undo(state, client);
@@ -219,7 +224,7 @@ impl State {
 
     /// Tells a new fork which effects to record. Clients may block on its keys, or cache them, before it
     /// commits.
-    pub fn prepare_fork(&self, fork: &mut Keyspace) {
+    pub(crate) fn prepare_fork(&self, fork: &mut Keyspace) {
         self.prepare(fork);
         fork.effects().is_watched = true;
     }

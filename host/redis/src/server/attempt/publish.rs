@@ -45,7 +45,7 @@ impl State {
 
     /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client
     /// that wrote.
-    pub fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
+    pub(crate) fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
         if self.config.sync == SyncPolicy::Always && !self.persistence.sees_only_durable {
             self.clients.common.committed.set(self.clients.common.committed.get().max(seq));
         }
@@ -93,7 +93,7 @@ impl State {
     }
 
     /// Publishes an event or a message that a leader has reported.
-    pub fn publish_notification(&self, notification: &Notification) {
+    pub(crate) fn publish_notification(&self, notification: &Notification) {
         match notification {
             Notification::Event(name, db, key) => self.notify(name, *db, key),
             Notification::Message(to, channel, message) => drop(self.publish(*to, channel, message)),
@@ -128,7 +128,7 @@ impl State {
     }
 
     /// Publishes an event on the channels of its key and its name.
-    pub fn notify(&self, name: &str, db: u8, key: &[u8]) {
+    pub(crate) fn notify(&self, name: &str, db: u8, key: &[u8]) {
         let listened = self.listened();
         let mut number = Vec::new();
         push_integer(&mut number, i64::from(db));

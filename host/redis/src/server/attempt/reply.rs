@@ -25,7 +25,7 @@ pub struct Ran {
 
 impl Ran {
     /// The result of the commit as [`Server::finish_attempt`] takes it; `None` after a conflict.
-    pub fn settled(&self, committed: Result<u64, CommitError>) -> Option<Answer<u64>> {
+    pub(crate) fn settled(&self, committed: Result<u64, CommitError>) -> Option<Answer<u64>> {
         match committed {
             Ok(seq) => Some(Ok(seq)),
             Err(CommitError::Store(error)) => Some(Err(commit_failure(&self.keys, error))),
@@ -173,7 +173,7 @@ impl Server {
 
     /// Ends the attempt of a fork whose commit did not conflict: publishes it if it has committed, and answers
     /// its units. `committed` has the commit's seq or, if the units have failed, that of their snapshot.
-    pub fn finish_attempt(
+    pub(crate) fn finish_attempt(
         &mut self,
         client: &ClientRef,
         ran: &mut Ran,
@@ -193,7 +193,7 @@ impl Server {
     }
 
     /// Answers the units of one attempt, each with its response or all with one error.
-    pub fn respond_all(
+    pub(crate) fn respond_all(
         &mut self,
         client: &ClientRef,
         units: &[Pending],
@@ -217,13 +217,13 @@ impl Server {
     }
 
     /// Answers a unit that was refused before it ran.
-    pub fn reject(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
+    pub(crate) fn reject(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
         self.state.diagnostics.note_rejected(unit.entry);
         self.write_response(client, unit, Response::Answer(Err(fail)));
     }
 
     /// Concludes a unit that was in flight, and writes its reply.
-    pub fn respond(
+    pub(crate) fn respond(
         &mut self,
         client: &ClientRef,
         pending: &Pending,
@@ -240,7 +240,7 @@ impl Server {
     }
 
     /// Writes the reply of a concluded unit, and the replies that were ready behind it.
-    pub fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
+    pub(crate) fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
         match response {
             Response::Answer(answer) => {
                 let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));

@@ -41,7 +41,7 @@ impl Server {
     }
 
     /// Returns whether expired keys may be deleted now. On a replica, the master decides.
-    pub fn may_expire(&self) -> bool {
+    pub(crate) fn may_expire(&self) -> bool {
         // A gateway that stops leaves the due keys to the others.
         let is_leaving = self.state.shutdown && self.state.is_gateway();
         self.state.clients.pause.is_none()
@@ -51,7 +51,7 @@ impl Server {
     }
 
     /// Returns whether keys may be evicted. A replica's master decides that too.
-    pub fn may_evict(&self) -> bool {
+    pub(crate) fn may_evict(&self) -> bool {
         self.may_expire()
     }
 
@@ -59,7 +59,7 @@ impl Server {
     ///
     /// # Errors
     /// A storage error.
-    pub fn expire_due(&mut self, limit: usize) -> Answer<bool> {
+    pub(crate) fn expire_due(&mut self, limit: usize) -> Answer<bool> {
         if self.keys.next_own().is_some_and(|time| time <= self.clock.unix_ms())
             && self.may_expire_own()
             && !self.are_writes_stopped()
@@ -118,7 +118,7 @@ impl Server {
     }
 
     /// Deletes keys that reads found expired. Any that remain stay hidden until active expiry reaches them.
-    pub fn delete_expired(&mut self, met: Vec<SpaceKey>) {
+    pub(crate) fn delete_expired(&mut self, met: Vec<SpaceKey>) {
         if !met.is_empty() && self.may_delete_now() {
             let _ = self.delete_or_clean_up(met, |keys, met| {
                 met.iter().try_for_each(|(space, key)| keys.expire_in(*space, key)).map(|()| true)

@@ -58,7 +58,7 @@ impl Call<'_> {
 
 impl Server {
     /// Completes finished jobs and replies to their clients.
-    pub fn look_at_jobs(&mut self) {
+    pub(crate) fn look_at_jobs(&mut self) {
         let mut ended = Vec::new();
         self.state.jobs.running.retain(|job| {
             let end = match job.end.try_recv() {

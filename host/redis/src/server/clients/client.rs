@@ -214,13 +214,13 @@ impl Client {
     }
 
     /// Returns whether the client uses loopback or a Unix socket.
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         let is_loopback = |at: std::net::SocketAddr| at.ip().to_canonical().is_loopback();
         self.link.is_unix || self.link.peer.parse().is_ok_and(is_loopback)
     }
 
     /// The number of channel, pattern and shard channel subscriptions.
-    pub fn subscriptions(&self) -> usize {
+    pub(crate) fn subscriptions(&self) -> usize {
         self.subscribed.channels.len() + self.subscribed.patterns.len() + self.subscribed.shard_channels.len()
     }
 
@@ -244,7 +244,7 @@ impl Client {
     }
 
     /// Output bytes not yet written to the socket.
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.output.buffer.len() + self.output.deferred_pushes.len() + self.output.sending
     }
 
@@ -254,7 +254,7 @@ impl Client {
     }
 
     /// Returns whether the client is a subscriber or a monitor.
-    pub fn is_listener(&self) -> bool {
+    pub(crate) fn is_listener(&self) -> bool {
         self.subscribed.is_monitor || self.subscriptions() > 0
     }
 
@@ -338,7 +338,7 @@ impl Client {
     }
 
     /// As [`Client::push`], without waiting for durability.
-    pub fn push_at_once(&mut self, message: &Reply) {
+    pub(crate) fn push_at_once(&mut self, message: &Reply) {
         if self.close.is_some() {
             return;
         }
@@ -372,7 +372,7 @@ impl Client {
     }
 
     /// Disconnects the client if its pending output exceeds `client-output-buffer-limit`.
-    pub fn hold_to_limits(&mut self) {
+    pub(crate) fn hold_to_limits(&mut self) {
         let limit = self.output_limit();
         let fed = self.replication.feed.as_ref().map_or(0, |feed| feed.waiting_bytes());
         let waiting = self.waiting_bytes().saturating_add(fed);
@@ -394,20 +394,20 @@ impl Client {
     }
 
     /// Returns whether `CLIENT TRACKING` records the keys that the client's current command reads.
-    pub fn tracks_reads(&self) -> bool {
+    pub(crate) fn tracks_reads(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }
 
     /// Returns whether tracking gives the client's current command any effect that another client's would not
     /// have.
-    pub fn uses_tracking(&self) -> bool {
+    pub(crate) fn uses_tracking(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| {
             tracks.is_asked || tracks.no_loop || !matches!(tracks.mode, super::tracking::Mode::OptIn)
         })
     }
 
     /// Resets `CLIENT CACHING`, which applies to one command or one transaction.
-    pub fn forget_caching(&mut self) {
+    pub(crate) fn forget_caching(&mut self) {
         if self.queue.is_none()
             && let Some(tracks) = &mut self.tracks
         {
@@ -416,7 +416,7 @@ impl Client {
     }
 
     /// Closes the connection and discards pending output.
-    pub fn drop_now(&mut self) {
+    pub(crate) fn drop_now(&mut self) {
         self.output.buffer = Vec::new();
         self.output.deferred_pushes = Vec::new();
         self.output.rest = None;
@@ -438,7 +438,7 @@ impl Client {
     }
 
     /// Removes the client from the wait queues and returns its blocked command.
-    pub fn stop_waiting(&mut self) -> Option<Blocked> {
+    pub(crate) fn stop_waiting(&mut self) -> Option<Blocked> {
         let blocked = self.blocked.take()?;
         self.common.waiting.remove(self.id, &blocked);
         Some(blocked)

@@ -31,7 +31,7 @@ impl Names {
 
     /// Finds a name that is a prefix of `prefix` or starts with it. The stored names must not overlap each
     /// other.
-    pub fn overlapping(&self, prefix: &[u8]) -> Option<&Vec<u8>> {
+    pub(crate) fn overlapping(&self, prefix: &[u8]) -> Option<&Vec<u8>> {
         let before = self.names.range::<[u8], _>((Unbounded, Included(prefix))).next_back();
         let behind = self.names.range::<[u8], _>((Included(prefix), Unbounded)).next();
         before.filter(|name| prefix.starts_with(name)).or(behind.filter(|name| name.starts_with(prefix)))

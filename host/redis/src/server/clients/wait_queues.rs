@@ -80,7 +80,7 @@ impl Waiting {
     }
 
     /// Returns whether a client is blocked on this key.
-    pub fn is_for(&self, db: u8, key: &[u8]) -> bool {
+    pub(crate) fn is_for(&self, db: u8, key: &[u8]) -> bool {
         let by_key = self.by_key.borrow();
         !by_key.is_empty() && by_key.contains_key(&(db, key.to_vec()))
     }
@@ -157,7 +157,7 @@ impl Waiting {
     }
 
     /// Registers a client that waits for the key counts.
-    pub fn add_for_count(&self, client: u64) {
+    pub(crate) fn add_for_count(&self, client: u64) {
         self.for_count.borrow_mut().insert(client);
     }
 
@@ -167,12 +167,12 @@ impl Waiting {
     }
 
     /// Takes the clients that wait until the keys are counted.
-    pub fn take_for_count(&self) -> Vec<u64> {
+    pub(crate) fn take_for_count(&self) -> Vec<u64> {
         self.for_count.take().into_iter().collect()
     }
 
     /// Marks written keys as ready, in the given order.
-    pub fn note_ready(&self, keys: impl IntoIterator<Item = Key>) {
+    pub(crate) fn note_ready(&self, keys: impl IntoIterator<Item = Key>) {
         let by_key = self.by_key.borrow();
         let mut ready = self.ready.borrow_mut();
         for key in keys {
@@ -184,7 +184,7 @@ impl Waiting {
     }
 
     /// Marks all keys of `db` that have blocked clients as ready.
-    pub fn note_database_ready(&self, db: u8) {
+    pub(crate) fn note_database_ready(&self, db: u8) {
         let mut expected = self.expected.borrow_mut();
         for (_, (_, writes)) in expected.iter_mut().filter(|((of, _), _)| *of == db) {
             *writes += 1;
@@ -194,7 +194,7 @@ impl Waiting {
     }
 
     /// Takes the key that was written first.
-    pub fn next_ready(&self) -> Option<Key> {
+    pub(crate) fn next_ready(&self) -> Option<Key> {
         self.ready.borrow_mut().pop_front()
     }
 
@@ -262,7 +262,7 @@ impl Waiting {
     }
 
     /// The keys of a database on which clients are blocked.
-    pub fn keys_of(&self, db: u8) -> Vec<Vec<u8>> {
+    pub(crate) fn keys_of(&self, db: u8) -> Vec<Vec<u8>> {
         let by_key = self.by_key.borrow();
         by_key
             .range((db, Vec::new())..)
@@ -272,7 +272,7 @@ impl Waiting {
     }
 
     /// Marks the next `max` keys as ready, round-robin, in case another server has written them.
-    pub fn note_some_ready(&self, max: usize) {
+    pub(crate) fn note_some_ready(&self, max: usize) {
         let after = self.polled.take().map_or(Unbounded, Excluded);
         let keys: Vec<Key> =
             self.by_key.borrow().range((after, Unbounded)).take(max).map(|(key, _)| key.clone()).collect();

@@ -69,13 +69,13 @@ impl Rate {
     }
 
     /// The mean.
-    pub fn mean(&self) -> f64 {
+    pub(crate) fn mean(&self) -> f64 {
         let count = self.at.clamp(1, 16);
         self.samples.iter().take(count).sum::<f64>() / count as f64
     }
 
     /// The mean, as a whole number.
-    pub fn per_second(&self) -> u64 {
+    pub(crate) fn per_second(&self) -> u64 {
         self.mean() as u64
     }
 }

@@ -112,7 +112,13 @@ fn cut_one(arg: &[u8]) -> Vec<u8> {
 }
 
 /// A slow command as the statistics show it: its name and keys, never its values.
-pub fn without_values(table: &Table, db: u8, args: &[&[u8]], at_unix: u64, micros: u64) -> SlowCommand {
+pub(crate) fn without_values(
+    table: &Table,
+    db: u8,
+    args: &[&[u8]],
+    at_unix: u64,
+    micros: u64,
+) -> SlowCommand {
     let (command, keys) = table.resolve(args).map_or_else(
         |_| Default::default(),
         |entry| (entry.full.clone(), entry.command.keys.positions(args).unwrap_or_default()),
@@ -184,7 +190,7 @@ impl Histogram {
     }
 
     /// The time in microseconds that `percent` of all do not exceed, at most 3 % too high.
-    pub fn percentile(&self, percent: f64) -> f64 {
+    pub(crate) fn percentile(&self, percent: f64) -> f64 {
         let wanted = (self.count as f64 * percent / 100.0).ceil().max(1.0) as u64;
         self.buckets.value_at_rank(wanted).map_or(0.0, |nanos| nanos as f64 / 1000.0)
     }
@@ -195,7 +201,7 @@ impl Histogram {
     }
 
     /// Cumulative counts at power-of-two bounds in microseconds.
-    pub fn by_power(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn by_power(&self) -> Vec<(u64, u64)> {
         let mut out: Vec<(u64, u64)> = Vec::new();
         for (nanos, seen) in self.buckets.cumulative() {
             let power = nanos.div_ceil(1000).next_power_of_two();

@@ -10,7 +10,9 @@ use crate::server::state::State;
 pub struct Standing {
     /// The server runs, and has filled in the other fields.
     pub is_known: bool,
+    /// It has a master.
     pub is_replica: bool,
+    /// It is connected to that master, and has its data.
     pub is_linked: bool,
     /// The present id, then the previous one. Empty if the data is not that of a stream.
     pub replication_ids: Vec<String>,
@@ -22,6 +24,7 @@ pub struct Standing {
     pub requests: u64,
 }
 
+/// A [`Standing`] that the server updates and the backup reads.
 pub type SharedStanding = Arc<Mutex<Standing>>;
 
 impl State {

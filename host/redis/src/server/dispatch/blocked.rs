@@ -21,7 +21,7 @@ const LINKS_MAX: usize = 16;
 
 impl Server {
     /// Answers the clients that wait for the number of keys, if it is known by now.
-    pub fn serve_counted(&mut self) {
+    pub(crate) fn serve_counted(&mut self) {
         let waiting = &self.state.clients.common.waiting;
         if self.is_busy()
             || self.state.is_committing()
@@ -39,7 +39,7 @@ impl Server {
 
     /// Runs the commands again that are blocked on keys which were written: key by key in the order of the
     /// writes, and for each key in the order of arrival.
-    pub fn serve_waiting(&mut self) {
+    pub(crate) fn serve_waiting(&mut self) {
         while !self.is_busy()
             && let Some(key) = self.state.clients.common.waiting.next_ready()
         {

@@ -70,7 +70,7 @@ impl Server {
     }
 
     /// The earliest expiry time, if keys may be due and active expiry is on.
-    pub fn overdue_since(&self) -> Option<u64> {
+    pub(crate) fn overdue_since(&self) -> Option<u64> {
         Some(self.keys.next_due())
             .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
     }
@@ -88,7 +88,7 @@ impl Server {
     }
 
     /// Logs a failure to delete expired keys, but not again and again during an outage.
-    pub fn warn_of_cleanup(&mut self, fail: &Fail) {
+    pub(crate) fn warn_of_cleanup(&mut self, fail: &Fail) {
         if self.state.diagnostics.cleanup_log.admit_warning() {
             tracing::warn!(error = %fail.line(), "cannot delete expired keys; they stay hidden");
         }
@@ -97,7 +97,7 @@ impl Server {
 
 impl Task {
     /// Waits until no script is paused. Returns whether there is anything to delete.
-    pub async fn has_garbage(&self) -> bool {
+    pub(crate) async fn has_garbage(&self) -> bool {
         self.until_resumed(false).await;
         self.server().has_garbage(&self.scheduler)
     }
@@ -126,7 +126,7 @@ impl Task {
     }
 
     /// Runs one cleanup transaction. Returns whether more work is waiting.
-    pub async fn clean_once(&self, snapshot: Arc<dyn Backend>) -> Option<Answer<bool>> {
+    pub(crate) async fn clean_once(&self, snapshot: Arc<dyn Backend>) -> Option<Answer<bool>> {
         let is_gateway = self.server().state.is_gateway();
         if is_gateway && !self.server().may_expire() {
             return Some(Ok(false));

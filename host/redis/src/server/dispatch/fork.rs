@@ -16,7 +16,7 @@ const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
 
 impl Task {
     /// Runs `units` from the start of the fork's transaction. `None` if the client was killed during a script.
-    pub async fn run_in_fork(
+    pub(crate) async fn run_in_fork(
         &self,
         client: &ClientRef,
         mut keys: Keyspace,

@@ -49,7 +49,7 @@ impl Outcome {
     /// # Errors
     /// The unit has to wait.
     #[inline]
-    pub fn into_answer(self) -> Result<Answer<Reply>, Deferral> {
+    pub(crate) fn into_answer(self) -> Result<Answer<Reply>, Deferral> {
         match self {
             Self::Replied(answer) => Ok(answer),
             Self::Paused => Ok(Ok(Reply::None)),
@@ -106,7 +106,7 @@ impl Server {
     }
 
     /// Runs a unit, commits it and publishes its effects. The caller writes the reply.
-    pub fn run_inline(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> Outcome {
+    pub(crate) fn run_inline(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> Outcome {
         client.borrow_mut().hold_pushes();
         // A database that takes no writes can still be read: expired keys are hidden.
         let _ = self.expire_due(EXPIRE_BEFORE);
@@ -143,7 +143,7 @@ impl Server {
     }
 
     /// Resumes this client's paused script for one time slice.
-    pub fn go_on_with_script(&mut self, client: &ClientRef) {
+    pub(crate) fn go_on_with_script(&mut self, client: &ClientRef) {
         let Some(mut busy) = self.state.busy.take() else { return };
         debug_assert!(busy.is_of(client) && !self.keys.is_shared(), "another task drives this script");
         let args = borrowed(&busy.args);

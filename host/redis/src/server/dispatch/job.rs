@@ -77,7 +77,7 @@ impl Job {
 
     /// Runs the units in the open transaction, and forgets any earlier run. Scripts are abandoned after
     /// `slices_max`.
-    pub fn execute(&mut self, keys: &mut Keyspace, slices_max: Option<u32>) -> Answer<Vec<Response>> {
+    pub(crate) fn execute(&mut self, keys: &mut Keyspace, slices_max: Option<u32>) -> Answer<Vec<Response>> {
         self.attempt.restart();
         let protocol = self.attempt.session.protocol;
         keys.set_budget(self.budget.clone());
@@ -123,7 +123,7 @@ impl Job {
 /// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any
 /// other failure is that of all. After a cache miss the other units still run, so that all their misses are
 /// known.
-pub fn execute_all(executor: &mut Executor<'_>, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
+pub(crate) fn execute_all(executor: &mut Executor<'_>, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
     let mut answers = Vec::with_capacity(units.len());
     for unit in units {
         let args = borrowed(&unit.unit.args);

@@ -41,7 +41,7 @@ use crate::resp::reply::Reply;
 
 pub(super) use self::cold::Loader;
 pub use self::inline::{Mode, Outcome};
-pub use self::job::{Job, execute_all};
+pub(crate) use self::job::{Job, execute_all};
 pub use self::owners::Ticket;
 pub use self::scheduler::{Flight, Scheduler, Task, Work};
 pub(super) use self::scheduler::{WORKER_STACK_BYTES, after_ready_tasks, attach};
@@ -64,8 +64,9 @@ mod scheduler;
 /// Approximate memory overhead per queued argument.
 const ARG_OVERHEAD: usize = 32;
 /// A unit that conflicts with other writers this often fails with [`CONTENDED`].
-pub const TRIES: usize = 100;
-pub const CONTENDED: Fail = Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
+pub(crate) const TRIES: usize = 100;
+pub(crate) const CONTENDED: Fail =
+    Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
 
 /// The result of admission: run the command, or send this reply instead.
 pub(super) enum Admitted {

@@ -64,7 +64,7 @@ impl Owners {
     }
 
     /// Returns those of `keys` whose queue begins with a unit other than that of `ticket`.
-    pub fn owned_by_others<'k>(
+    pub(crate) fn owned_by_others<'k>(
         &self,
         keys: impl Iterator<Item = (u8, &'k [u8])>,
         ticket: Option<&Ticket>,
@@ -86,7 +86,7 @@ impl Owners {
 }
 
 impl Ticket {
-    pub fn is_granted(&self) -> bool {
+    pub(crate) fn is_granted(&self) -> bool {
         self.claim.missing.get() == 0
     }
 
@@ -98,14 +98,14 @@ impl Ticket {
     }
 
     /// Waits until the unit owns its keys.
-    pub async fn granted(&self) {
+    pub(crate) async fn granted(&self) {
         while !self.is_granted() {
             self.claim.granted.notified().await;
         }
     }
 
     /// The length of the longest queue of its keys.
-    pub fn longest_queue(&self) -> usize {
+    pub(crate) fn longest_queue(&self) -> usize {
         let queues = self.owners.queues.borrow();
         let queues =
             self.keys.iter().filter_map(|(space, key)| queues[usize::from(*space) % SPACES].get(key));

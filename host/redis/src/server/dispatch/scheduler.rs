@@ -358,7 +358,7 @@ impl Task {
 
     /// Answers the client's request if it is cancelled, and returns whether it is.
     #[inline]
-    pub fn ends_cancelled(&self, client: &ClientRef) -> bool {
+    pub(crate) fn ends_cancelled(&self, client: &ClientRef) -> bool {
         let is_cancelled = client.borrow().check_cancelled();
         if is_cancelled {
             self.server().state.answer_cancelled(&mut client.borrow_mut());
@@ -368,7 +368,7 @@ impl Task {
 
     /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the
     /// request is cancelled, or because it is a blocked command whose time is up.
-    pub async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
+    pub(crate) async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
         let is_over = |client: &Client| {
             let until = client.blocked.as_ref().and_then(|blocked| blocked.until);
             client.is_cancelled()
@@ -402,7 +402,7 @@ impl Task {
 
     /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has
     /// ended.
-    pub async fn until_resumed(&self, writes: bool) {
+    pub(crate) async fn until_resumed(&self, writes: bool) {
         loop {
             let resumed = self.scheduler.resumed.notified();
             let must_wait = {

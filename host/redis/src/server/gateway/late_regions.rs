@@ -33,8 +33,11 @@ pub const fn region_timeout_ms(index_read_ms: u64) -> u64 {
 /// An entry of the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DueKey {
+    /// When the key expires.
     pub time: u64,
+    /// Its key space.
     pub space: u8,
+    /// Its name.
     pub name: Vec<u8>,
 }
 
@@ -78,6 +81,7 @@ pub struct LateRegions {
 }
 
 impl LateRegions {
+    /// Returns whether the region is late.
     pub fn contains(&self, region: u64) -> bool {
         self.queues.contains_key(&region)
     }
@@ -149,6 +153,7 @@ impl LateRegions {
         }
     }
 
+    /// Returns whether transactions wait for the region's reads, however slow they are (rule 4).
     pub fn is_awaited(&self, region: u64, now_ms: u64) -> bool {
         self.awaited_until_ms.get(&region).is_some_and(|until_ms| now_ms < *until_ms)
     }

@@ -49,7 +49,7 @@ pub fn apply(config: &Config) -> Result<(), String> {
 }
 
 /// Calls [`apply`] after a role change and logs any failure.
-pub fn follow_role(config: &Config) {
+pub(crate) fn follow_role(config: &Config) {
     if let Err(error) = apply(config) {
         tracing::warn!(error, "oom-score-adj has no effect");
     }

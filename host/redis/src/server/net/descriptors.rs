@@ -6,13 +6,13 @@ use crate::store::backend::Backend;
 const OWN: usize = 32;
 
 /// The number of file descriptors that the store and the server need, in addition to those of clients.
-pub fn needed_by(backend: &dyn Backend) -> usize {
+pub(crate) fn needed_by(backend: &dyn Backend) -> usize {
     backend.files_max() + OWN
 }
 
 /// Returns how many of `wanted` clients fit with `kept` descriptors reserved for files. Raises the process
 /// limit as far as needed and permitted.
-pub fn room_for(wanted: usize, kept: usize) -> usize {
+pub(crate) fn room_for(wanted: usize, kept: usize) -> usize {
     let limit = nokv_net::raise_descriptor_limit(wanted.saturating_add(kept) as u64);
     clients_within(usize::try_from(limit).unwrap_or(usize::MAX), wanted, kept)
 }

@@ -169,7 +169,7 @@ impl Listeners {
     ///
     /// # Errors
     /// Resolving or binding fails. The old addresses are then kept, or rebound if possible.
-    pub fn listen_again(&mut self, config: &Config) -> Result<(), String> {
+    pub(crate) fn listen_again(&mut self, config: &Config) -> Result<(), String> {
         if config.port == 0 {
             self.close();
             self.port = None;

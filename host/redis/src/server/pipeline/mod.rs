@@ -29,7 +29,7 @@ use super::dispatch::Mode;
 use super::parsed::Requests;
 use super::prepare::Prepared;
 use super::state::Server;
-use crate::commands::{Entry, Flags, Table};
+use crate::commands::{Entry, Flags};
 use crate::executor::Request;
 use crate::fail::Fail;
 use crate::resp::reply::push_integer;
@@ -42,13 +42,6 @@ const BYTES_MAX: usize = 64 << 10;
 /// No more commands join once the replies exceed this size, so that short ranges do not add up to the read
 /// budget.
 const REPLY_BYTES_MAX: usize = 8 << 10;
-
-/// Returns whether the named command may join a pipeline.
-pub fn is_plain(name: &str) -> bool {
-    Table::shared()
-        .find(name.as_bytes())
-        .is_some_and(|command| command.name == name && command.flags.has(Flags::CHEAP))
-}
 
 /// The commands of a transaction that did not commit yet.
 #[derive(Default)]
@@ -327,7 +320,7 @@ impl Server {
     }
 
     /// Discards the pipeline's commands and replies.
-    pub fn undo(&self, pipeline: &mut Pipeline, client: &ClientRef) {
+    pub(crate) fn undo(&self, pipeline: &mut Pipeline, client: &ClientRef) {
         pipeline.ran.clear();
         client.borrow_mut().output.buffer.truncate(pipeline.replies_from);
     }

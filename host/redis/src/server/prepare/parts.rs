@@ -13,10 +13,12 @@ pub(in crate::server) const COMMANDS_MAX: usize = 128;
 /// The commands of a rehearsal: a trial run that finds cache misses, and never commits.
 pub struct Parts<'a> {
     table: &'static Table,
+    /// The arguments of each command.
     pub all: Vec<Vec<&'a [u8]>>,
 }
 
 impl<'a> Parts<'a> {
+    /// Starts without commands.
     pub const fn new(table: &'static Table) -> Self {
         Self { table, all: Vec::new() }
     }

@@ -19,7 +19,7 @@ use crate::fail::Answer;
 use crate::settings::Setting;
 use crate::store::effects::{Class, Effects, Listeners};
 
-pub use self::queries::peer_query;
+pub(crate) use self::queries::peer_query;
 pub use self::subscribers::{Subscribers, Subscription, Topic};
 
 pub(crate) mod contact;
@@ -101,6 +101,7 @@ pub enum Change<'c> {
 /// A server of a shared store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peer {
+    /// The random id of its process.
     pub run_id: String,
     /// The host that clients connect to; empty if unknown.
     pub host: String,
@@ -276,7 +277,7 @@ impl State {
     }
 
     /// The keyspace events that any server asks for.
-    pub fn listened(&self) -> Class {
+    pub(crate) fn listened(&self) -> Class {
         let status = &self.remote_status;
         Class(
             status
@@ -287,7 +288,7 @@ impl State {
     }
 
     /// Returns whether any server may have a blocked client.
-    pub fn has_blocked(&self) -> bool {
+    pub(crate) fn has_blocked(&self) -> bool {
         !self.clients.common.waiting.is_empty() || self.remote_status.peers_block()
     }
 
@@ -311,7 +312,7 @@ impl State {
 
     /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is
     /// announced.
-    pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
+    pub(crate) fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
         let announced = &self.config.announced;
         let own = &mut self.remote_status.own;
         let host = self.remote_status.host.as_deref().unwrap_or(host);
@@ -341,7 +342,7 @@ impl State {
     }
 
     /// Replaces the list of peers. Returns whether one has left.
-    pub fn set_peers(&mut self, peers: Option<Vec<Peer>>) -> bool {
+    pub(crate) fn set_peers(&mut self, peers: Option<Vec<Peer>>) -> bool {
         if let Some(peers) = &peers {
             let serving: Vec<Peer> = peers.iter().filter(|peer| !peer.is_behind).cloned().collect();
             self.announce_departures(&self.remote_status.own.clone(), &serving);

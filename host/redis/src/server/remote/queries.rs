@@ -19,7 +19,7 @@ use crate::server::state::State;
 pub(crate) const COUNTS: &[&[u8]] = &[b"counts"];
 
 /// The query that a command needs the peers to answer.
-pub fn peer_query<'a>(entry: &Entry, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
+pub(crate) fn peer_query<'a>(entry: &Entry, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
     match (entry.parent.map(|parent| parent.name), entry.command.name) {
         (Some("client"), "list" | "kill" | "unblock") => args.get(1..),
         (None, "info") if info::shows("clients", args) => Some(COUNTS),
@@ -29,7 +29,7 @@ pub fn peer_query<'a>(entry: &Entry, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u
 
 impl State {
     /// Answers a peer's query, and carries it out if `acts`. An invalid query has an empty answer.
-    pub fn answer_peer(&mut self, query: &[&[u8]], acts: bool) -> String {
+    pub(crate) fn answer_peer(&mut self, query: &[&[u8]], acts: bool) -> String {
         let Some((name, args)) = query.split_first() else { return String::new() };
         let answer = match name.to_ascii_lowercase().as_slice() {
             b"list" => clients::list_own(self, args),
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Caches the position that the peers have answered for a cursor, or that none knows it.
-    pub fn adopt_cursor(&self, cursor: u64, answers: &[String]) {
+    pub(crate) fn adopt_cursor(&self, cursor: u64, answers: &[String]) {
         let mut positions = answers.iter().filter_map(|answer| base16ct::lower::decode_vec(answer).ok());
         self.cursors.adopt(cursor, positions.find(|position| !position.is_empty()));
     }

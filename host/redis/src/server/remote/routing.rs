@@ -19,31 +19,31 @@ pub struct Routing {
 impl Routing {
     /// Returns the running deadline. Without one, `new_ms` becomes the deadline.
     #[inline]
-    pub fn deadline_or_start(&mut self, new_ms: u64) -> u64 {
+    pub(crate) fn deadline_or_start(&mut self, new_ms: u64) -> u64 {
         *self.deadline_ms.get_or_insert(new_ms)
     }
 
     /// Gives the next request a full timeout.
     #[inline]
-    pub const fn clear_deadline(&mut self) {
+    pub(crate) const fn clear_deadline(&mut self) {
         self.deadline_ms = None;
     }
 
     /// Returns whether the next unit may share a transaction with others.
     #[inline]
-    pub const fn may_share(&self) -> bool {
+    pub(crate) const fn may_share(&self) -> bool {
         self.isolated_units == 0
     }
 
     /// Makes each of the next `units` run in its own transaction.
     #[inline]
-    pub const fn isolate(&mut self, units: usize) {
+    pub(crate) const fn isolate(&mut self, units: usize) {
         self.isolated_units = units;
     }
 
     /// Records that `units` have their replies.
     #[inline]
-    pub const fn note_finished(&mut self, units: usize) {
+    pub(crate) const fn note_finished(&mut self, units: usize) {
         self.isolated_units = self.isolated_units.saturating_sub(units);
     }
 }

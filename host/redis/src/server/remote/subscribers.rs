@@ -69,7 +69,7 @@ impl Subscribers {
 
 impl Clients {
     /// The subscribers at this server.
-    pub fn own_subscribers(&self, topic: Topic) -> &BTreeMap<Vec<u8>, BTreeSet<u64>> {
+    pub(crate) fn own_subscribers(&self, topic: Topic) -> &BTreeMap<Vec<u8>, BTreeSet<u64>> {
         static NONE: BTreeMap<Vec<u8>, BTreeSet<u64>> = BTreeMap::new();
         match topic {
             Topic::Channel => &self.pubsub.channels,

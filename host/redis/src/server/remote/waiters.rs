@@ -47,7 +47,7 @@ fn key_of(name: &[u8]) -> Option<Key> {
 impl Clients {
     /// The wait queues that have changed, or `all`, each with the arrival of its first client; 0 if it is
     /// empty.
-    pub fn take_wait_queues(&self, all: bool) -> Vec<(Subscription, u32)> {
+    pub(crate) fn take_wait_queues(&self, all: bool) -> Vec<(Subscription, u32)> {
         let waiting = &self.common.waiting;
         let mut queues = waiting.new_heads.borrow_mut().as_mut().map(std::mem::take).unwrap_or_default();
         if all {
@@ -64,7 +64,7 @@ impl Clients {
 
 impl State {
     /// Starts or stops recording which subscriptions and wait queues change.
-    pub fn record_for_peers(&mut self, is_on: bool) {
+    pub(crate) fn record_for_peers(&mut self, is_on: bool) {
         if self.remote_status.unreported.is_some() != is_on {
             self.remote_status.unreported = is_on.then(BTreeSet::new);
             *self.clients.common.waiting.new_heads.borrow_mut() = is_on.then(BTreeSet::new);
@@ -72,7 +72,7 @@ impl State {
     }
 
     /// Handles a peer's report that its wait queue has a new first client or is empty.
-    pub fn note_peer_queue(&mut self, name: &[u8]) {
+    pub(crate) fn note_peer_queue(&mut self, name: &[u8]) {
         if let Some(key) = key_of(name)
             && self.remote_status.yielded.remove(&key).is_some()
         {

@@ -25,6 +25,7 @@ pub(super) const CANCELLED: &str =
 pub struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
+    /// Returns whether the request is cancelled.
     #[inline]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
@@ -64,7 +65,7 @@ impl RequestState {
 impl Client {
     /// Returns whether the request must start no further attempt.
     #[inline]
-    pub fn is_cancelled(&self) -> bool {
+    pub(crate) fn is_cancelled(&self) -> bool {
         self.request.cancellation.is_set() || (self.request.wait.is_input_closed() && self.waits_for_others())
     }
 
@@ -77,7 +78,7 @@ impl Client {
 
     /// Names the command of the oldest unanswered request.
     #[inline]
-    pub fn set_expected_reply(&mut self, entry: Option<&Entry>) {
+    pub(crate) fn set_expected_reply(&mut self, entry: Option<&Entry>) {
         self.request.apply(WaitEvent::Expecting(entry.map_or(Expects::Reply, Expects::of)));
     }
 
@@ -157,7 +158,7 @@ impl Client {
 
 impl State {
     /// Answers a cancelled request, and closes its connection. No attempt of it may be running.
-    pub fn answer_cancelled(&mut self, client: &mut Client) {
+    pub(crate) fn answer_cancelled(&mut self, client: &mut Client) {
         // After `WAIT`, the error would seem to be about the writes before it.
         if client.close.is_none() && client.stop_waiting().is_none_or(|blocked| !blocked.keys.is_empty()) {
             self.diagnostics.counters.totals.cancelled += 1;

@@ -96,7 +96,7 @@ impl Client {
 
 impl State {
     /// Updates the client's share of `clients_bytes`.
-    pub fn note_bytes(&mut self, client: &mut Client) {
+    pub(crate) fn note_bytes(&mut self, client: &mut Client) {
         client.trim_output();
         // A client that is being dropped must not cause further evictions.
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
@@ -148,7 +148,7 @@ impl State {
     }
 
     /// Disconnects the largest clients until the total is within `maxmemory-clients`.
-    pub fn shed_clients(&mut self) {
+    pub(crate) fn shed_clients(&mut self) {
         if (1..self.clients.bytes).contains(&self.config.clients_limit()) && self.ledger.headroom.get() == 0 {
             self.enforce_limit();
             for client in Vec::from_iter(self.clients.by_id.values().cloned()) {

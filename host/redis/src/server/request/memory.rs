@@ -106,19 +106,19 @@ impl Client {
     }
 
     /// Returns whether the pool has refused the current attempt.
-    pub fn lacks_memory(&self) -> bool {
+    pub(crate) fn lacks_memory(&self) -> bool {
         self.request.memory.attempt.as_ref().is_some_and(|attempt| attempt.is_refused())
     }
 
     /// Makes the next attempt wait until it has `bytes`.
-    pub fn want_memory(&mut self, bytes: usize) {
+    pub(crate) fn want_memory(&mut self, bytes: usize) {
         self.request.memory.wanted_bytes = self.request.memory.wanted_bytes.max(bytes);
     }
 
     /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one
     /// needs [`Task::until_attempt_reserved`].
     #[inline]
-    pub fn end_attempt(&mut self) -> bool {
+    pub(crate) fn end_attempt(&mut self) -> bool {
         if let Some(attempt) = self.request.memory.attempt.take() {
             self.want_memory(attempt.next_size());
         }
@@ -168,19 +168,19 @@ impl State {
     /// The bytes that a client may hold for requests, and again for replies, without being charged to the
     /// pool.
     #[inline]
-    pub fn allowance(&self) -> usize {
+    pub(crate) fn allowance(&self) -> usize {
         self.pool.allowance()
     }
 
     /// The size of a reply that the pool could take now.
     #[inline]
-    pub fn reply_room(&self) -> usize {
+    pub(crate) fn reply_room(&self) -> usize {
         self.pool.room().max(self.allowance())
     }
 
     /// The replies that a leader may commit to for this client: its reservation, and its share of the free
     /// memory.
-    pub fn reply_allowance(&self, client: &Client) -> usize {
+    pub(crate) fn reply_allowance(&self, client: &Client) -> usize {
         let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
         reserved + (self.pool.room() / self.clients.by_id.len().max(1)).max(self.allowance())
     }

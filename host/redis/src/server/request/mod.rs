@@ -147,7 +147,7 @@ impl Client {
 
     /// Returns whether a task has the request.
     #[inline]
-    pub const fn is_in_flight(&self) -> bool {
+    pub(crate) const fn is_in_flight(&self) -> bool {
         !matches!(self.request.phase, Phase::Ready | Phase::Postponed)
     }
 

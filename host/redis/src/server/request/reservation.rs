@@ -58,7 +58,7 @@ impl Meter {
     }
 
     /// Charges fetched rows, of which a transaction keeps at most `kept_max` bytes.
-    pub fn add_rows(&self, bytes: usize, kept_max: usize) -> bool {
+    pub(crate) fn add_rows(&self, bytes: usize, kept_max: usize) -> bool {
         if self.fetched.load(Relaxed) < kept_max && !self.is_refused() {
             self.fetched.fetch_add(bytes, Relaxed);
         }

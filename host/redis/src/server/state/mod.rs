@@ -16,7 +16,7 @@ use super::clients::client::{Client, ClientRef, Close, Unblock};
 use super::clients::monitor;
 use super::clock::{Clock, now_ms};
 use super::diagnostics::audit;
-pub use super::diagnostics::counters::{CommandCounters, Counters, Rate};
+pub use super::diagnostics::counters::{CommandCounters, Counters};
 use super::diagnostics::latency::{Slow, cut, without_values};
 use super::dispatch::Scheduler;
 use super::gateway::Frontend;
@@ -126,33 +126,33 @@ impl Shared {
 
 impl Diagnostics {
     /// Counts a rejected command.
-    pub fn note_rejected(&mut self, entry: &Entry) {
+    pub(crate) fn note_rejected(&mut self, entry: &Entry) {
         if let Some(counters) = self.counters.by_command.get_mut(entry.counted) {
             counters.rejected += 1;
         }
     }
 
     /// Counts an error reply.
-    pub fn note_error(&mut self, line: &str) {
+    pub(crate) fn note_error(&mut self, line: &str) {
         self.counters.count_errors(line.split(' ').next().unwrap_or_default(), 1);
     }
 }
 
 impl Clients {
     /// Makes the ids of new clients start after `base`.
-    pub const fn number_clients_from(&mut self, base: u64) {
+    pub(crate) const fn number_clients_from(&mut self, base: u64) {
         self.last_id = base;
     }
 
     /// Allocates a client id.
-    pub const fn next_client(&mut self) -> u64 {
+    pub(crate) const fn next_client(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
     /// Applies a changed user to the clients authenticated as it. Disconnects those with subscriptions that
     /// are now forbidden, or all if the user was deleted (`None`). `me` receives its pending replies first.
-    pub fn replace_user(&mut self, me: &ClientRef, name: &str, user: Option<&Rc<User>>) {
+    pub(crate) fn replace_user(&mut self, me: &ClientRef, name: &str, user: Option<&Rc<User>>) {
         for other in self.by_id.values() {
             let mut client = other.borrow_mut();
             if client.user.as_ref().is_some_and(|old| old.name == name) {
@@ -212,7 +212,7 @@ impl State {
     }
 
     /// Records an executed command in the counters, `SLOWLOG` and `LATENCY`.
-    pub fn note_run(
+    pub(crate) fn note_run(
         &mut self,
         client: &ClientRef,
         entry: &'static Entry,
@@ -225,19 +225,25 @@ impl State {
     }
 
     /// Counts a command that ran.
-    pub fn count_run(&mut self, entry: &Entry, spent: Duration, has_failed: bool) {
+    pub(crate) fn count_run(&mut self, entry: &Entry, spent: Duration, has_failed: bool) {
         self.diagnostics.counters.count_run(entry, spent, has_failed, self.config.latency_tracking);
     }
 
     /// How long a command has to take for SLOWLOG or LATENCY to keep it.
-    pub fn slow_from(&self) -> Option<Duration> {
+    pub(crate) fn slow_from(&self) -> Option<Duration> {
         let slow = if self.config.slow_kept > 0 { u64::try_from(self.config.slow_micros).ok() } else { None };
         let spike = (self.config.latency_ms != 0).then(|| Duration::from_millis(self.config.latency_ms));
         slow.map(Duration::from_micros).into_iter().chain(spike).min()
     }
 
     /// Records a command in `SLOWLOG` and `LATENCY` if it reached their thresholds.
-    pub fn note_slow(&mut self, client: &ClientRef, command: &Command, args: &[&[u8]], spent: Duration) {
+    pub(crate) fn note_slow(
+        &mut self,
+        client: &ClientRef,
+        command: &Command,
+        args: &[&[u8]],
+        spent: Duration,
+    ) {
         let micros = u64::try_from(spent.as_micros()).unwrap_or(u64::MAX);
         self.note_spike(if command.flags.has(Flags::FAST) { "fast-command" } else { "command" }, spent);
         let is_slow = u64::try_from(self.config.slow_micros).is_ok_and(|from| micros >= from);
@@ -254,7 +260,7 @@ impl State {
     }
 
     /// Records a `LATENCY` event if it reached the threshold.
-    pub fn note_spike(&mut self, event: &'static str, spent: Duration) {
+    pub(crate) fn note_spike(&mut self, event: &'static str, spent: Duration) {
         let threshold = u128::from(self.config.latency_ms);
         if threshold != 0 && spent.as_millis() >= threshold {
             self.diagnostics.latency.note(
@@ -266,7 +272,7 @@ impl State {
     }
 
     /// Ends a client's blocked command. Returns false if it was not blocked.
-    pub fn stop_waiting(&mut self, client: &ClientRef, unblock: Unblock) -> bool {
+    pub(crate) fn stop_waiting(&mut self, client: &ClientRef, unblock: Unblock) -> bool {
         // A command in flight may have taken an element, which must not be lost.
         if client.borrow().is_in_flight() && client.borrow().blocked.is_some() {
             client.borrow_mut().unblocked = Some(unblock);
@@ -300,7 +306,7 @@ impl State {
     }
 
     /// Periodic client checks: idle timeout, buffer limits, memory accounting and the end of `CLIENT PAUSE`.
-    pub fn look_at_clients(&mut self) {
+    pub(crate) fn look_at_clients(&mut self) {
         let timeout = self.config.timeout;
         let clients: Vec<ClientRef> = self.clients.awake.values().cloned().collect();
         for client in &clients {
@@ -324,7 +330,7 @@ impl State {
     }
 
     /// Reserves `kept` file descriptors for the store, lowering `maxclients` if necessary.
-    pub fn leave_files(&mut self, kept: usize) {
+    pub(crate) fn leave_files(&mut self, kept: usize) {
         self.clients.files_kept = kept;
         let wanted = self.config.clients_max;
         let most = descriptors::room_for(self.config.clients_max, kept);
@@ -351,7 +357,7 @@ impl State {
     }
 
     /// Ends `CLIENT PAUSE` and wakes all clients. During a shutdown or a failover, writes stay paused.
-    pub fn end_pause(&mut self) {
+    pub(crate) fn end_pause(&mut self) {
         self.clients.pause = self.own_pause();
         self.resume_tasks();
         for client in self.clients.by_id.values() {

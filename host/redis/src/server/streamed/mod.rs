@@ -6,49 +6,26 @@
 //!    unread.
 //! 4. A reply that must be buffered whole is subject to the usual reply limits, and fails with their error.
 
-pub use nokv_redis_data::steps::{FROM, Next, Rest, Write, name, value};
+pub use nokv_redis_data::steps::Rest;
 
 use nokv_redis_data::steps::STEP_BYTES;
 
-use super::clients::client::ReplyMode;
-use super::clients::client::{Client, ClientRef, Close};
+use super::clients::client::{Client, ClientRef, Close, ReplyMode};
 use super::dispatch::Flight;
 use super::state::Server;
 use crate::commands::Call;
 use crate::fail::Answer;
-use crate::resp::reply::{Reply, Shape};
-use crate::store::backend::Cursor;
+use crate::resp::reply::Reply;
 
 /// Bytes that a client may leave unread before the next step waits.
 pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
 
 impl Call<'_> {
-    /// Returns whether a reply of `count` elements may be streamed. Never inside a transaction, which has one
-    /// combined reply.
-    pub fn may_step(&self, count: u64) -> bool {
-        count >= FROM && !self.in_exec && self.may_stream()
-    }
-
     /// Returns whether the client and the store allow streamed replies.
     pub(crate) fn may_stream(&self) -> bool {
         self.client.borrow().output.reply_mode == ReplyMode::On
             // A shared store may not keep a cursor's snapshot for long.
             && !self.keys.is_shared()
-    }
-
-    /// Streams the next `count` elements of a cursor. Requires [`Call::may_step`].
-    pub fn in_steps(&self, shape: Shape, count: u64, cursor: Box<dyn Cursor>, write: Write) -> Reply {
-        self.later(Rest::Elements { cursor, head: Some(shape), left: count, write })
-    }
-
-    /// Builds the reply incrementally from the results of `next`. Requires [`Call::may_step`].
-    pub fn find_in_steps(&self, next: Next) -> Reply {
-        self.later(Rest::Found { next, count: 0, written: Vec::new() })
-    }
-
-    fn later(&self, rest: Rest) -> Reply {
-        self.client.borrow_mut().output.rest = Some(Box::new(rest));
-        Reply::None
     }
 }
 

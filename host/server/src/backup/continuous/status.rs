@@ -11,7 +11,7 @@ use nokv_metrics::internal::{BACKUP_KEY, Source, render_figures};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use nokv_net::internal::units::{exact_bytes, whole_seconds};
-use nokv_redis::server::diagnostics::role_status::{self, SharedStanding};
+use nokv_redis::internal::role_status::{self, SharedStanding};
 use serde_json::{Value as Json, json};
 
 use crate::Error;

@@ -114,7 +114,7 @@ fn a_replica_whose_expired_key_another_program_dropped_syncs_fully() {
     replica.catch_up(&mut master);
     replica.stop();
     master.ask("PERSIST session");
-    let later = nokv_db::ManualClock::new(nokv_redis::server::clock::now_ms() + 2_000_000);
+    let later = nokv_db::ManualClock::new(nokv_redis::internal::now_ms() + 2_000_000);
     let options = nokv_db::Options { clock: Some(std::sync::Arc::new(later)), ..nokv_db::Options::new("db") };
     let db = nokv_testkit::open_db(replica.disk.clone(), options).unwrap();
     db.compact_range(CfId::DEFAULT, None, None).unwrap();

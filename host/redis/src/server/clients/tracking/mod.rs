@@ -15,11 +15,8 @@ use nokv_db::internal::within_budget;
 
 use super::client::Client;
 use super::subscriptions::Names;
-use crate::commands::{Command, Flags};
 use crate::resp::reply::{Protocol, Reply};
-use crate::server::state::Clients;
-use crate::server::state::State;
-use crate::store::effects::Effects;
+use crate::server::state::{Clients, State};
 
 /// The channel on which RESP2 clients receive redirected invalidations.
 const CHANNEL: &str = "__redis__:invalidate";
@@ -28,7 +25,7 @@ const KEY_BYTES: usize = 512;
 /// Memory overhead per entry.
 const ENTRY_BYTES: usize = 192;
 /// Maximum entries evicted per call for `tracking-table-max-keys`.
-pub const EVICTED_AT_ONCE: usize = 1000;
+pub(crate) const EVICTED_AT_ONCE: usize = 1000;
 
 /// The keys for which a client receives invalidations.
 #[derive(Debug)]
@@ -121,7 +118,7 @@ impl Tracking {
     }
 
     /// Returns whether a client may cache what a key held before a commit.
-    pub fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
+    pub(crate) fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
         self.keys.get(key).is_some_and(|readers| readers.snapshot < commit)
     }
 
@@ -222,20 +219,6 @@ pub struct Changed<'c> {
     pub are_all: bool,
 }
 
-/// Records the keys that a command read and the client may cache. They enter the table at the commit.
-pub fn note_read(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
-    if command.flags.has(Flags::READ) && !command.runs_script() {
-        note_keys(effects, client, command, args);
-    }
-}
-
-/// Records all keys of a call, as [`note_read`] does.
-pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
-    if client.tracks_reads() {
-        nokv_redis_executor::executor::note_cached(effects, &command.keys, args);
-    }
-}
-
 impl Clients {
     fn has_tracks(&self, id: u64, test: impl FnOnce(&Tracks) -> bool) -> bool {
         self.by_id.get(&id).is_some_and(|client| client.borrow().tracks.as_deref().is_some_and(test))
@@ -257,7 +240,7 @@ impl Clients {
 
     /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may
     /// cache the key.
-    pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
+    pub(crate) fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
         /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens
         /// within this time after its expiry.
         const DELETION_MS: u64 = 1000;
@@ -279,7 +262,7 @@ impl Clients {
 
 impl State {
     /// Sends the invalidations for a commit and registers its reads.
-    pub fn tell_trackers(&mut self, changed: Changed<'_>) {
+    pub(crate) fn tell_trackers(&mut self, changed: Changed<'_>) {
         self.send_invalidations(None, changed);
     }
 
@@ -331,7 +314,7 @@ impl State {
 
     /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
     /// value.
-    pub fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
+    pub(crate) fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
         for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
             let readers = self.clients.tracking.take(key);
             self.invalidate_readers(&readers, key, None);
@@ -340,7 +323,7 @@ impl State {
     }
 
     /// Sends one client an invalidation for a key, if the client may have cached the key.
-    pub fn invalidate_for(&self, id: u64, key: &[u8]) {
+    pub(crate) fn invalidate_for(&self, id: u64, key: &[u8]) {
         if self.clients.has_prefix_of(id, key)
             || (self.clients.is_reader(id, key) && self.clients.has_tracks(id, |_| true))
         {
@@ -414,7 +397,7 @@ impl State {
     }
 
     /// Evicts keys from an oversized tracking table.
-    pub fn shrink_tracking(&mut self) {
+    pub(crate) fn shrink_tracking(&mut self) {
         self.shrink_tracking_to(within_budget(usize::MAX));
     }
 

@@ -29,7 +29,7 @@ impl Call<'_> {
     ///
     /// # Errors
     /// A storage error.
-    pub fn spare_watched(&mut self, dbs: &[u8]) -> Answer<()> {
+    pub(crate) fn spare_watched(&mut self, dbs: &[u8]) -> Answer<()> {
         for (client, watched) in self.watched_in(dbs) {
             let table = self.untouched(client, &watched)?;
             let name = (client, watched.db, watched.condition.key);
@@ -44,7 +44,7 @@ impl Call<'_> {
     ///
     /// # Errors
     /// A storage error.
-    pub fn swap_watched(&mut self, a: u8, b: u8) -> Answer<()> {
+    pub(crate) fn swap_watched(&mut self, a: u8, b: u8) -> Answer<()> {
         for (client, watched) in self.watched_in(&[a, b]) {
             let other = if watched.db == a { b } else { a };
             let is_untouched = self.untouched(client, &watched)?.is_some();
@@ -87,13 +87,13 @@ impl Call<'_> {
 
 impl Clients {
     /// Clears `has_watches` once no client watches a key. Called periodically.
-    pub fn look_for_watches(&mut self) {
+    pub(crate) fn look_for_watches(&mut self) {
         self.has_watches =
             self.has_watches && self.by_id.values().any(|client| !client.borrow().watched.is_empty());
     }
 
     /// Applies the recorded watch updates after `changes` committed at `seq`.
-    pub fn rewatch(&self, rewatched: Rewatched, changes: &Changes, seq: u64) {
+    pub(crate) fn rewatch(&self, rewatched: Rewatched, changes: &Changes, seq: u64) {
         for ((client, db, key), table) in rewatched {
             let Some(client) = self.by_id.get(&client) else { continue };
             let mut client = client.borrow_mut();

@@ -24,7 +24,7 @@ impl Server {
     ///
     /// # Errors
     /// An admission error, the error of the command, or that of its commit.
-    pub fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
+    pub(crate) fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
         let answer = match self.check(client, None, args)? {
             Admitted::Run(entry, room) => self.run(client, entry, args, room),
             Admitted::Answered(reply) => Ok(reply),

@@ -25,7 +25,7 @@ const SLACK_BYTES_MAX: u64 = 1 << 20;
 /// The error when `maxmemory` is exceeded and nothing can be evicted.
 pub use nokv_redis_executor::executor::NO_ROOM;
 /// The `maxmemory` error for an `EXEC` whose transaction would add data.
-pub const NO_ROOM_FOR_ALL: Fail = Fail::of(
+pub(crate) const NO_ROOM_FOR_ALL: Fail = Fail::of(
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 );
 
@@ -254,7 +254,7 @@ pub(crate) fn configure(keys: &mut Keyspace, config: &Config, is_gateway: bool) 
 }
 
 /// Configures a gateway's LRU/LFU access tracking for its eviction policy.
-pub fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
+pub(crate) fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
     keys.uses().ignore_reads(config.evicts_by_modification);
     keys.uses().note(config.eviction.noted(), now_ms);
 }
