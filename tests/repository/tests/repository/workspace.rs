@@ -28,7 +28,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/cluster/client", "nokv-client", 7),
     ("host/redis/executor", "nokv-redis-executor", 8),
     ("host/redis", "nokv-redis", 9),
-    ("host/cluster/sim", "nokv-sim", 8),
+    ("tests/support/sim", "nokv-sim", 8),
     ("host/redis/cluster", "nokv-redis-cluster", 10),
     ("host/metrics", "nokv-metrics", 7),
     ("host/cluster/node", "nokv-node", 12),
@@ -433,7 +433,8 @@ fn every_declared_dependency_is_used() {
             parts.iter().flat_map(|part| rust_files(&base.join(part))).map(|f| code_of(&read(&f))).collect()
         };
         let sources = code_below(&["src"]);
-        let tests = code_below(&["tests", "benches", "examples"]);
+        let suites = if *folder == "host" { "../tests/nokv" } else { "tests" };
+        let tests = code_below(&[suites, "benches", "examples"]);
         // Examples in the docs are tests, too.
         let mut docs: Vec<String> = rust_files(&base.join("src")).iter().map(|f| read(f)).collect();
         // This package compiles the examples of the manual.

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use tempfile::TempDir;
 
 /// What `.ci/firmware` left on its chip of 256 KiB, after twelve kills. Never rewrite it.
-const FIRMWARE: &[u8] = include_bytes!("../../../tests/compat/golden/flash/firmware-256k.img");
+const FIRMWARE: &[u8] = include_bytes!("../../compat/golden/flash/firmware-256k.img");
 const FIRMWARE_KEYS: u32 = 2621;
 const BUILD: &str = "flash build new.img --workdir db --capacity 256KiB --ram 20KiB --write-size 8";
 

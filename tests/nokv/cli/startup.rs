@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use nokv_testkit::process::TestProcess;
 
-const PACKAGED: &str = include_str!("../../packaging/redis.conf");
+const PACKAGED: &str = include_str!("../../../host/packaging/redis.conf");
 
 fn nokv(dir: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));

@@ -2,7 +2,7 @@
 # Replaces ssh, scp and systemd for the manual's deployment. A machine is a loopback address, and a directory with that
 # name in place of its root directory.
 
-unit=$(dirname "${BASH_SOURCE[0]}")/../../packaging/cluster/nokv-node.service
+unit=$(dirname "${BASH_SOURCE[0]}")/../../../host/packaging/cluster/nokv-node.service
 
 # scp FILE... USER@HOST:DIR
 scp() {

@@ -160,7 +160,7 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
     let page = &pages()["deploy.md"];
     let all: Vec<_> = examples(page).into_iter().filter(|(_, lines)| needs_machines(lines)).collect();
     assert!(page.lines().skip(all[0].0 - 1).take_while(|line| *line != "```").count() <= 10);
-    let mut lines = vec![format!("source '{}/tests/cli/machines.sh'", env!("CARGO_MANIFEST_DIR"))];
+    let mut lines = vec![format!("source '{}/../tests/nokv/cli/machines.sh'", env!("CARGO_MANIFEST_DIR"))];
     let (_, file) = page.split_once("```toml\n").expect("the node's file");
     let (file, _) = file.split_once("```").expect("its end");
     lines.push(format!("cat > node.toml <<'EOF'\n{}EOF", file.replace(MACHINES.0, MACHINES.1)));

@@ -118,7 +118,7 @@ fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Sta
     if let Some(first) = failed.into_inner().into_iter().next() {
         let (shrunk, path) = (
             first.shrunk(run),
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/regression/gateway_simulation/found.rs"),
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/nokv/regression/gateway_simulation/found.rs"),
         );
         panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.append_test(path));
     }
