@@ -1,6 +1,6 @@
 //! The bytes that a command reads and writes on a store grow no faster with its object than Redis documents.
 
-#[path = "../../../../host/redis/src/tests/command_costs/check.rs"]
+#[path = "../../../../host/redis/server/src/tests/command_costs/check.rs"]
 pub mod check;
 
 use nokv_sim::WorldOptions;

@@ -28,7 +28,7 @@ fn product_files(folder: &Path) -> impl Iterator<Item = (PathBuf, String)> {
 
 #[test]
 fn no_module_of_the_server_uses_a_higher_layer() {
-    let folder = root().join("host/redis/src/server");
+    let folder = root().join("host/redis/server/src/server");
     let header = read(&folder.join("mod.rs"));
     let layers = layers(&header);
 

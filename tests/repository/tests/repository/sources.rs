@@ -52,7 +52,7 @@ fn only_the_file_system_package_creates_files() {
         "mkdirat(",
     ];
     // The second writes to a file of the kernel.
-    let exempt = ["vfs-std/src/sys", "host/redis/src/server/memory/oom.rs"];
+    let exempt = ["vfs-std/src/sys", "host/redis/server/src/server/memory/oom.rs"];
     let is_test = |file: &Path| file.iter().any(|part| part.to_string_lossy().contains("test"));
 
     let mut found = Vec::new();

@@ -1,6 +1,6 @@
 //! The disk waits in a row of every data command, with nothing in the block cache or the page cache.
 
-#[path = "../../../../../host/redis/src/tests/command_costs/check.rs"]
+#[path = "../../../../../host/redis/server/src/tests/command_costs/check.rs"]
 #[allow(dead_code, reason = "the bounds of bytes are checked elsewhere")]
 mod check;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 const TABLE: &str = include_str!("table.txt");
-const MANUAL: &str = include_str!("../../../../../docs/reference/redis-compatibility.md");
+const MANUAL: &str = include_str!("../../../../../../docs/reference/redis-compatibility.md");
 const ELEMENTS: [u64; 5] = [10, 100, 500, 1000, 10_000];
 const STRING_BYTES: [u64; 5] = [100, 1000, 10_000, 100_000, 1 << 20];
 const TRIES: usize = 5;
