@@ -26,9 +26,6 @@
 //! The feature `cluster` adds the server: a `Node` is one server process, and `local` runs a whole cluster on
 //! this machine.
 
-#[cfg(feature = "cluster")]
-#[doc(inline)]
-pub use nokv_backup_cluster as backup;
 pub use nokv_client::{
     AsyncClient, AsyncTransaction, Change, Client, ClockOffset, Cluster, ClusterError, ClusterOptions, Event,
     Feed, Mutation, NextStep, Page, Position, ReadFrom, Span, Txn, Watch, Wire, space,
@@ -40,6 +37,9 @@ pub use nokv_node::{Node, NodeError, NodeOptions, local, tokens};
 pub use nokv_proto::v1::StoreInfo;
 #[cfg(feature = "cluster")]
 pub use nokv_raftstore::server::{NodeThreads, SnapshotCounters};
+#[cfg(feature = "cluster")]
+#[doc(inline)]
+pub use nokv_transfer as backup;
 
 /// The Redis server on a cluster. [`Gateway`](redis::Gateway) is its storage backend, and
 /// [`Commands`](redis::Commands) executes its commands at the leader of a region.

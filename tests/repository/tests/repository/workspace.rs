@@ -34,7 +34,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/cluster/node", "nokv-node", 12),
     ("host/backup/embedded", "nokv-backup-embedded", 7),
     ("host/backup/location", "nokv-location", 8),
-    ("host/backup/cluster", "nokv-backup-cluster", 13),
+    ("host/cluster/transfer", "nokv-transfer", 13),
     ("host/server", "nokv-server", 13),
     ("host/cli", "nokv-cli", 14),
     ("host", "nokv", 15),

@@ -5,13 +5,13 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nokv_backup_cluster::internal::CREATE_SCRATCH_FILE;
-use nokv_backup_cluster::{BackupError, KeyRange, Survivors};
 use nokv_client::internal::Chunks;
 use nokv_client::{Value, space};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{CfId, Error, IterOptions};
 use nokv_metrics::{MetricsOptions, MetricsServer};
+use nokv_transfer::internal::CREATE_SCRATCH_FILE;
+use nokv_transfer::{BackupError, KeyRange, Survivors};
 use serde_json::Value as Json;
 
 use super::failures::not_a_database;

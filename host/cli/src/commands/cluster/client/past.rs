@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use nokv_backup_cluster::internal::last_timestamp_of;
 use nokv_client::space::RESTORE_MARK;
 use nokv_client::{Client, ClusterError, SnapshotPin, Wire, unix_ms};
+use nokv_transfer::internal::last_timestamp_of;
 
 use super::store::next_step;
 use crate::args::moment::{Moment, date};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nokv_backup_cluster::internal::{Wanted, abandon_restore};
-use nokv_backup_cluster::{Backup, BackupError, Backups, Follower, Period};
 use nokv_client::{ClusterError, NextStep, Wire};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::Error;
+use nokv_transfer::internal::{Wanted, abandon_restore};
+use nokv_transfer::{Backup, BackupError, Backups, Follower, Period};
 use serde_json::{Value as Json, json};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::{register, register_conditional_shutdown};
@@ -58,11 +58,7 @@ impl BackupTarget {
     }
 
     /// The state that the flags of `restore` name, and its description.
-    fn wanted(
-        &self,
-        number: Option<u64>,
-        at: Option<Moment>,
-    ) -> nokv_backup_cluster::Result<(Wanted, String)> {
+    fn wanted(&self, number: Option<u64>, at: Option<Moment>) -> nokv_transfer::Result<(Wanted, String)> {
         let wall_ms = match (number, at) {
             (Some(number), _) => return Ok((Wanted::Backup(number), format!("backup {number}"))),
             (_, None | Some(Moment::Latest)) => return Ok((Wanted::Latest, "the latest moment".to_owned())),

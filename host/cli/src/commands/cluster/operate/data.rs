@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
-use nokv_backup_cluster::{BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use nokv_client::{Span, space};
 use nokv_db::{CfId, Options};
 use nokv_node::ttl_keys;
 use nokv_proto::v1::Purpose;
+use nokv_transfer::{BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use serde_json::json;
 
 use super::Admin;
@@ -80,7 +80,7 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
 }
 
 /// Runs `work` with a progress bar.
-pub(super) fn counted<T>(what: &'static str, work: impl FnOnce(nokv_backup_cluster::Progress<'_>) -> T) -> T {
+pub(super) fn counted<T>(what: &'static str, work: impl FnOnce(nokv_transfer::Progress<'_>) -> T) -> T {
     let mut meter = Meter::new(what, Unit::Records);
     work(&mut |done| meter.at(done, None))
 }
@@ -157,7 +157,7 @@ impl<B: Backend> Session<'_, B> {
         let past = Past::pin(&admin.client, at.unwrap_or(Moment::Latest), &admin.addresses.join(","))?;
         let at = past.at;
         let mut meter = Meter::new("keys", Unit::Records);
-        nokv_backup_cluster::export_at(&admin.client, at, &span, dir, &mut |keys| meter.at(keys, None))
+        nokv_transfer::export_at(&admin.client, at, &span, dir, &mut |keys| meter.at(keys, None))
             .map_err(|error| failure_at(&past, &error).unwrap_or_else(|| failure(&error, dir)))?;
         let keys = meter.finish();
 
@@ -188,7 +188,7 @@ impl<B: Backend> Session<'_, B> {
             crate::store::db::require_database(dir)?;
         }
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
-        counted("rows", |progress| nokv_backup_cluster::promote(&options, progress))
+        counted("rows", |progress| nokv_transfer::promote(&options, progress))
             .map_err(|error| failure(&error, dir))?;
         let old = dir.join(EMBEDDED_DIR).display().to_string();
         let dir = dir.display();

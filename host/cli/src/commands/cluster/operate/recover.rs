@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nokv_backup_cluster::{
+use nokv_client::{Bytes, space};
+use nokv_transfer::{
     BackupError, KeyRange, Losses, PartialTransaction, Recovery, UncheckedTransaction, UndecidedLock,
 };
-use nokv_client::{Bytes, space};
 use serde_json::{Value as Json, json};
 
 use super::backups::{BackupTarget, json_of};

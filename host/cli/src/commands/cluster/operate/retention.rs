@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv_backup_cluster::Result;
 use nokv_backup_embedded::Policy;
 use nokv_backup_embedded::plan::Pruned;
 use nokv_client::Client;
+use nokv_transfer::Result;
 
 use super::backups::{BackupTarget, pause, text_of};
 use super::data::counted;

@@ -127,7 +127,7 @@ impl<B: Backend> Session<'_, B> {
         let is_healthy = report.0.problems().is_empty();
 
         // Ignore errors: the caller may lack permission to read the restore marker.
-        if is_healthy && nokv_backup_cluster::is_being_restored(&admin.client) == Ok(true) {
+        if is_healthy && nokv_transfer::is_being_restored(&admin.client) == Ok(true) {
             let restore = restore_condition();
             let trouble = format!("{}: {}", restore.cause, restore.action);
             let mut status = report.status_json();

@@ -1,17 +1,12 @@
-//! Online backup and restore of a cluster, and data migration between a cluster and an embedded database.
+//! Transfers all data of a cluster: to and from backups, to and from an embedded database, and out of stopped
+//! nodes.
 //!
 //! ```text
-//! manifest, tables   the files of a backup
-//! take, restore      from a cluster to a directory, and back
-//! segment            a file of the stored change feed
-//! follow, archive    write and read the stored change feed
-//! catalog, prune     what can be restored, and what can be removed
-//! schedule           when a policy asks for a backup or a prune
-//! export, promote    from a cluster to an embedded database, and back
-//! recover            from the directories of stopped nodes to a backup
+//! backup/            from a running cluster to a directory, and back
+//! convert/           from a cluster to an embedded database, and back
+//! recover/           from the directories of stopped nodes to a backup
 //! families           maps column families to the cluster's key spaces
 //! role               keeps a replica's role out of copies
-//! separate           converts co-located Redis rows for an export
 //! shift_expiry       converts expiries between clocks
 //! ```
 #![forbid(unsafe_code)]
@@ -21,43 +16,31 @@ use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
 use nokv_core::vfs::{Anchor, Vfs};
 use nokv_db::{Error, StdFs};
 
-mod archive;
-mod catalog;
-mod export;
+mod backup;
+mod convert;
 mod families;
-mod follow;
-mod manifest;
-mod promote;
-mod prune;
 mod recover;
-mod restore;
 mod role;
-mod schedule;
-mod segment;
-mod separate;
 mod shift_expiry;
-mod tables;
-mod take;
-mod users;
 
-pub use archive::Period;
-pub use export::{export, export_at};
-pub use follow::Follower;
-pub use manifest::Backup;
-pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
+pub use backup::archive::Period;
+pub use backup::follow::Follower;
+pub use backup::manifest::Backup;
+pub use backup::restore::is_being_restored;
+use backup::take::is_damage;
+pub use convert::export::{export, export_at};
+pub use convert::promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
 pub use recover::{
     KeyRange, Losses, PartialTransaction, Recovery, Survivors, UncheckedTransaction, UndecidedLock,
 };
-pub use restore::is_being_restored;
-use take::is_damage;
 
 /// For the other packages of NoKV. Not part of the API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::archive::{Point, last_timestamp_of};
-    pub use crate::catalog::Catalog;
+    pub use crate::backup::archive::{Point, last_timestamp_of};
+    pub use crate::backup::catalog::Catalog;
+    pub use crate::backup::restore::{Wanted, abandon_restore};
     pub use crate::recover::CREATE_SCRATCH_FILE;
-    pub use crate::restore::{Wanted, abandon_restore};
 }
 
 /// A write batch is closed once it reaches this size.

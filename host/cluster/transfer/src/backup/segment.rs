@@ -19,36 +19,36 @@ const FORMAT: u64 = 2;
 
 /// The fields of a segment's file name. With them, a directory listing is enough to find a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Name {
+pub(crate) struct Name {
     /// The sequence number. A segment continues the one with the previous number. A number is skipped where
     /// changes are missing.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Every commit above this timestamp lies entirely in this segment and later ones.
-    pub(super) start: u64,
+    pub(crate) start: u64,
     /// The wall time of `start`.
     unix_ms: u64,
 }
 
 impl Name {
-    pub(super) fn new(number: u64, from: &Position, offset: ClockOffset) -> Self {
+    pub(crate) fn new(number: u64, from: &Position, offset: ClockOffset) -> Self {
         let is_within_commit = *from != Position::after(from.timestamp());
         let start = from.timestamp().saturating_add(is_within_commit.into());
         Self { number, start, unix_ms: offset.to_wall(unix_ms(start)) }
     }
 
-    pub(super) fn parse(file: &str) -> Option<Self> {
+    pub(crate) fn parse(file: &str) -> Option<Self> {
         let mut fields = file.strip_suffix(".feed")?.split('-').map(|field| field.parse::<u64>().ok());
         let name = Self { number: fields.next()??, start: fields.next()??, unix_ms: fields.next()?? };
         // The bounds keep arithmetic on the fields from overflowing.
         (name.number < 1 << 62 && name.unix_ms < 1 << 62 && name.file() == file).then_some(name)
     }
 
-    pub(super) fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         format!("{:010}-{}-{}.feed", self.number, self.start, self.unix_ms)
     }
 
     /// The cluster's clock offset while the segment was written.
-    pub(super) const fn offset(&self) -> ClockOffset {
+    pub(crate) const fn offset(&self) -> ClockOffset {
         ClockOffset(self.unix_ms as i64 - unix_ms(self.start) as i64)
     }
 }
@@ -65,26 +65,26 @@ struct Header {
 }
 
 /// All changes of a cluster between two feed positions.
-pub(super) struct Segment {
-    pub(super) name: Name,
-    pub(super) cluster: u64,
-    pub(super) from: Position,
-    pub(super) to: Position,
+pub(crate) struct Segment {
+    pub(crate) name: Name,
+    pub(crate) cluster: u64,
+    pub(crate) from: Position,
+    pub(crate) to: Position,
     changes: Vec<u8>,
 }
 
 impl Segment {
-    pub(super) fn empty(number: u64, cluster: u64, from: Position, offset: ClockOffset) -> Self {
+    pub(crate) fn empty(number: u64, cluster: u64, from: Position, offset: ClockOffset) -> Self {
         let name = Name::new(number, &from, offset);
         Self { name, cluster, to: from.clone(), from, changes: Vec::new() }
     }
 
     /// The size of the changes.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.changes.len()
     }
 
-    pub(super) fn push(&mut self, change: &Change) {
+    pub(crate) fn push(&mut self, change: &Change) {
         let mut row = Vec::new();
         if change.deleted {
             Version::Deleted.encode(&mut row);
@@ -101,7 +101,7 @@ impl Segment {
     }
 
     /// Decodes the changes. `path` is for errors.
-    pub(super) fn changes(&self, path: &str) -> Result<Vec<Change>> {
+    pub(crate) fn changes(&self, path: &str) -> Result<Vec<Change>> {
         let mut rest = &self.changes[..];
         let mut changes = Vec::new();
         while !rest.is_empty() {
@@ -110,7 +110,7 @@ impl Segment {
         Ok(changes)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let &Self { name, cluster, .. } = self;
         let from = self.from.to_string();
         let to = self.to.to_string();
@@ -122,7 +122,7 @@ impl Segment {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8], name: Name, path: &str) -> Result<Self> {
+    pub(crate) fn decode(bytes: &[u8], name: Name, path: &str) -> Result<Self> {
         let damaged = |what| Error::corrupt(path, 0, what);
         let checked = bytes.split_last_chunk().filter(|(body, crc)| crc32c(body).to_le_bytes() == **crc);
         let (body, _) = checked.ok_or_else(|| damaged("the checksum of the stored changes"))?;

@@ -17,14 +17,14 @@ const NUMBER_IN_EXPIRY: usize = 1;
 
 /// Returns whether the cluster may hold co-located Redis rows at timestamp `at`. The fence key is written
 /// before the first such row.
-pub(super) fn has_fence(client: &Client<impl BlockingNet>, at: u64) -> super::Result<bool> {
+pub(crate) fn has_fence(client: &Client<impl BlockingNet>, at: u64) -> crate::Result<bool> {
     let fence = client.wait(client.cluster().get_many_at(at, &[attached::FENCE.into()]))?;
     Ok(fence.iter().any(Option::is_some))
 }
 
 /// Returns the key ranges of the other rows that belong to a Redis key: its elements, their scores and its
 /// expiry.
-pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
+pub(crate) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
     let mut rows = Vec::new();
@@ -41,7 +41,7 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
 
 /// Rewrites a row from the co-located layout to the separate layout. Returns `None` for an expiry index
 /// entry, which is not exported.
-pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
+pub(crate) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     let mut value = value?;
     if let Some((_, rest)) = attached::split(&key) {
         key = match rest.split_first()? {

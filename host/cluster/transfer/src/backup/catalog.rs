@@ -8,10 +8,10 @@ use nokv_client::{ClockOffset, unix_ms};
 use nokv_core::vfs::{IoErrorKind, Vfs, join};
 use nokv_db::Error;
 
-use super::archive::{Period, Point};
-use super::manifest::{number_of, table_name};
-use super::segment::Name;
-use super::{Backup, BackupError, Backups, Progress, Result, is_damage};
+use crate::backup::archive::{Period, Point};
+use crate::backup::manifest::{number_of, table_name};
+use crate::backup::segment::Name;
+use crate::{Backup, BackupError, Backups, Progress, Result, is_damage};
 
 /// What a directory of backups holds.
 pub struct Catalog {
@@ -21,10 +21,10 @@ pub struct Catalog {
     pub backups: Vec<Option<Backup>>,
     /// The files that are known to be corrupt or missing.
     pub damage: Vec<BackupError>,
-    pub(super) segments: Vec<Name>,
+    pub(crate) segments: Vec<Name>,
 }
 
-pub(super) fn is_missing(error: &BackupError) -> bool {
+pub(crate) fn is_missing(error: &BackupError) -> bool {
     matches!(error, BackupError::Files(Error::Io { source, .. }) if source.kind == IoErrorKind::NotFound)
 }
 
@@ -70,7 +70,7 @@ impl Catalog {
     }
 
     /// Marks the file that `error` names as damaged. Returns the error if it is not about a damaged file.
-    pub(super) fn note(&mut self, error: BackupError) -> Result<()> {
+    pub(crate) fn note(&mut self, error: BackupError) -> Result<()> {
         let Some(part) = self.part_of(&error) else { return Err(error) };
         self.plan.mark_damaged(part);
         self.damage.push(error);
@@ -79,7 +79,7 @@ impl Catalog {
 
     /// Tries the ways to restore timestamp `at`. Returns the first point that `check` accepts, and the result
     /// of `check`.
-    pub(super) fn find<T>(&self, at: u64, mut check: impl FnMut(&Point) -> Result<T>) -> Result<(Point, T)> {
+    pub(crate) fn find<T>(&self, at: u64, mut check: impl FnMut(&Point) -> Result<T>) -> Result<(Point, T)> {
         let found = self.plan.clone().try_routes(at, |Route { base, changes }| {
             let backup = self.backups[base].clone().ok_or(BackupError::NotCovered(at))?;
             let point = if backup.timestamp == at {

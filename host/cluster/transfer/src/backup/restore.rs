@@ -6,7 +6,7 @@
 //! | a. verify all files of the backup, that its state is whole, and that the cluster version allows its data | the cluster is unchanged |
 //! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
 //! | c. announce the marker | regions refuse other clients too, and gateways answer `LOADING` |
-//! | d. if the cluster is still empty, write and announce the [users](super::users); otherwise delete the marker | as after c; the next run skips this step |
+//! | d. if the cluster is still empty, write and announce the [users](crate::users); otherwise delete the marker | as after c; the next run skips this step |
 //! | e. write the keys in batches | as after d; the next run writes all keys again |
 //! | f. for a point in time, write the stored changes in commit order | as after d; the next run repeats e and f |
 //! | g. delete the marker, and announce that | the restore is complete |
@@ -18,7 +18,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use nokv_client::space::{RESTORE_MARK, describe, front::SYSTEM};
+use nokv_client::space::front::SYSTEM;
+use nokv_client::space::{RESTORE_MARK, describe};
 use nokv_client::{
     BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Txn, Value,
     delete, put,
@@ -26,14 +27,14 @@ use nokv_client::{
 use nokv_core::vfs::Vfs;
 use nokv_redis_cluster::internal::SharedRow;
 
-use super::archive::Point;
-use super::catalog::is_missing;
-use super::families::is_server_metadata;
-use super::role::{is_role, is_syncing};
-use super::shift_expiry::shift_expiry;
-use super::tables::Content;
-use super::users::{Users, guard, is_restored_first};
-use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, is_damage, scan};
+use crate::backup::archive::Point;
+use crate::backup::catalog::is_missing;
+use crate::backup::tables::Content;
+use crate::backup::users::{Users, guard, is_restored_first};
+use crate::families::is_server_metadata;
+use crate::role::{is_role, is_syncing};
+use crate::shift_expiry::shift_expiry;
+use crate::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, is_damage, scan};
 
 /// The per-row overhead that is added to key and value when a batch is sized.
 const ROW_BYTES: usize = 64;
@@ -98,7 +99,7 @@ fn unfinished(mark: &[u8]) -> BackupError {
 }
 
 /// Fails if the snapshot at `at` contains an unfinished restore.
-pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
+pub(crate) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
     let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }

@@ -10,9 +10,9 @@ use nokv_backup_embedded::files::{list, remove};
 use nokv_backup_embedded::plan::Pruned;
 use nokv_core::vfs::{Vfs, join};
 
-use super::manifest::number_of;
-use super::segment::Name;
-use super::{Backups, Progress, Result, lock, sync_dir};
+use crate::backup::manifest::number_of;
+use crate::backup::segment::Name;
+use crate::{Backups, Progress, Result, lock, sync_dir};
 
 impl<V: Vfs> Backups<V> {
     /// Removes what is not needed to restore any moment from the wall time `cutoff_ms` on. A follower can run

@@ -12,8 +12,8 @@ use nokv_client::{Change, ClockOffset, Position, unix_ms};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::Error;
 
-use super::segment::{Name, Segment};
-use super::{Backup, Backups, Result, read_clear_file};
+use crate::backup::segment::{Name, Segment};
+use crate::{Backup, Backups, Result, read_clear_file};
 
 /// The read limit for a segment file. It is above a segment's size limit plus the largest change.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
@@ -39,9 +39,9 @@ pub struct Point {
     /// The timestamp up to which stored changes are applied.
     pub at: u64,
     /// The cluster's clock offset at `at`.
-    pub(super) offset: ClockOffset,
+    pub(crate) offset: ClockOffset,
     /// The segments with the commits between the backup and `at`.
-    pub(super) segments: Vec<Name>,
+    pub(crate) segments: Vec<Name>,
 }
 
 impl Point {
@@ -59,21 +59,21 @@ impl Point {
 }
 
 /// Splits a sorted list of segments into runs of consecutive numbers.
-pub(super) fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
+pub(crate) fn runs(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
     names.chunk_by(|left, right| left.number + 1 == right.number)
 }
 
 impl<V: Vfs> Backups<V> {
-    pub(super) fn changes_dir(&self) -> String {
+    pub(crate) fn changes_dir(&self) -> String {
         join(&self.dir, "changes")
     }
 
-    pub(super) fn segment_path(&self, name: Name) -> String {
+    pub(crate) fn segment_path(&self, name: Name) -> String {
         join(&self.changes_dir(), &name.file())
     }
 
     /// Lists the segments in order.
-    pub(super) fn segments(&self) -> Result<Vec<Name>> {
+    pub(crate) fn segments(&self) -> Result<Vec<Name>> {
         let entries = list(&self.fs, &self.changes_dir())?;
         let mut names: Vec<Name> = entries.iter().filter_map(|entry| Name::parse(&entry.name)).collect();
         names.sort_unstable();
@@ -85,7 +85,7 @@ impl<V: Vfs> Backups<V> {
         Ok(!self.segments()?.is_empty())
     }
 
-    pub(super) fn segment(&self, name: Name) -> Result<Segment> {
+    pub(crate) fn segment(&self, name: Name) -> Result<Segment> {
         let path = self.segment_path(name);
         Ok(Segment::decode(&read_clear_file(&self.fs, &path, SEGMENT_BYTES_MAX)?, name, &path)?)
     }
@@ -102,7 +102,11 @@ impl<V: Vfs> Backups<V> {
         let catalog = self.catalog()?;
         let periods = catalog.periods();
         // A missing file only ends a period.
-        catalog.damage.into_iter().find(|error| !super::catalog::is_missing(error)).map_or(Ok(periods), Err)
+        catalog
+            .damage
+            .into_iter()
+            .find(|error| !crate::backup::catalog::is_missing(error))
+            .map_or(Ok(periods), Err)
     }
 
     /// Converts a wall time in Unix milliseconds to a timestamp of the cluster that was backed up, with the
@@ -118,7 +122,7 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Visits the changes between the backup of `point` and its timestamp, in commit order.
-    pub(super) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<()> {
+    pub(crate) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<()> {
         let Backup { cluster, timestamp, .. } = point.backup;
         let mut end = None;
         read_ahead(
@@ -141,7 +145,7 @@ impl<V: Vfs> Backups<V> {
 
     /// Visits the changes of `segment` that lie after `end`, the position at which the earlier segments end.
     /// Returns the new end.
-    pub(super) fn visit_segment(
+    pub(crate) fn visit_segment(
         &self,
         segment: Segment,
         cluster: u64,

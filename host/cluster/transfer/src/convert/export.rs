@@ -13,12 +13,12 @@ use nokv_core::formats::redis::{self, FAMILY_SYSTEM, SYSTEM_SPACES};
 use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 use nokv_redis_cluster::rows::is_optimized;
 
-use super::families::{REDIS, is_server_metadata, numbered};
-use super::restore::check_not_restoring;
-use super::role::{check_not_syncing, is_role};
-use super::separate::{has_fence, rows_of, separated};
-use super::shift_expiry::shift_expiry;
-use super::{BATCH_BYTES, BackupError, Progress, Result, pin, scan};
+use crate::backup::restore::check_not_restoring;
+use crate::convert::separate::{has_fence, rows_of, separated};
+use crate::families::{REDIS, is_server_metadata, numbered};
+use crate::role::{check_not_syncing, is_role};
+use crate::shift_expiry::shift_expiry;
+use crate::{BATCH_BYTES, BackupError, Progress, Result, pin, scan};
 
 /// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns
 /// the snapshot's timestamp.

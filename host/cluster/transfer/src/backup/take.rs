@@ -16,11 +16,11 @@
 use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
 use nokv_core::vfs::Vfs;
 
-use super::manifest::LAYERS_MAX;
-use super::restore::check_not_restoring;
-use super::role::check_not_syncing;
-use super::tables::{Content, Writer};
-use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
+use crate::backup::manifest::LAYERS_MAX;
+use crate::backup::restore::check_not_restoring;
+use crate::backup::tables::{Content, Writer};
+use crate::role::check_not_syncing;
+use crate::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
 
 /// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup
 /// is then a full one.
@@ -69,7 +69,7 @@ impl<V: Vfs> Backups<V> {
 
     /// Pins the snapshot to back up, and checks that it can follow the newest backup. Returns its timestamp,
     /// its pin and, unless `is_full` is set, that backup.
-    pub(super) fn admit<N: BlockingNet>(
+    pub(crate) fn admit<N: BlockingNet>(
         &self,
         client: &Client<N>,
         given: Option<u64>,

@@ -16,7 +16,7 @@ use nokv_core::vfs::{Vfs, join};
 use nokv_db::Error;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file};
+use crate::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file};
 
 /// The format that is written. Format 1 has no co-located Redis rows, and 2 no packed collections or chunked
 /// strings. One reader serves all.
@@ -28,14 +28,14 @@ const LAYERED: u64 = 10;
 const BYTES_MAX: u64 = 64 << 20;
 
 /// The maximum number of layers of a backup, all of which a restore reads at once.
-pub(super) const LAYERS_MAX: usize = 32;
+pub(crate) const LAYERS_MAX: usize = 32;
 /// The file extension of the progress record of an unfinished backup.
 const PARTIAL: &str = "partial";
 
 /// The description of a completed backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    pub(super) format: u64,
+    pub(crate) format: u64,
     /// The backup's sequence number in its directory, starting at 1.
     pub number: u64,
     /// The id of the cluster that was backed up.
@@ -52,21 +52,21 @@ pub struct Backup {
     pub bytes: u64,
     /// Wall time minus cluster time when the backup was taken. Expiries in the backup are in cluster time.
     #[serde(default)]
-    pub(super) clock_offset_ms: i64,
+    pub(crate) clock_offset_ms: i64,
     /// The unique ids of the backup's tables, in hexadecimal. Every checksum in a table covers the table's
     /// id.
-    pub(super) tables: Vec<String>,
+    pub(crate) tables: Vec<String>,
     /// The indexes in `tables` at which a resumed run began. The tables of each run are a layer in key order,
     /// which overrides the layers before it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) layers: Vec<usize>,
+    pub(crate) layers: Vec<usize>,
     /// A recovery has written it, with losses that nobody has accepted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_losses: bool,
+    pub(crate) has_losses: bool,
 }
 
 impl Backup {
-    pub(super) const fn empty(number: u64, cluster: u64, timestamp: u64, since: Option<u64>) -> Self {
+    pub(crate) const fn empty(number: u64, cluster: u64, timestamp: u64, since: Option<u64>) -> Self {
         let tables = Vec::new();
         Self {
             format: FORMAT,
@@ -120,7 +120,7 @@ impl Backup {
     }
 
     /// The indexes in `tables` of each layer, newest first.
-    pub(super) fn layers(&self) -> Vec<Range<usize>> {
+    pub(crate) fn layers(&self) -> Vec<Range<usize>> {
         let bounds = [&[0], &self.layers[..], &[self.tables.len()]].concat();
         bounds.windows(2).rev().map(|pair| pair[0]..pair[1]).collect()
     }
@@ -131,19 +131,19 @@ fn with_checksum(json: &[u8]) -> Vec<u8> {
 }
 
 /// The name of a file of backup `number`.
-pub(super) fn file_name(number: u64, ending: &str) -> String {
+pub(crate) fn file_name(number: u64, ending: &str) -> String {
     format!("backup-{number:06}.{ending}")
 }
 
 /// The number of the backup that a file belongs to.
-pub(super) fn number_of(name: &str) -> Option<u64> {
+pub(crate) fn number_of(name: &str) -> Option<u64> {
     let (number, ending) = name.strip_prefix("backup-")?.split_once('.')?;
     let is_known =
         ["manifest", PARTIAL].contains(&ending.trim_end_matches(".tmp")) || ending.ends_with(".sst");
     if is_known { number.parse().ok() } else { None }
 }
 
-pub(super) fn table_name(number: u64, table: usize) -> String {
+pub(crate) fn table_name(number: u64, table: usize) -> String {
     file_name(number, &format!("{table:06}.sst"))
 }
 
@@ -166,24 +166,24 @@ impl<V: Vfs> Backups<V> {
         self.read(found.ok_or(BackupError::NoBackup(number))?)
     }
 
-    pub(super) fn names(&self) -> Result<Vec<String>> {
+    pub(crate) fn names(&self) -> Result<Vec<String>> {
         let entries = self.fs.list(&self.dir).map_err(|e| Error::io("list", &self.dir, e))?;
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     /// Lists the numbers of the completed backups, in ascending order.
-    pub(super) fn numbers(&self) -> Result<Vec<u64>> {
+    pub(crate) fn numbers(&self) -> Result<Vec<u64>> {
         let number = |name: &String| name.strip_prefix("backup-")?.strip_suffix(".manifest")?.parse().ok();
         let mut numbers: Vec<u64> = self.names()?.iter().filter_map(number).map(|n: u32| n.into()).collect();
         numbers.sort_unstable();
         Ok(numbers)
     }
 
-    pub(super) fn manifest_path(&self, number: u64) -> String {
+    pub(crate) fn manifest_path(&self, number: u64) -> String {
         join(&self.dir, &file_name(number, "manifest"))
     }
 
-    pub(super) fn read(&self, number: u64) -> Result<Backup> {
+    pub(crate) fn read(&self, number: u64) -> Result<Backup> {
         let path = self.manifest_path(number);
         let backup = Backup::decode(&read_clear_file(&self.fs, &path, BYTES_MAX)?, &path)?;
         if backup.number != number || number == 0 {
@@ -193,7 +193,7 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Fails if any manifest, or the newest segment, is encrypted. Ignores other errors in these files.
-    pub(super) fn check_not_encrypted(&self) -> Result<()> {
+    pub(crate) fn check_not_encrypted(&self) -> Result<()> {
         let of_segment = self.segments()?.last().and_then(|name| self.segment(*name).err());
         let of_manifests = self.numbers()?.into_iter().rev().filter_map(|number| self.read(number).err());
         let mut errors = of_segment.into_iter().chain(of_manifests);
@@ -201,7 +201,7 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Returns `backup` and the earlier backups that it depends on, newest first.
-    pub(super) fn chain(&self, backup: &Backup) -> Result<Vec<Backup>> {
+    pub(crate) fn chain(&self, backup: &Backup) -> Result<Vec<Backup>> {
         let mut chain = vec![backup.clone()];
         while let Some(&Backup { since: Some(since), number, .. }) = chain.last() {
             let base = self.read(number - 1)?;
@@ -214,17 +214,17 @@ impl<V: Vfs> Backups<V> {
         Ok(chain)
     }
 
-    pub(super) fn write_manifest(&self, backup: &Backup) -> Result<()> {
+    pub(crate) fn write_manifest(&self, backup: &Backup) -> Result<()> {
         Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, "manifest"), &backup.encode())?)
     }
 
     /// Records the finished tables of an unfinished backup.
-    pub(super) fn write_partial(&self, backup: &Backup) -> Result<()> {
+    pub(crate) fn write_partial(&self, backup: &Backup) -> Result<()> {
         Ok(write_file(&self.fs, &self.dir, &file_name(backup.number, PARTIAL), &backup.encode())?)
     }
 
     /// Returns what an interrupted run recorded of backup `number`.
-    pub(super) fn partial(&self, number: u64) -> Result<Option<Backup>> {
+    pub(crate) fn partial(&self, number: u64) -> Result<Option<Backup>> {
         let name = file_name(number, PARTIAL);
         if !self.names()?.contains(&name) {
             return Ok(None);
@@ -236,7 +236,7 @@ impl<V: Vfs> Backups<V> {
 
     /// Removes the files of the unfinished backup `number`, except its first `tables` tables and their
     /// record.
-    pub(super) fn remove_unfinished(&self, number: u64, tables: usize) -> Result<()> {
+    pub(crate) fn remove_unfinished(&self, number: u64, tables: usize) -> Result<()> {
         let mut kept: HashSet<String> = (0..tables).map(|table| table_name(number, table)).collect();
         if tables > 0 {
             kept.insert(file_name(number, PARTIAL));
@@ -255,7 +255,7 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Removes the record that a backup needed while it was unfinished.
-    pub(super) fn remove_partial(&self, number: u64) -> Result<()> {
+    pub(crate) fn remove_partial(&self, number: u64) -> Result<()> {
         let name = file_name(number, PARTIAL);
         if self.names()?.contains(&name) { Ok(self.remove(&name)?) } else { Ok(()) }
     }

@@ -21,10 +21,10 @@ use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, Sna
 use nokv_core::vfs::{Anchor, Vfs, join};
 use nokv_db::Error;
 
-use super::archive::runs;
-use super::segment::{Name, Segment};
-use super::take::is_damage;
-use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, write_file};
+use crate::backup::archive::runs;
+use crate::backup::segment::{Name, Segment};
+use crate::backup::take::is_damage;
+use crate::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, write_file};
 
 /// A segment is stored once it has this size, even in the middle of a transaction.
 const SEGMENT_BYTES: usize = 8 << 20;

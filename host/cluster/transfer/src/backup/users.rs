@@ -12,12 +12,12 @@ use nokv_client::{BlockingNet, Bytes, Client, Mutation, Txn, Value, put};
 use nokv_redis_cluster::internal::SharedRow;
 
 /// Returns which row of the gateways' shared state `key` is, or `None` if it is not one.
-pub(super) fn shared_row(key: &[u8]) -> Option<SharedRow<'_>> {
+pub(crate) fn shared_row(key: &[u8]) -> Option<SharedRow<'_>> {
     SharedRow::of(SYSTEM.strip(key)?)
 }
 
 /// Returns whether [`Users`] restores this row.
-pub(super) fn is_restored_first(key: &[u8]) -> bool {
+pub(crate) fn is_restored_first(key: &[u8]) -> bool {
     matches!(shared_row(key), Some(SharedRow::User(_) | SharedRow::Adopted | SharedRow::Guard))
 }
 
@@ -26,24 +26,24 @@ fn is_function(key: &[u8]) -> bool {
 }
 
 /// The write that makes gateways load the shared state again, once its commit timestamp is announced.
-pub(super) fn guard() -> nokv_client::Result<Mutation> {
+pub(crate) fn guard() -> nokv_client::Result<Mutation> {
     Ok(put(SYSTEM.key(SharedRow::GUARD)?, ""))
 }
 
 /// The rows of the users at the point that is restored. Every gateway holds them in memory too.
 #[derive(Default)]
-pub(super) struct Users {
+pub(crate) struct Users {
     rows: BTreeMap<Bytes, Bytes>,
     /// The names of the users that the target has.
     kept: BTreeSet<Vec<u8>>,
     /// Whether the backup has shared state. If not, a restore must add no row of its own.
-    pub(super) is_shared: bool,
+    pub(crate) is_shared: bool,
     has_functions: bool,
 }
 
 impl Users {
     /// Takes note of a row of the backup, or of a later change.
-    pub(super) fn note(&mut self, key: &Bytes, value: &Value) {
+    pub(crate) fn note(&mut self, key: &Bytes, value: &Value) {
         self.is_shared |= shared_row(key).is_some();
         self.has_functions |= is_function(key);
         if !is_restored_first(key) {
@@ -58,13 +58,13 @@ impl Users {
 
     /// Returns whether `key` is a function library of the target that the restore must delete. The backup's
     /// libraries replace those of the target, whose functions could have the same names.
-    pub(super) fn replaces(&self, key: &[u8]) -> bool {
+    pub(crate) fn replaces(&self, key: &[u8]) -> bool {
         self.has_functions && is_function(key)
     }
 
     /// Takes note of a row of the target. Returns whether it is shared state or a script, which do not count
     /// as data.
-    pub(super) fn keep(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn keep(&mut self, key: &[u8]) -> bool {
         let row = shared_row(key);
         if let Some(SharedRow::User(name)) = row {
             self.kept.insert(name.to_vec());
@@ -73,12 +73,12 @@ impl Users {
     }
 
     /// Forgets the rows of the target, before they are noted again.
-    pub(super) fn forget_target(&mut self) {
+    pub(crate) fn forget_target(&mut self) {
         self.kept.clear();
     }
 
     /// Adds the rows to the transaction that starts the restore.
-    pub(super) fn write<N: BlockingNet>(
+    pub(crate) fn write<N: BlockingNet>(
         mut self,
         client: &Client<N>,
         txn: &mut Txn<N>,

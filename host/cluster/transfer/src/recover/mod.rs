@@ -20,9 +20,9 @@ use nokv_client::space::{FIRST_KEY, RESTORE_MARK};
 use nokv_core::vfs::Vfs;
 use nokv_proto::attached;
 
-use super::archive::last_timestamp_of;
-use super::tables::Writer;
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, sync_dir};
+use crate::backup::archive::last_timestamp_of;
+use crate::backup::tables::Writer;
 
 mod audit;
 mod overlay;

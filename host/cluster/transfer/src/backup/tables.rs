@@ -12,13 +12,12 @@ use std::sync::Arc;
 use nokv_client::{Bytes, Value};
 use nokv_core::Cursor;
 use nokv_core::formats::{TableMeta, cluster};
-use nokv_core::table::is_available;
-use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
+use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared, is_available};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{CfId, Compression, Error, TableWriter, Version};
 
-use super::manifest::table_name;
-use super::{Backup, Backups, Progress, Result, sync_dir};
+use crate::backup::manifest::table_name;
+use crate::{Backup, Backups, Progress, Result, sync_dir};
 
 /// A table is finished once it holds this many bytes of keys and values.
 const TABLE_BYTES: usize = 64 << 20;
@@ -30,7 +29,7 @@ fn id_of(table: &TableMeta) -> String {
 }
 
 /// Writes the tables of a backup.
-pub(super) struct Writer<'a, V: Vfs> {
+pub(crate) struct Writer<'a, V: Vfs> {
     backups: &'a Backups<V>,
     backup: Backup,
     table: Option<TableWriter<V>>,
@@ -40,12 +39,12 @@ pub(super) struct Writer<'a, V: Vfs> {
 }
 
 impl<'a, V: Vfs> Writer<'a, V> {
-    pub(super) const fn new(backups: &'a Backups<V>, backup: Backup) -> Self {
+    pub(crate) const fn new(backups: &'a Backups<V>, backup: Backup) -> Self {
         Self { backups, backup, table: None, bytes: 0, is_resumable: false }
     }
 
     /// Makes the writer record each full table, so that a later run can keep it.
-    pub(super) fn resumable(self) -> Self {
+    pub(crate) fn resumable(self) -> Self {
         Self { is_resumable: true, ..self }
     }
 
@@ -54,7 +53,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
     }
 
     /// Adds the next key in key order. A `value` of `None` writes a tombstone.
-    pub(super) fn add(&mut self, key: &[u8], value: Option<&Value>) -> Result<()> {
+    pub(crate) fn add(&mut self, key: &[u8], value: Option<&Value>) -> Result<()> {
         debug_assert!(self.bytes < TABLE_BYTES, "a full table was not finished");
         let (what, version, meta) = match value {
             Some(&Value { ref value, expires_at, version, meta, .. }) => {
@@ -96,7 +95,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
     }
 
     /// Finishes and syncs the last table. The caller must still sync the directory.
-    pub(super) fn finish(mut self) -> Result<Backup> {
+    pub(crate) fn finish(mut self) -> Result<Backup> {
         self.end_table()?;
         Ok(self.backup)
     }
@@ -157,7 +156,7 @@ impl<V: Vfs> Reader<'_, V> {
 }
 
 /// Iterates over a backup's snapshot by merging its tables with those of the backups that it depends on.
-pub(super) struct Content<'a, V: Vfs> {
+pub(crate) struct Content<'a, V: Vfs> {
     /// One reader per layer of each backup in the chain, newest first.
     readers: Vec<Reader<'a, V>>,
     keys: u64,
@@ -167,11 +166,11 @@ pub(super) struct Content<'a, V: Vfs> {
 }
 
 impl<V: Vfs> Content<'_, V> {
-    pub(super) const fn empty() -> Self {
+    pub(crate) const fn empty() -> Self {
         Self { readers: Vec::new(), keys: 0, is_counted: false }
     }
 
-    pub(super) fn next(&mut self) -> nokv_db::Result<Option<(Bytes, Value)>> {
+    pub(crate) fn next(&mut self) -> nokv_db::Result<Option<(Bytes, Value)>> {
         loop {
             let heads = self.readers.iter().filter_map(|reader| Some((reader.key()?, reader)));
             // Among equal keys, `min_by_key` returns the first, which is from the newest backup.
@@ -207,7 +206,7 @@ impl<V: Vfs> Backups<V> {
         join(&self.dir, &table_name(number, table))
     }
 
-    pub(super) fn content(&self, backup: &Backup) -> Result<Content<'_, V>> {
+    pub(crate) fn content(&self, backup: &Backup) -> Result<Content<'_, V>> {
         let mut readers = Vec::new();
         for backup in self.chain(backup)? {
             let reader = |rest| Reader { backups: self, backup: backup.clone(), rest, cursor: None };
@@ -220,12 +219,12 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Reads and verifies all rows of a backup. Returns the cluster version that they need.
-    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<()> {
+    pub(crate) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<()> {
         self.verify_rows(backup, progress, |_, _| {})
     }
 
     /// Like [`Backups::verify_content`], and shows each row to `each`.
-    pub(super) fn verify_rows(
+    pub(crate) fn verify_rows(
         &self,
         backup: &Backup,
         progress: Progress<'_>,
@@ -240,7 +239,7 @@ impl<V: Vfs> Backups<V> {
     }
 
     /// Opens an iterator over the tables of an unfinished backup, on top of the backups that it depends on.
-    pub(super) fn partial_content(&self, partial: &Backup) -> Result<Content<'_, V>> {
+    pub(crate) fn partial_content(&self, partial: &Backup) -> Result<Content<'_, V>> {
         Ok(Content { is_counted: false, ..self.content(partial)? })
     }
 }

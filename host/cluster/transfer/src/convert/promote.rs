@@ -28,9 +28,9 @@ use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};
 use nokv_redis_cluster::internal::check_row;
 
-use super::families::{is_server_metadata, name_row, space_of};
-use super::role::is_role;
-use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
+use crate::families::{is_server_metadata, name_row, space_of};
+use crate::role::is_role;
+use crate::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 
 /// The store id of the promoted node.
 pub const PROMOTED_STORE: u64 = 1;
