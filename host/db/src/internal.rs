@@ -23,3 +23,5 @@ pub const SERVER_SUBDIR: &str = "nokv";
 /// The release version, for packages outside the workspace.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub use crate::kept_copies::{EMBEDDED_DIR, PROMOTION_DIR, dumps, kept_copies, remaining_copies};
+#[cfg(feature = "process")]
+pub use crate::process::{conditions, system, units};

@@ -45,6 +45,8 @@ mod options;
 pub mod origin;
 mod pacing;
 mod pool;
+#[cfg(feature = "process")]
+mod process;
 mod process_memory;
 mod random;
 mod redis_view;

@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
+use nokv_db::internal::conditions::Condition;
 use nokv_db::stats::ProcessFigures;
 use nokv_db::{CfId, Db};
-use nokv_net::conditions::Condition;
 use serde_json::{Value as Json, json};
 
 /// The key of the statistics in `/debug/vars`.

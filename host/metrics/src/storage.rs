@@ -3,7 +3,7 @@
 use nokv_core::engine::Problem;
 use nokv_core::{MemIndex, Vfs};
 use nokv_db::Db;
-use nokv_net::conditions::{Condition, Severity, log_changes};
+use nokv_db::internal::conditions::{Condition, Severity, log_changes};
 
 /// Converts a problem of the engine to a condition. Only a failure makes a process unready: with a full disk
 /// or a damaged block, it still reads.

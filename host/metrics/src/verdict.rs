@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use nokv_net::conditions::{Condition, Severity};
+use nokv_db::internal::conditions::{Condition, Severity};
 use serde_json::{Value as Json, json};
 
 use super::prometheus::{head, sample};

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use nokv_db::internal::conditions::{Condition, Reporter, Severity};
 use parking_lot::Mutex;
-
-use crate::conditions::{Condition, Reporter, Severity};
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;

@@ -16,11 +16,3 @@ pub use crate::pem::{explain_handshake, server_identity, x509};
 pub use crate::reloaded;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 pub use crate::shared_ca::{SHARED_CA_WARNING, is_ca_shared, require_own_ca, shared_ca_condition};
-
-pub mod system {
-    pub use crate::system::*;
-}
-
-pub mod units {
-    pub use crate::units::*;
-}

@@ -5,8 +5,6 @@
 
 #[doc(hidden)]
 pub mod audit;
-#[doc(hidden)]
-pub mod conditions;
 mod descriptors;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 #[doc(hidden)]
@@ -23,8 +21,6 @@ pub mod pem;
 pub mod reloaded;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 mod shared_ca;
-mod system;
-mod units;
 
 pub use descriptors::raise_descriptor_limit;
 #[cfg(feature = "grpc")]

@@ -9,11 +9,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_db::internal::conditions::{Condition, Reporter, Severity};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
-
-use crate::conditions::{Condition, Reporter, Severity};
 
 /// The interval at which a server checks its files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -141,7 +140,8 @@ mod tests {
         let load =
             move || std::fs::read(&path)?.is_empty().then_some(()).ok_or(io::Error::other("not empty"));
         let reloaded = Reloaded::new(vec![file.path().to_owned()], load).unwrap();
-        let warns = || crate::conditions::of_process().iter().any(|one| one.cause.ends_with("not empty"));
+        let warns =
+            || nokv_db::internal::conditions::of_process().iter().any(|one| one.cause.ends_with("not empty"));
         std::fs::write(&file, "junk").unwrap();
         reloaded.fresh().await;
         assert!(warns());

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::conditions::{Condition, Severity};
+use nokv_db::internal::conditions::{Condition, Severity};
 
 /// What a shared CA means for a node without tokens, and the way out.
 pub const SHARED_CA_WARNING: &str = "a certificate for the Redis port also has full access to the native port: issue \

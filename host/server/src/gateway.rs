@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{Either, select};
 use nokv_client::internal::LocalStore;
 use nokv_client::{Client, ClusterOptions, Wire};
-use nokv_net::conditions::Reporter;
+use nokv_db::internal::conditions::Reporter;
 use nokv_node::internal::self_address;
 use nokv_node::{Node, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;

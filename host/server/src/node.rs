@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use nokv_db::Error as DbError;
+use nokv_db::internal::conditions::Reporter;
 use nokv_metrics::internal::StorageLog;
-use nokv_net::conditions::Reporter;
 use nokv_net::internal::{is_ca_shared, shared_ca_condition};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_raftstore::internal::memory::RaftMemory;
@@ -151,7 +151,7 @@ impl Running {
         diagnostics.set_shares_ca(shares_ca);
         self.reporter.report(shares_ca.then(|| shared_ca_condition("")));
         diagnostics.set_conditions(
-            [self.storage.poll(self.node.db()), &nokv_net::conditions::of_process()].concat(),
+            [self.storage.poll(self.node.db()), &nokv_db::internal::conditions::of_process()].concat(),
         );
 
         #[cfg(feature = "redis")]

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use nokv_core::wal::{Position, own_record};
-pub use nokv_net::internal::units::exact_bytes as bytes;
-pub use nokv_net::internal::units::plural;
+pub use nokv_db::internal::units::exact_bytes as bytes;
+pub use nokv_db::internal::units::plural;
 use serde_json::{Map, Value as Json};
 
 use crate::commands::monitor::screen::WIDTH;

@@ -1,8 +1,8 @@
 //! Formats numbers compactly with units, in at most [`WIDTH_MAX`] columns.
 
 pub use nokv_core::engine::figure::Unit;
-use nokv_net::internal::units::{YEAR, bytes, digits};
-pub use nokv_net::internal::units::{count, whole_seconds};
+use nokv_db::internal::units::{YEAR, bytes, digits};
+pub use nokv_db::internal::units::{count, whole_seconds};
 use serde_json::Value as Json;
 
 /// The widest number, with its unit.

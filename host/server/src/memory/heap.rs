@@ -24,7 +24,7 @@ pub(super) fn keep_within(budget_bytes: u64) {
 }
 
 fn heap_bytes() -> Option<u64> {
-    nokv_net::internal::system::Resident::now().anonymous
+    nokv_db::internal::system::Resident::now().anonymous
 }
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use nokv_db::Options;
 use nokv_db::internal::show_size as show;
-use nokv_net::internal::system;
+use nokv_db::internal::system;
 
 use crate::{Error, Result};
 

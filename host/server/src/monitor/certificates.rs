@@ -2,8 +2,8 @@
 
 use std::pin::Pin;
 
+use nokv_db::internal::conditions::Condition;
 use nokv_metrics::internal::{Need, Source, gauge};
-use nokv_net::conditions::Condition;
 use nokv_net::expiry;
 use serde_json::Value as Json;
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use nokv_net::internal::system::command_line_area;
+use nokv_db::internal::system::command_line_area;
 
 /// Lets `change` edit the arguments, each of which ends with a zero byte. Does nothing without `/proc`, under
 /// an emulator that shows another command line, or if the process has other threads.

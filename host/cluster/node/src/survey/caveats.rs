@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nokv_net::internal::units::{plural, whole_seconds};
+use nokv_db::internal::units::{plural, whole_seconds};
 
 use super::text::{list, named, size};
 use super::{RegionView, Survey};

@@ -1,8 +1,8 @@
 //! Why a cluster cannot take writes to some or all keys.
 
 use nokv_client::ClusterError;
-use nokv_net::conditions::{Condition, Severity};
-use nokv_net::internal::units::plural;
+use nokv_db::internal::conditions::{Condition, Severity};
+use nokv_db::internal::units::plural;
 
 use super::text::stores;
 use super::{StoreView, Survey};

@@ -1,6 +1,6 @@
 //! Phrases that the descriptions of a survey share.
 
-use nokv_net::internal::units;
+use nokv_db::internal::units;
 
 use super::StoreView;
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::LatencyHistogram;
-use nokv_net::conditions::Condition;
+use nokv_db::internal::conditions::Condition;
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;

@@ -31,7 +31,7 @@ impl RegionMetrics for Counts {
 pub(super) struct RegionStats {
     counts: Arc<Counts>,
     next: Instant,
-    reporter: nokv_net::conditions::Reporter,
+    reporter: nokv_db::internal::conditions::Reporter,
     /// The last logged epoch and leader store of each region.
     logged: BTreeMap<u64, ((u64, u64), Option<u64>)>,
 }

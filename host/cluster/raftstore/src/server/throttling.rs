@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nokv_net::internal::system::{QuotaPeriods, quota_periods};
+use nokv_db::internal::system::{QuotaPeriods, quota_periods};
 
 /// The minimum number of periods for a measurement. The kernel counts only periods in which the cgroup runs,
 /// so fewer are a burst, not a lasting load.

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use nokv_db::internal::conditions::{Condition, Severity};
 use nokv_db::stats::{RedisMaster, RedisReplication};
-use nokv_net::conditions::{Condition, Severity};
 
 use super::LinkState;
 use super::replicas::Replica;

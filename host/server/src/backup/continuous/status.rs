@@ -5,12 +5,12 @@ use std::sync::{Arc, PoisonError};
 use nokv_backup_embedded::{FIRST_HISTORY, Rivalry, Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
+use nokv_db::internal::conditions::{Condition, Reporter, Severity};
+use nokv_db::internal::units::{exact_bytes, whole_seconds};
 use nokv_db::stats::{BackupFigures, Figures};
 use nokv_location::Location;
 use nokv_metrics::internal::{BACKUP_KEY, Source, render_figures};
-use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
-use nokv_net::internal::units::{exact_bytes, whole_seconds};
 use nokv_redis::internal::role_status::{self, SharedStanding};
 use serde_json::{Value as Json, json};
 

@@ -9,10 +9,10 @@ use std::time::Instant;
 
 use nokv_client::{Client, ClusterError};
 use nokv_db::BuiltinIndex;
+use nokv_db::internal::conditions::{Condition, Severity};
 use nokv_db::stats::RedisMetrics;
 use nokv_metrics::internal::{Handle, Listener, Need, Source, process, render_redis, total};
 use nokv_metrics::{MetricsOptions, MetricsServer, REDIS_KEY};
-use nokv_net::conditions::{Condition, Severity};
 use nokv_node::Node;
 use nokv_node::internal::survey::Survey;
 use nokv_node::local::read_nodes;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use nokv_client::Sickness as DiskHealth;
-use nokv_net::conditions::{Condition, Severity};
+use nokv_db::internal::conditions::{Condition, Severity};
+use nokv_db::internal::units::{plural, whole_seconds};
 use nokv_net::expiry;
 use nokv_net::internal::shared_ca_condition;
-use nokv_net::internal::units::{plural, whole_seconds};
 use nokv_raftstore::internal::{disk_condition, heartbeat_condition};
 
 use super::outage::UNKNOWN_REGIONS;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use nokv_db::internal::conditions::{Condition, Severity};
 use nokv_db::{MemIndex, Vfs};
-use nokv_net::conditions::{Condition, Severity};
 use nokv_proto::v1::Sickness as DiskHealth;
 
 use super::heartbeat::SILENT_TICKS;

@@ -3,7 +3,7 @@
 use nokv_core::engine::figure::Figure;
 use nokv_core::engine::figure::Unit::{Bytes, Count, Millis, Share};
 use nokv_db::internal::PROCESS_MEMORY;
-use nokv_net::internal::system::Resident;
+use nokv_db::internal::system::Resident;
 
 use super::process::system_memory_bytes;
 use super::text::Info;

@@ -5,7 +5,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use nokv_core::engine::figure::Figure;
 use nokv_core::engine::figure::Unit::Seconds;
-use nokv_net::internal::system::{CpuTimes, kernel_release, machine_memory};
+use nokv_db::internal::system::{CpuTimes, kernel_release, machine_memory};
 
 use super::text::Info;
 use crate::commands::connection::REDIS_VERSION;

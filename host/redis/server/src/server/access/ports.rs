@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nokv_net::conditions::{Condition, Reporter, Severity};
+use nokv_db::internal::conditions::{Condition, Reporter, Severity};
 
 use crate::acl::{Acl, User};
 use crate::config::{Config, TlsClients};

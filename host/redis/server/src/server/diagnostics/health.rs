@@ -1,7 +1,7 @@
 //! The server's conditions. They come from the same states as its replies to `PING`, `ROLE` and `INFO`.
 
+use nokv_db::internal::conditions::{Condition, Reporter, Severity};
 use nokv_db::stats::BackupFigures;
-use nokv_net::conditions::{Condition, Reporter, Severity};
 
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use nokv_net::internal::system::{CpuTimes, idle_seconds};
+use nokv_db::internal::system::{CpuTimes, idle_seconds};
 
 /// The ticks between two samples.
 const TICKS: u32 = 30;

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use nokv_net::conditions::{Condition, Severity};
+use nokv_db::internal::conditions::{Condition, Severity};
 
 use crate::eviction::Policy;
 use crate::server::state::Server;

@@ -8,7 +8,7 @@
 //! | role | a replica whose link is down |
 //! | topology | `cluster_state:fail`, and another gateway as the master |
 
-use nokv_net::conditions::{Condition, Severity};
+use nokv_db::internal::conditions::{Condition, Severity};
 
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
