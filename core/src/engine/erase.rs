@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
-use crate::engine::open::sweep_tables;
+use crate::engine::open::sweeps::sweep_tables;
 use crate::engine::state::Hold;
 use crate::engine::{Engine, SegmentId};
 use crate::error::{Error, Result};

@@ -74,8 +74,8 @@ pub use background::stall::Stall;
 pub use check::CheckReport;
 pub use families::Families;
 pub use gc::GcReport;
+pub(crate) use open::directory::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use open::{Environment, OpenReport};
-pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
 pub use reads::rows::Rows;
 pub use reads::snapshots::Snapshot;
@@ -98,7 +98,11 @@ pub use {
     erase::{Erasure, ErasureStep},
     gc::{Collection, Contradiction, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep},
     problems::Problem,
-    reads::{Entries, InternalScan, mode::ReadMode, versions::Versions},
+    reads::{
+        internal_scan::{Entries, InternalScan},
+        mode::ReadMode,
+        versions::Versions,
+    },
     repair::{REPAIRED_FILE, create_marker},
     stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons},
     stats::{

@@ -38,7 +38,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         self.health.check_open()?;
         let _alone = self.checkpointing.lock();
-        super::open::refuse_flash_store(self.fs(), target)?;
+        super::open::directory::refuse_flash_store(self.fs(), target)?;
         require_empty(self.fs(), target)?;
         let pinned = self.pin_files()?;
         let (fs, _anchor) = &open_dir(self.fs(), target, true)?;

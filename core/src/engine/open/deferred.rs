@@ -8,8 +8,10 @@ use alloc::vec::Vec;
 
 use nokv_formats::names::parse_table;
 
+use super::Found;
+use super::directory::list_or_empty;
 use super::replay::{log_config, make_log};
-use super::{Found, list_or_empty, sweep_unfinished_log};
+use super::sweeps::sweep_unfinished_log;
 use crate::engine::space::Retries;
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, TABLE_DIR, WAL_DIR};

@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::names::parse_table as parse_table_name;
 use nokv_formats::walfs::Position;
-use nokv_formats::{Seq, TableId};
+use nokv_formats::{CfId, Seq, TableId};
 
 use crate::access::faults::ReadFaults;
 use crate::clock::Clock;
@@ -31,7 +31,11 @@ use crate::engine::background::timers::{Cadence, Timers};
 use crate::engine::compaction::table_name;
 use crate::engine::gc::Collector;
 use crate::engine::open::deferred::Deferred;
+use crate::engine::open::directory::{
+    list_or_empty, make_table_dir, open_dir, refuse_flash_store, sync_parents, take_lock,
+};
 use crate::engine::open::replay::Replay;
+use crate::engine::open::sweeps::{rename_void_tables, sweep_tables, sweep_unfinished_log, sweep_value_log};
 use crate::engine::space::{Space, When};
 use crate::engine::state::{
     Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
@@ -39,8 +43,8 @@ use crate::engine::state::{
 };
 use crate::engine::stats::compaction::CompactionCounters;
 use crate::engine::tree::deletion::DeletedFiles;
-use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, stats, watchdog};
+use crate::error::{Error, IoOp, Result};
 use crate::heat::{Heat, NoHeat, NoSignals, Signals};
 use crate::index::MemIndex;
 use crate::keys::AsFamily;
@@ -50,25 +54,22 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::{Tables, View};
 use crate::sync::{Arc, Ordering};
-use crate::table::{Table, TableShared};
-use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
+use crate::table::TableShared;
+use crate::vfs::{IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
-use crate::wal::batch_log::SEGMENT_EXT;
-use crate::wal::{BatchLog, Cut, remove_temporaries};
+use crate::wal::{BatchLog, Cut};
 use crate::write::batch::foreign_family;
 use crate::write::publish::Publisher;
-use nokv_formats::CfId;
 
 pub(super) mod deferred;
+pub(super) mod directory;
 pub(super) mod links;
 pub(super) mod replay;
+pub(super) mod sweeps;
 
 /// The highest valid table number. A higher one can only come from corruption, and incrementing it could
 /// overflow.
 const TABLE_NUMBER_MAX: u64 = 1 << 62;
-
-/// Appended to the name of an orphan table that a repair must ignore.
-const VOID_SUFFIX: &str = ".void";
 
 /// The maximum number of retries of a read-only open that races with a writer.
 const READ_ONLY_RETRIES_MAX: u32 = 64;
@@ -536,65 +537,6 @@ fn next_table_number<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result
     Ok(next)
 }
 
-/// Anchors a database's directory. With `create`, a missing one is created first.
-pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, Anchor)> {
-    if create && matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound) {
-        fs.create_dir_all(dir).at("create directory", dir)?;
-    }
-    fs.anchor(dir).at(IoOp::Open.name(), dir)
-}
-
-/// Fails if `dir` lacks a database because a flash store has its name.
-pub(super) fn refuse_flash_store<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
-    match fs.size(&join(dir, nokv_formats::current::NAME)) {
-        Err(error) if error.kind == IoErrorKind::FlashStore => Err(Error::io(IoOp::Open.name(), dir, error)),
-        // The caller reports why there is no database.
-        _ => Ok(()),
-    }
-}
-
-pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
-    links::refuse_linked_tree(fs, dir)?;
-    let path = join(dir, "LOCK");
-    fs.lock(&path).map_err(|error| match error.kind {
-        IoErrorKind::WouldBlock => {
-            Error::Locked { file: path.clone(), pid: u32::try_from(error.code).ok().filter(|pid| *pid != 0) }
-        }
-        _ => Error::io("lock", &path, error),
-    })
-}
-
-/// Syncs the directory entries of `dir` and its ancestors.
-pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
-    if !fs.capabilities().directory_sync {
-        return Ok(());
-    }
-    let mut below = dir;
-    while let Some((parent, _)) = crate::vfs::split(below).filter(|parts| !matches!(parts, ("", "." | "..")))
-    {
-        // An inaccessible ancestor was not created with `dir`, and neither were those above it.
-        if !crate::vfs::sync_parent(fs, below)? {
-            break;
-        }
-        below = parent;
-    }
-    Ok(())
-}
-
-/// Creates the table directory if it is missing. A copy of a database without tables may have lost the empty
-/// directory.
-fn make_table_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
-    let table_dir = join(dir, TABLE_DIR);
-    match fs.list(&table_dir) {
-        Ok(_) => Ok(()),
-        Err(error) if error.kind == IoErrorKind::NotFound => {
-            fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
-            fs.sync_dir(dir).at(IoOp::Sync.name(), dir)
-        }
-        Err(error) => Err(Error::io("list", &table_dir, error)),
-    }
-}
-
 /// Checks that every table in the manifest exists with the right size. Returns the highest table file number.
 fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
     let table_dir = join(dir, TABLE_DIR);
@@ -622,84 +564,4 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
     }
 
     Ok(found.last().map_or(0, |(id, _)| id.0))
-}
-
-/// Deletes collected segments left by a crash: those up to the recorded head that the manifest does not list.
-/// If a backup may need them up to a seq, they are retired instead.
-fn sweep_value_log<V: Vfs, I: MemIndex>(
-    state: &ManifestState,
-    vlog: &ValueLog<V>,
-    kept: Option<(&Retired<V, I>, Seq)>,
-) -> Result<u64> {
-    let mut swept = 0;
-    for s in vlog.segments() {
-        let below_head = state.vlog_heads.get(&s.bucket).is_some_and(|head| s.segment <= *head);
-        if below_head && !state.vlog_segments.contains_key(&(s.bucket, s.segment)) {
-            if let Some((retired, last)) = kept {
-                retired.add_segments([(s.id(), s.size)].into_iter(), last);
-                continue;
-            }
-            vlog.remove_segment(s.bucket, s.segment)?;
-            swept += 1;
-        }
-    }
-    Ok(swept)
-}
-
-/// Deletes temporary files left by an interrupted WAL segment creation.
-fn sweep_unfinished_log<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
-    let wal_dir = join(dir, WAL_DIR);
-    match fs.list(&wal_dir) {
-        Err(e) if e.kind == IoErrorKind::NotFound => Ok(0),
-        Err(e) => Err(Error::io("list", &wal_dir, e)),
-        Ok(_) => remove_temporaries(fs, &wal_dir, SEGMENT_EXT),
-    }
-}
-
-/// Renames the unlisted tables that hold writes after `last`.
-fn rename_void_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, last: Seq) -> Result<()> {
-    let table_dir = join(dir, TABLE_DIR);
-    for entry in list_or_empty(fs, &table_dir)? {
-        if parse_table_name(&entry.name).is_none_or(|id| state.table(id).is_some()) {
-            continue;
-        }
-        let path = join(&table_dir, &entry.name);
-        match Table::<V>::read_meta(fs, &path) {
-            Ok(meta) if meta.props.seq_max > last => {
-                fs.rename(&path, &alloc::format!("{path}{VOID_SUFFIX}")).at(IoOp::Rename.name(), &path)?;
-                fs.sync_dir(&table_dir).at(IoOp::Sync.name(), &table_dir)?;
-            }
-            Err(error @ Error::Io { source, .. }) if source.kind != IoErrorKind::UnexpectedEof => {
-                return Err(error);
-            }
-            // No repair adopts an unfinished table.
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Deletes the tables below the number `below` that the manifest does not list.
-pub(super) fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, below: u64) -> Result<u64> {
-    let table_dir = join(dir, TABLE_DIR);
-    let mut swept = 0;
-    for entry in list_or_empty(fs, &table_dir)? {
-        let is_void = entry.name.strip_suffix(VOID_SUFFIX).and_then(parse_table_name).is_some();
-        if is_void
-            || parse_table_name(&entry.name).is_some_and(|id| id.0 < below && state.table(id).is_none())
-        {
-            let path = join(&table_dir, &entry.name);
-            fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
-            swept += 1;
-        }
-    }
-    Ok(swept)
-}
-
-pub(crate) fn list_or_empty<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<crate::vfs::DirEntry>> {
-    match fs.list(dir) {
-        Ok(entries) => Ok(entries),
-        Err(error) if error.kind == IoErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(Error::io("list", dir, error)),
-    }
 }

@@ -11,7 +11,8 @@ use nokv_formats::walfs::{Position, parse_segment_file_name};
 use nokv_formats::{CfId, Kind, Seq, ValuePtr};
 
 use crate::engine::gc::reuse::is_in_tables;
-use crate::engine::open::{Recovery, list_or_empty};
+use crate::engine::open::Recovery;
+use crate::engine::open::directory::list_or_empty;
 use crate::engine::writes::markers::Marker;
 use crate::engine::{EngineOptions, TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoContext, IoOp, Result};

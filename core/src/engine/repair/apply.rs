@@ -17,7 +17,7 @@ use super::{LogBounds, REPAIRED_FILE, RepairPlan, Work, create_marker};
 use crate::engine::TABLE_DIR;
 use crate::engine::backup_notes::{self, NOTES_FILE, STORED_FILES_FILE};
 use crate::engine::checkpoint::copy_file;
-use crate::engine::open::{open_dir, take_lock};
+use crate::engine::open::directory::{open_dir, take_lock};
 use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::{Manifest, ManifestState, VlogSegmentState};
 use crate::sync::Arc;

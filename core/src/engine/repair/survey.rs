@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::envelope::Envelope;
+use nokv_formats::names::parse_table as parse_table_name;
 use nokv_formats::redis::losses::LostRange;
 use nokv_formats::walfs::{HEADER_BYTES, parse_segment_file_name, segment_file_name};
 use nokv_formats::{CfId, EntryRef, KeyBuf, Seq, TableId, TableMeta, TableProps};
@@ -18,7 +19,7 @@ use super::values::Values;
 use super::{LogBounds, RepairPlan, RepairStep, Rewrite, Work};
 use crate::cursor::Cursor;
 use crate::engine::compaction::table_name;
-use crate::engine::open::list_or_empty;
+use crate::engine::open::directory::list_or_empty;
 use crate::engine::open::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoOp, Result};
@@ -29,7 +30,6 @@ use crate::sync::Arc;
 use crate::table::{CursorOptions, Salvaged, Table, TableShared, salvage};
 use crate::vfs::{IoError, IoErrorKind, Vfs, join};
 use crate::wal::batch_log::SEGMENT_EXT;
-use nokv_formats::names::parse_table as parse_table_name;
 
 /// Plans a repair that salvages as much as possible of the closed database in `dir`. Writes nothing.
 ///

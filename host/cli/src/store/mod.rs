@@ -1,4 +1,4 @@
-//! The storage interface of the command line, and its error type.
+//! The storage interface of the command line.
 //!
 //! Most commands access a database only through these traits. `store/db` implements them for directories,
 //! `commands/cluster/client/store.rs` for clusters, and `store/testing.rs` for an in-memory map. All calls
@@ -6,133 +6,28 @@
 
 use std::path::Path;
 use std::time::Duration;
-use std::{fmt, io};
 
 use nokv_core::formats::redis;
 use nokv_db::{IterOptions, Options};
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use serde_json::Value as Json;
 
+pub use self::failure::{Exit, Failure, Result};
+pub use self::reports::{CheckReport, Finding, RepairReport, RepairStep, WalEnd, WalRecord};
 use crate::output::progress::Progress;
 
 pub(crate) mod db;
+mod failure;
 pub(crate) mod location;
 #[cfg(feature = "cluster")]
 pub(crate) mod of_cluster;
+mod reports;
 #[cfg(test)]
 pub(crate) mod testing;
 
 /// What to do with a damaged database that is not a cluster's node.
 const REPAIR_ADVICE: &str = "use a replica or a backup if there is one; otherwise nokv repair shows what can be \
      saved, and changes nothing";
-
-/// Result of every step of a command.
-pub type Result<T> = std::result::Result<T, Failure>;
-
-/// The exit status of the process. Scripts rely on the codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
-    /// Success.
-    Done,
-    /// The key does not exist, a check found corruption, the cluster is degraded, or data is known to be
-    /// missing.
-    Negative,
-    /// Any other error.
-    Error,
-    /// Interrupted by SIGINT. The code is the one that shells report for that signal.
-    Interrupted,
-}
-
-impl Exit {
-    /// The exit code of the process.
-    pub const fn code(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::Negative => 1,
-            Self::Error => 2,
-            Self::Interrupted => 130,
-        }
-    }
-}
-
-/// A command error: what failed, where, and what to do next.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
-    /// The exit status.
-    pub exit: Exit,
-    /// What happened.
-    pub what: String,
-    /// Where: a file, a line, a directory. May be empty.
-    pub place: String,
-    /// What to do next. May be empty.
-    pub next: String,
-    /// The long name of the flag whose value is wrong. If a file has set it, its line replaces `place`.
-    pub flag: Option<&'static str>,
-    /// Print no message, because the output pipe was closed or the problem is already reported.
-    pub quiet: bool,
-    /// The outcome of the failed write is unknown: it may have been stored.
-    pub is_unknown: bool,
-}
-
-impl Failure {
-    /// An error that ends the command with code 2.
-    pub fn new(what: impl Into<String>, place: impl Into<String>, next: impl Into<String>) -> Self {
-        Self {
-            exit: Exit::Error,
-            what: what.into(),
-            place: place.into(),
-            next: next.into(),
-            flag: None,
-            quiet: false,
-            is_unknown: false,
-        }
-    }
-
-    /// Sets [`Self::flag`].
-    pub fn about_flag(self, flag: &'static str) -> Self {
-        Self { flag: Some(flag), ..self }
-    }
-
-    /// Replaces the exit status.
-    pub fn with_exit(mut self, exit: Exit) -> Self {
-        self.exit = exit;
-        self
-    }
-
-    /// Converts an error from writing the output. A broken pipe ends the command silently with success.
-    pub fn output(error: &io::Error) -> Self {
-        let quiet = error.kind() == io::ErrorKind::BrokenPipe;
-        let mut failure = Self::new(
-            format!("the output cannot be written ({error})"),
-            "standard output",
-            "free some space there or write it elsewhere, then run the command again",
-        );
-        if quiet {
-            failure.exit = Exit::Done;
-            failure.quiet = true;
-        }
-        failure
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nokv")?;
-        for part in [&self.what, &self.place, &self.next].into_iter().filter(|part| !part.is_empty()) {
-            write!(f, ": {part}")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Failure {}
-
-#[doc(hidden)]
-impl From<nokv_server::Error> for Failure {
-    fn from(error: nokv_server::Error) -> Self {
-        Self { flag: error.flag, ..Self::new(error.what, error.place, error.next) }
-    }
-}
 
 /// The mode in which a command opens the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -516,104 +411,4 @@ pub trait Store {
     /// # Errors
     /// Fails on an I/O error.
     fn close(self) -> Result<()>;
-}
-
-/// One corruption found by a check.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// The file.
-    pub file: String,
-    /// The byte offset in the file.
-    pub offset: u64,
-    /// What is wrong.
-    pub what: String,
-}
-
-impl Finding {
-    /// Returns whether `file` names a Redis database or key instead of a file.
-    #[cfg(feature = "redis")]
-    pub(crate) fn is_in_redis_data(&self) -> bool {
-        self.offset == 0 && nokv_redis::internal::is_redis_place(&self.file)
-    }
-
-    /// This build does not check Redis data.
-    #[cfg(not(feature = "redis"))]
-    pub(crate) fn is_in_redis_data(&self) -> bool {
-        false
-    }
-}
-
-/// The result of `check`.
-#[derive(Debug, Clone, PartialEq)]
-pub struct CheckReport {
-    /// All damage, empty for a healthy database.
-    pub damage: Vec<Finding>,
-    /// Counts of the files, entries and bytes checked.
-    pub summary: Json,
-    /// Observations that are not corruption, such as a torn WAL tail.
-    pub notes: Vec<String>,
-}
-
-/// One step of a repair.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RepairStep {
-    /// The file that the step changes.
-    pub file: String,
-    /// A description of the change.
-    pub what: String,
-    /// The data that the step loses, or empty if none.
-    pub lost: String,
-}
-
-/// A repair plan, and whether it was applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RepairReport {
-    /// The steps, in execution order.
-    pub steps: Vec<RepairStep>,
-    /// Whether the steps were performed.
-    pub applied: bool,
-    /// Observations that are not corruption, such as a torn WAL tail.
-    pub notes: Vec<String>,
-}
-
-/// One record of a log directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WalRecord<'a> {
-    /// Number of the segment.
-    pub segment: u32,
-    /// Byte offset of the record's header.
-    pub offset: u64,
-    /// The log index, or 0 if the log has no indexes.
-    pub log_index: u64,
-    /// The payload.
-    pub data: &'a [u8],
-}
-
-/// The state at the end of a log directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WalEnd {
-    /// There is no segment file at all.
-    Empty,
-    /// Only zeros follow the last record.
-    Clean,
-    /// The last write is torn, and no valid record follows it.
-    Torn {
-        /// Number of the segment.
-        segment: u32,
-        /// Where the torn record starts.
-        offset: u64,
-        /// What is wrong there.
-        what: String,
-    },
-    /// A corrupt record is followed by valid ones.
-    Damage {
-        /// Number of the segment.
-        segment: u32,
-        /// Where the bad record starts.
-        offset: u64,
-        /// What is wrong there.
-        what: String,
-        /// The number of valid records after the corruption, which were not visited.
-        whole_behind: u64,
-    },
 }

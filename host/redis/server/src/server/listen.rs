@@ -1,11 +1,10 @@
-//! Startup, the periodic tick and shutdown.
+//! Binds the server's sockets, starts it, and runs its main loop.
 
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nokv_db::stats::BackupFigures;
 use tokio::sync::oneshot;
@@ -13,7 +12,6 @@ use tokio::task::LocalSet;
 
 use super::access::ports::{NativePort, Ports};
 use super::background::syncer::Syncer;
-use super::clients::client::Close;
 use super::clock::{Clock, now_ms};
 use super::diagnostics::role_status::SharedStanding;
 use super::diagnostics::saturation::Saturation;
@@ -29,6 +27,8 @@ use super::net::tls_client::TlsClient;
 use super::net::unix_socket::UnixSocket;
 use super::net::{descriptors, listeners};
 use super::state::{Server, Shared, State};
+use super::stop::{SHUTDOWN_TIMEOUT, stop_serving};
+use super::tick::{TICK, expire};
 use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
@@ -41,38 +41,8 @@ use crate::replication::{follow, kept, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
 
-/// The interval of periodic tasks.
-const TICK: Duration = Duration::from_millis(100);
-/// Active expiry: time budget per tick, and keys per transaction.
-const EXPIRE_TIME: Duration = Duration::from_millis(25);
-const EXPIRE_AT_ONCE: usize = 128;
 /// How long startup waits to discover the other gateways.
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
-/// How long clients may take to read their last replies when the server ends.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a gateway that stops waits for its requests to the cluster, in all.
-const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Waits during a gateway's shutdown while `is_running` holds, at most until `until`. Does not wait if the
-/// gateway is cut off from its cluster.
-async fn finish_in_flight(shared: &Shared, until: Instant, is_running: fn(&State) -> bool) {
-    let waits = || {
-        let server = shared.server.borrow();
-        server.state.is_gateway() && !server.state.is_cut_off() && is_running(&server.state)
-    };
-    while Instant::now() < until && waits() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-fn is_cleaning(state: &State) -> bool {
-    state.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_cleaning.get())
-}
-
-fn has_commands_in_flight(state: &State) -> bool {
-    state.clients.by_id.values().any(|client| client.borrow().is_in_flight())
-}
-
 /// A server that has bound its sockets but is not serving yet.
 pub struct Bound {
     listeners: Vec<std::net::TcpListener>,
@@ -379,53 +349,7 @@ impl Bound {
         // Read this before the replicas are disconnected, which discards their acknowledged offsets.
         let needed_from = shared.server.borrow().state.replication.first_unacknowledged_offset();
         measuring.abort();
-        shared.server.borrow_mut().state.access.listeners.close();
-        // Publishes that a gateway has no address any more.
-        shared.server.borrow_mut().state.notify_remote(super::remote::Event::RequestEnded);
-
-        // Only the gateway that has sent a deletion learns of it, and can publish the key's event.
-        let in_flight_until = Instant::now() + IN_FLIGHT_TIMEOUT;
-        finish_in_flight(&shared, in_flight_until, is_cleaning).await;
-        let clients: Vec<_> = shared.server.borrow().state.clients.by_id.values().cloned().collect();
-        for client in &clients {
-            client.borrow_mut().end(Close::AfterReplies);
-        }
-        // Likewise, only the reply to a write names its entries for the expiry index.
-        finish_in_flight(&shared, in_flight_until, has_commands_in_flight).await;
-
-        // Give clients time to read their pending replies.
-        let until = Instant::now() + SHUTDOWN_TIMEOUT;
-        while Instant::now() < until && !shared.server.borrow().state.clients.by_id.is_empty() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        drop(shared.threads.take());
-        if let Some(from) = needed_from {
-            kept::save(&shared, from).await;
-        }
-
-        let load_runs = |state: &State| {
-            state.persistence.loading.is_some() && state.failure.is_none() && !state.is_gateway()
-        };
-        let is_loading = load_runs(&shared.server.borrow().state);
-        shared.server.borrow_mut().stop_threads();
-        while load_runs(&shared.server.borrow().state) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-
-        let server = &mut *shared.server.borrow_mut();
-        match server.state.failure.take() {
-            None => server.finish(),
-            // Shutdown interrupted the load; the next start retries it.
-            Some(_) if is_loading => {}
-            Some(failure) => return Err(failure),
-        }
-        server
-            .state
-            .persistence
-            .saver
-            .failure_at_stop
-            .take()
-            .map_or(Ok(()), |why| Err(ServeError::Io(io::Error::other(why))))
+        stop_serving(&shared, needed_from).await
     }
 }
 
@@ -501,130 +425,4 @@ fn serve_fresh(shared: &Rc<Shared>) -> io::Result<()> {
         shared.server.borrow_mut().state.access.listeners.serve(listening, task.abort_handle());
     }
     Ok(())
-}
-
-/// Runs one active expiry cycle, yielding between batches.
-async fn expire(shared: &Shared) {
-    let started = Instant::now();
-    let mut spent = Duration::ZERO;
-    while spent < EXPIRE_TIME && started.elapsed() < TICK {
-        let turn = Instant::now();
-        let is_done = shared.server.borrow_mut().expire_some();
-        if is_done {
-            return;
-        }
-        spent += turn.elapsed();
-        tokio::task::yield_now().await;
-    }
-}
-
-impl Server {
-    /// Runs the periodic tasks.
-    fn tick(&mut self) {
-        self.refresh_clock();
-        self.state.watch_requests();
-        self.state.resume_tasks();
-        self.tick_remote();
-        self.state.check_ports();
-        let size = self.limited_size();
-        self.state.report_with_size(size);
-        self.serve_waiting();
-        self.serve_counted();
-        self.poll_threads();
-        self.state.shrink_tracking();
-        self.state.look_at_clients();
-        self.state.migrations.close_idle(Instant::now());
-        self.sample_memory();
-        self.state.publish_standing(|_| {});
-        self.publish_statistics(size);
-        self.state.rest_idle_clients();
-    }
-
-    /// Samples memory usage only every 16 ticks, because the store has to sum many counters.
-    fn sample_memory(&mut self) {
-        self.state.diagnostics.memory_ticks = self.state.diagnostics.memory_ticks.wrapping_add(1);
-        if self.state.diagnostics.memory_ticks % 16 == 1 {
-            let store = self.keys.txn().backend().space().memory.unwrap_or(0);
-            self.state.diagnostics.memory.look(store, self.state.clients.bytes as u64);
-        }
-    }
-
-    /// Refreshes the clock. The store's clock takes precedence, so that all its servers agree on expiry.
-    pub(crate) fn refresh_clock(&mut self) {
-        self.clock = Clock::of(self.keys.txn().backend().as_ref());
-    }
-
-    /// Runs one batch of expiry and eviction. Returns true if nothing more can be done now.
-    pub(super) fn expire_some(&mut self) -> bool {
-        self.state.clients.look_for_watches();
-        self.renew_watches(Instant::now());
-        self.refresh_clock();
-        let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
-            self.warn_of_cleanup(&fail);
-            true
-        });
-        if self.keys.has_leftovers() && self.state.is_gateway() {
-            self.clean_up(Vec::new());
-        } else if self.keys.has_leftovers() && !self.is_busy() {
-            self.begin();
-        }
-        self.sweep_stale_rows();
-        self.recount_if_inexact();
-        let is_done = self.evict_in_background() && is_done;
-        self.serve_waiting();
-        is_done
-    }
-
-    /// Polls replicas, the background save and background jobs.
-    fn poll_threads(&mut self) {
-        // A snapshot for a replica has to match the replication offset. The next tick comes soon.
-        if self.state.is_committing() {
-            return;
-        }
-        self.look_at_replicas();
-        self.advance_failover();
-        // Completing a save or a job needs its own transaction, so wait until no script is paused.
-        if !self.is_busy() {
-            self.look_at_saver();
-            self.look_at_dump(false);
-            self.poll_erasure();
-            self.look_at_jobs();
-        }
-    }
-
-    /// Stops the threads that use the database.
-    fn stop_threads(&mut self) {
-        if let Some(scheduler) = &self.state.scheduler {
-            scheduler.abort_scripts(None);
-        }
-        self.state.persistence.saver.stop();
-        self.state.persistence.eraser.stop();
-        for replica in self.state.replication.replicas.values() {
-            replica.stop();
-        }
-        self.state.replication.resync.retention.stop();
-        if let Some(loading) = &self.state.persistence.loading {
-            loading.stop.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Makes the last writes, such as the counts of keys for the next start.
-    pub(crate) fn finish(&mut self) {
-        if let Some(gateway) = &self.state.gateway {
-            gateway.close();
-        }
-        // The counts do not include a commit whose effects are not published. So they are not stored then.
-        if self.state.is_gateway() || self.state.is_committing() {
-            return;
-        }
-        self.look_at_dump(true);
-        if let Err(error) = self.store_position() {
-            tracing::warn!(%error, "the replication position was not stored: the next start may need a full sync");
-        }
-        self.keys.close();
-        if self.state.diagnostics.health.backup.is_some() {
-            // The backup would not see what a compaction drops from now on.
-            self.keys.txn().backend().keep_expired_from(0);
-        }
-    }
 }

@@ -4,8 +4,10 @@
 //! below it. `state` is the exception: it holds the data of all layers.
 //!
 //! ```text
-//! listen        starts the server, runs its periodic tasks, and stops it
-//! simulated     the same for a simulator, which brings streams, tasks and ticks
+//! listen        starts the server, and runs its main loop
+//! tick          its periodic tasks
+//! stop          ends its clients and threads
+//! simulated     a server for a simulator, which brings streams, tasks and ticks
 //!
 //! net/          admits connections; TLS, and optional I/O threads
 //! connection/   one client: bytes in, requests to the routes, bytes out
@@ -64,7 +66,9 @@ pub(crate) mod shutdown;
 pub mod simulated;
 pub(crate) mod socket;
 pub mod state;
+mod stop;
 pub mod streamed;
+mod tick;
 
 #[cfg(test)]
 mod tests;
