@@ -107,7 +107,7 @@ pub use {
     stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons},
     stats::{
         CounterValues, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin, PinOwner,
-        PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues, figure,
+        PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues, statistic,
     },
     wal::raft::REWRITE_BYTES_MAX,
     wal::typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment},

@@ -32,13 +32,13 @@
 #![forbid(unsafe_code)]
 
 mod address;
-mod figures;
 mod histogram;
 mod page;
 mod prometheus;
 mod redis;
 mod server;
 mod source;
+mod statistics;
 mod storage;
 mod verdict;
 
@@ -55,13 +55,13 @@ use nokv_db::Db;
 /// For the other packages of NoKV. Not part of the API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::figures::render as render_figures;
     pub use crate::histogram::render as render_histogram;
     pub use crate::prometheus::{gauge, total, totals};
     pub use crate::redis::{redis_json, render_redis};
     pub use crate::server::Listener;
     pub use crate::source::BACKUP_KEY;
     pub use crate::source::{Handle, Need, Source, process};
+    pub use crate::statistics::render as render_statistics;
     pub use crate::storage::StorageLog;
     pub use crate::verdict::conditions_json;
 }

@@ -22,7 +22,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nokv_db::internal::conditions::{self, Condition, Severity};
-use nokv_db::stats::{Figures, ProcessFigures, StatsSnapshot};
+use nokv_db::stats::{ProcessStatistics, Statistics, StatsSnapshot};
 use nokv_net::internal::ShutdownOnDrop;
 use nokv_net::internal::audit::{Actor, Port};
 use serde_json::{Map, Value as Json};
@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::verdict::Verdict;
-use super::{MetricsOptions, ServeError, address, figures, prometheus};
+use super::{MetricsOptions, ServeError, address, prometheus, statistics};
 
 /// Maximum open connections.
 const CONNECTIONS_MAX: usize = 128;
@@ -271,7 +271,7 @@ impl State {
 
         let path = request.uri().path();
         let part = PARTS.iter().find(|part| part.path == path);
-        let paths = ["/", "/figures.json", "/metrics", "/debug/vars", "/health", "/ready", "/live"];
+        let paths = ["/", "/statistics.json", "/metrics", "/debug/vars", "/health", "/ready", "/live"];
         if part.is_none() && !paths.contains(&path) {
             let text = format!("no such path; the paths are\n{PATHS}");
             return Route::Known(answer(StatusCode::NOT_FOUND, TEXT, text));
@@ -288,7 +288,7 @@ impl State {
             "/health" => Route::Health,
             "/ready" => Route::Ready,
             "/live" => Route::Live,
-            "/figures.json" => Route::Known(json(StatusCode::OK, &page::declarations())),
+            "/statistics.json" => Route::Known(json(StatusCode::OK, &page::declarations())),
             _ => Route::Known(part.map_or_else(|| start(request), file)),
         }
     }
@@ -329,10 +329,10 @@ impl State {
         let Some(stats) = self.source.stats() else { return closed() };
         let verdict = self.verdict();
         let mut text = String::with_capacity(32 << 10);
-        figures::render(&mut text, StatsSnapshot::FIGURES, &stats);
+        statistics::render(&mut text, StatsSnapshot::STATISTICS, &stats);
         let process = self.source.process();
         prometheus::render_process(&mut text, &process, verdict.is_healthy());
-        figures::render(&mut text, ProcessFigures::FIGURES, &process);
+        statistics::render(&mut text, ProcessStatistics::STATISTICS, &process);
         prometheus::render_denials(&mut text);
         verdict.render(&mut text);
         self.source.add_metrics(&mut text);

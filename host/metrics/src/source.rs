@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
 use nokv_db::internal::conditions::Condition;
-use nokv_db::stats::ProcessFigures;
+use nokv_db::stats::ProcessStatistics;
 use nokv_db::{CfId, Db};
 use serde_json::{Value as Json, json};
 
@@ -64,7 +64,7 @@ pub trait Source: Send + Sync {
 /// Returns the process information for `/debug/vars`. `since` is when the process began serving `dir`.
 pub fn process(dir: &str, since: Instant) -> Json {
     let memory = nokv_db::internal::PROCESS_MEMORY.get();
-    json!(ProcessFigures {
+    json!(ProcessStatistics {
         memory_budget_bytes: memory.map(|memory| memory.budget_bytes),
         heap_bytes: memory.and_then(|memory| (memory.heap_bytes)()),
         pid: std::process::id(),

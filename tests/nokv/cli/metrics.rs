@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use nokv::core::engine::figure::{Export, Figure, Label};
-use nokv::metrics::internal::render_figures;
+use nokv::core::engine::statistic::{Export, Label, Statistic};
+use nokv::metrics::internal::render_statistics;
 use nokv::metrics::{MetricsOptions, ServeError, serve, serve_with};
-use nokv::stats::{BackupFigures, Figures, RedisFigures};
+use nokv::stats::{BackupStatistics, RedisStatistics, Statistics};
 use nokv::{Db, Options, StatsSnapshot};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
@@ -385,19 +385,23 @@ fn full() -> Json {
     serde_json::to_value(full).expect("JSON")
 }
 
-/// The path and declaration of each figure without parts. `[]` stands for the elements of a list in `values`,
+/// The path and declaration of each statistic without parts. `[]` stands for the elements of a list in `values`,
 /// and `*` for the keys of a map.
-fn leaves(figures: &'static [Figure], values: &Json, prefix: &str) -> Vec<(String, &'static Figure)> {
+fn leaves(
+    statistics: &'static [Statistic],
+    values: &Json,
+    prefix: &str,
+) -> Vec<(String, &'static Statistic)> {
     let mut found = Vec::new();
-    for figure in figures {
-        let (each, value) = match (&values[figure.name], figure.label) {
+    for statistic in statistics {
+        let (each, value) = match (&values[statistic.name], statistic.label) {
             (Json::Array(items), _) => ("[]", &items[0]),
             (Json::Object(map), Label::Key(_)) => (".*", map.values().next().expect("an entry")),
             (value, _) => ("", value),
         };
-        let path = format!("{prefix}{}{each}", figure.name);
-        match figure.parts {
-            [] => found.push((path, figure)),
+        let path = format!("{prefix}{}{each}", statistic.name);
+        match statistic.parts {
+            [] => found.push((path, statistic)),
             parts => found.extend(leaves(parts, value, &format!("{path}."))),
         }
     }
@@ -418,8 +422,8 @@ const NOT_METRICS: &[(&str, &str)] = &[
 
 #[test]
 fn every_number_of_the_statistics_is_a_metric_or_says_why_not() {
-    let mut plain = leaves(StatsSnapshot::FIGURES, &full(), "");
-    plain.retain(|(_, figure)| figure.export == Export::None);
+    let mut plain = leaves(StatsSnapshot::STATISTICS, &full(), "");
+    plain.retain(|(_, statistic)| statistic.export == Export::None);
     for (no, why) in NOT_METRICS {
         let before = plain.len();
         plain.retain(|(path, _)| !path.starts_with(no));
@@ -462,15 +466,17 @@ const CAN_FALL: &str = "
 #[test]
 fn a_number_that_can_fall_is_no_counter() {
     let can_fall: BTreeSet<&str> = CAN_FALL.split_whitespace().collect();
-    let mut wrong = leaves(StatsSnapshot::FIGURES, &full(), "");
-    wrong.retain(|(path, figure)| matches!(figure.export, Export::Counter(_)) && can_fall.contains(&**path));
+    let mut wrong = leaves(StatsSnapshot::STATISTICS, &full(), "");
+    wrong.retain(|(path, statistic)| {
+        matches!(statistic.export, Export::Counter(_)) && can_fall.contains(&**path)
+    });
     assert!(wrong.is_empty(), "counters that can fall: {wrong:#?}");
 }
 
 #[test]
 fn a_full_snapshot_is_well_formed_text() {
     let mut text = String::new();
-    render_figures(&mut text, StatsSnapshot::FIGURES, &full());
+    render_statistics(&mut text, StatsSnapshot::STATISTICS, &full());
     assert_well_formed(&text);
     assert!(text.contains("nokv_hot_ring_keys{ring=\"value_log\"} 1\n"), "{text}");
     assert!(text.contains("nokv_redis_operation_commands_total{operation=\"GET\"} 1\n"), "{text}");
@@ -489,10 +495,10 @@ fn every_metric_in_the_manual_exists() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let mut text = get(server.local_addr(), "/metrics").body;
-    render_figures(&mut text, StatsSnapshot::FIGURES, &full());
+    render_statistics(&mut text, StatsSnapshot::STATISTICS, &full());
     let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
     let mut known = names_in(&samples.join("\n"));
-    let of_redis = [RedisFigures::FIGURES, BackupFigures::FIGURES];
+    let of_redis = [RedisStatistics::STATISTICS, BackupStatistics::STATISTICS];
     known.extend(names_in(&format!("{of_redis:?}")));
     // Only nodes and servers export these, so their names are taken from the source. Crate names are not
     // metrics.

@@ -34,7 +34,7 @@ fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
         &["--metrics-addr", &of_gateway, "--config", &file],
     );
     let (mut client, mut sent) = (server.connect(), 0);
-    // The figures cover only the last seconds, so every look follows new writes.
+    // The statistics cover only the last seconds, so every look follows new writes.
     let mut write = || {
         (0..100).for_each(|_| assert!(client.ask("INCR hot").starts_with(':')));
         sent += 100;

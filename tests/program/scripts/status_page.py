@@ -211,30 +211,30 @@ def look_at_keys(browser):
             expect(page.locator("#slow code").first).to_have_text(f"SET {spelled}")
 
 
-def look_at_figures(browser):
+def look_at_statistics(browser):
     """The page has each number of the Redis server, with the unit and help of its declaration."""
-    with served(browser, "figures") as (page, client, _):
+    with served(browser, "statistics") as (page, client, _):
         client.must("SET", "key", "v" * 3000)
         # An erasure flushes the key to a table.
         client.must("BGREWRITEAOF")
         expect(page.locator("#space tbody td").nth(1)).to_contain_text("B")
         page.get_by_text("All figures").click()
-        row = page.locator("#figures tr", has=page.get_by_text("counters.bytes_in", exact=True))
+        row = page.locator("#statistics tr", has=page.get_by_text("counters.bytes_in", exact=True))
         expect(row).to_contain_text("Bytes received from clients.")
         expect(row.locator("td")).to_contain_text(" KiB")
         expect(page.locator("#keys").get_by_title("Reads of a missing key.")).to_contain_text("Misses")
         counters = page.request.get(page.url + "debug/vars").json()["NoKV.Redis"]["counters"]
-        shown = page.locator("#figures code").all_inner_texts()
+        shown = page.locator("#statistics code").all_inner_texts()
         assert {f"counters.{name}" for name in counters} | {"engine.counters.reads"} <= set(shown), shown
         assert_fits(page)
-        picture(page, "figures-phone")
+        picture(page, "statistics-phone")
 
         def redeclare(route):
-            figures = route.fetch().json()
-            figures["parts"]["NoKV.Redis"]["parts"]["keyspace"]["parts"]["keys"]["unit"] = "Seconds"
-            route.fulfill(json=figures)
+            statistics = route.fetch().json()
+            statistics["parts"]["NoKV.Redis"]["parts"]["keyspace"]["parts"]["keys"]["unit"] = "Seconds"
+            route.fulfill(json=statistics)
 
-        page.route("**/figures.json", redeclare)
+        page.route("**/statistics.json", redeclare)
         page.reload()
         expect(page.locator("#keys dd").first).to_have_text("1 s")
 
@@ -403,7 +403,7 @@ def main():
         look_at_server(browser)
         look_at_pair(browser)
         look_at_keys(browser)
-        look_at_figures(browser)
+        look_at_statistics(browser)
         look_at_backup(browser)
         look_at_troubled_replica(browser)
         if has_s3():

@@ -79,7 +79,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(in crate::engine) fn is_full(&self, active: &Memtable<I>) -> bool {
         let bytes = active.memory_bytes();
         let share = self.space_share();
-        // The memory is an upper bound of the entries, and spares most writes the exact figure.
+        // The memory is an upper bound of the entries, and spares most writes the exact statistic.
         let fills_share =
             bytes as u64 + active.value_bytes() >= share && self.unflushed_bytes(active) >= share;
         bytes >= self.options.memtable_bytes || (fills_share && !self.health.is_out_of_space())

@@ -409,13 +409,13 @@ pub(super) fn wal_segment_bytes_max(free: u64, reserve_file: u64) -> u64 {
 /// Computes the floor of rule 5, for the present size limits of a value-log segment and a table.
 fn floor_bytes(usage: &Usage, segment: u64, table: u64) -> u64 {
     // After a crash, the recovery first writes again what was not synced. On btrfs, the old blocks stay taken.
-    let owed = usage.memtables + usage.unsynced + usage.unflushed_values.min(segment) + usage.manifest;
+    let unwritten = usage.memtables + usage.unsynced + usage.unflushed_values.min(segment) + usage.manifest;
     // A file is rewritten after half of it was deleted. Those deletes take tables of their own, but no more
     // than the keys do now.
     let deletes = (usage.largest_file.min(table) / 2).min(usage.tables + usage.memtables);
     let rewrite = usage.largest_file / 8 * 5 + deletes;
     let data = usage.tables + usage.value_log + usage.memtables;
-    owed + rewrite + usage.headroom_bytes() + (SLACK_BYTES_MIN + data / SLACK_SHARE).min(SLACK_BYTES_MAX)
+    unwritten + rewrite + usage.headroom_bytes() + (SLACK_BYTES_MIN + data / SLACK_SHARE).min(SLACK_BYTES_MAX)
 }
 
 fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {

@@ -11,9 +11,9 @@ use alloc::vec::Vec;
 
 use nokv_formats::CfId;
 
-use super::figure::{Figure, Unit};
 use super::histogram::{Histogram, Sharded};
 use super::shards::{SHARDS, shard_of_thread};
+use super::statistic::{Statistic, Unit};
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// Families with a number below this have counters of their own in each shard; the others share a map.
@@ -41,7 +41,7 @@ macro_rules! counters {
 
         impl CounterValues {
             /// The declaration of each.
-            pub const FIGURES: &[Figure] = &[
+            pub const STATISTICS: &[Statistic] = &[
                 $( counter!($s, $sunit, concat!($($sdoc),+)), )+
                 $( counter!($c, $unit, concat!($($doc),+)), )+
             ];

@@ -19,10 +19,10 @@ use crate::vfs::Vfs;
 mod bytes;
 pub(super) mod compaction;
 mod counters;
-pub mod figure;
 mod histogram;
 mod pins;
 mod shards;
+pub mod statistic;
 
 pub use bytes::{LevelStats, SegmentStats};
 pub(crate) use counters::FlushTimes;

@@ -1,6 +1,6 @@
 //! Formats numbers compactly with units, in at most [`WIDTH_MAX`] columns.
 
-pub use nokv_core::engine::figure::Unit;
+pub use nokv_core::engine::statistic::Unit;
 use nokv_db::internal::units::{YEAR, bytes, digits};
 pub use nokv_db::internal::units::{count, whole_seconds};
 use serde_json::Value as Json;

@@ -6,7 +6,7 @@
 //!               | owner MARK 's' row           a sorted-set score
 //!               | owner MARK 'x' unix_ms u64   the owner's expiry
 //!               | owner MARK 'r' digest        a [receipt](crate::receipt), which is never stored as a row
-//! hint         := expiry index key, MARK       an expiry index entry that refers to a co-located expiry
+//! index entry  := expiry index key, MARK       an expiry index entry that refers to a co-located expiry
 //! homed value  := 0x80 value | 0x81 length u16, key, value
 //! ```
 //! Integers are big-endian. A homed value is a collection's header, prefixed with its *home*: the key under
@@ -76,12 +76,12 @@ pub fn behind(owner: &[u8]) -> Vec<u8> {
 }
 
 /// Appends [`MARK`] to an expiry index key, which marks the entry as referring to a co-located expiry.
-pub fn hint(key: &[u8]) -> Vec<u8> {
+pub fn index_entry(key: &[u8]) -> Vec<u8> {
     [key, MARK].concat()
 }
 
-/// Returns whether `key` is an expiry index entry built by [`hint`].
-pub fn is_hint(key: &[u8]) -> bool {
+/// Returns whether `key` is an expiry index entry built by [`index_entry`].
+pub fn is_index_entry(key: &[u8]) -> bool {
     key.first() == Some(&EXPIRY_SPACE) && split(key).is_some()
 }
 

@@ -51,7 +51,7 @@ mod tests {
         let rows = |time| {
             let Expiry { colocated, separate } =
                 Expiry::of(&redis::expiry_key(3, time, b"k")).expect("a row");
-            [attached::hint(&separate).into(), colocated, separate, Bytes::from_static(b"\x01k")]
+            [attached::index_entry(&separate).into(), colocated, separate, Bytes::from_static(b"\x01k")]
         };
         let moved =
             |key, expires_at| shift_expiry(key, Value { expires_at, ..Value::default() }, ClockOffset(-400));

@@ -131,7 +131,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
     mut stall: Stall,
 ) -> Result<()> {
     use std::cell::Cell;
-    thread_local!(static OWED: Cell<u64> = const { Cell::new(0) });
+    thread_local!(static PENDING_DELAY_NS: Cell<u64> = const { Cell::new(0) });
 
     loop {
         let epoch = target.signals.epoch();
@@ -145,15 +145,15 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
             }
             Stall::Slow { ns_per_kib } => {
                 // Accumulate delays per thread until they reach 1 ms; shorter sleeps are not worthwhile.
-                let owed = OWED.get() + ns_per_kib * (bytes as u64).div_ceil(1024);
-                if owed < 1_000_000 {
-                    OWED.set(owed);
+                let delay_ns = PENDING_DELAY_NS.get() + ns_per_kib * (bytes as u64).div_ceil(1024);
+                if delay_ns < 1_000_000 {
+                    PENDING_DELAY_NS.set(delay_ns);
                     return Ok(());
                 }
 
-                OWED.set(0);
+                PENDING_DELAY_NS.set(0);
                 target.signals.note_throttle(target.engine.monotonic_ns());
-                let until = now() + Duration::from_nanos(owed.min(DELAY_NS_MAX));
+                let until = now() + Duration::from_nanos(delay_ns.min(DELAY_NS_MAX));
                 if deadline.is_some_and(|d| d < until) {
                     return Err(Error::DeadlineExceeded);
                 }

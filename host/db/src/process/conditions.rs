@@ -71,7 +71,7 @@ pub struct Condition {
     pub action: String,
     /// What the condition is about. It distinguishes conditions with the same name.
     subject: String,
-    /// Whether the cause holds a changing figure. If so, a new text is not logged.
+    /// Whether the cause holds a changing number. If so, a new text is not logged.
     is_measured: bool,
     is_logged: bool,
 }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_lists_each_start_and_end_but_no_new_figure() {
+    fn changes_lists_each_start_and_end_but_no_new_number() {
         let before = [down(1, "a"), down(2, "a"), down(3, "for 1 s").measured(), down(4, "a")];
         let now = [down(2, "b"), down(3, "for 2 s").measured(), down(4, "a"), down(5, "a")];
         assert_eq!(changes(&before, &now), [vec![&before[0]], vec![&now[0], &now[3]]]);

@@ -1,11 +1,11 @@
-//! Declares the structs of the statistics together with their [`Figure`]s.
+//! Declares the structs of the statistics together with their [`Statistic`]s.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use nokv_core::engine::figure::Figure;
+use nokv_core::engine::statistic::Statistic;
 
-/// The value of a figure that has no parts. A flag is 0 or 1.
+/// The value of a statistic that has no parts. A flag is 0 or 1.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Scalar<'a> {
@@ -15,27 +15,27 @@ pub enum Scalar<'a> {
     Text(&'a str),
 }
 
-/// Takes a figure, its key if it is in a map, and its value.
+/// Takes a statistic, its key if it is in a map, and its value.
 #[doc(hidden)]
-pub type Visitor<'v> = dyn FnMut(&Figure, Option<&dyn Display>, Scalar<'_>) + 'v;
+pub type Visitor<'v> = dyn FnMut(&Statistic, Option<&dyn Display>, Scalar<'_>) + 'v;
 
 /// A type that can be a statistic.
 #[doc(hidden)]
-pub trait Figures {
+pub trait Statistics {
     /// The declarations of its fields, or of the fields of each element. A number or a text has none.
-    const FIGURES: &'static [Figure] = &[];
+    const STATISTICS: &'static [Statistic] = &[];
 
-    /// Passes each value to `visitor`, in the order of declaration and without allocating. `figure` declares
+    /// Passes each value to `visitor`, in the order of declaration and without allocating. `statistic` declares
     /// `self`. Lists and absent values are left out.
-    fn visit(&self, _figure: &Figure, _key: Option<&dyn Display>, _visitor: &mut Visitor<'_>) {}
+    fn visit(&self, _statistic: &Statistic, _key: Option<&dyn Display>, _visitor: &mut Visitor<'_>) {}
 }
 
 macro_rules! scalars {
     ($($ty:ty => |$value:ident| $scalar:expr,)*) => {$(
-        impl Figures for $ty {
-            fn visit(&self, figure: &Figure, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
+        impl Statistics for $ty {
+            fn visit(&self, statistic: &Statistic, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
                 let $value = self;
-                visitor(figure, key, $scalar);
+                visitor(statistic, key, $scalar);
             }
         }
     )*};
@@ -54,30 +54,30 @@ scalars! {
     &str => |text| Scalar::Text(text),
 }
 
-impl Figures for u8 {}
-impl Figures for (u64, u64) {}
-impl<const N: usize> Figures for [u8; N] {}
+impl Statistics for u8 {}
+impl Statistics for (u64, u64) {}
+impl<const N: usize> Statistics for [u8; N] {}
 
-impl<T: Figures> Figures for Vec<T> {
-    const FIGURES: &'static [Figure] = T::FIGURES;
+impl<T: Statistics> Statistics for Vec<T> {
+    const STATISTICS: &'static [Statistic] = T::STATISTICS;
 }
 
-impl<T: Figures> Figures for Option<T> {
-    const FIGURES: &'static [Figure] = T::FIGURES;
+impl<T: Statistics> Statistics for Option<T> {
+    const STATISTICS: &'static [Statistic] = T::STATISTICS;
 
-    fn visit(&self, figure: &Figure, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
+    fn visit(&self, statistic: &Statistic, key: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
         if let Some(value) = self {
-            value.visit(figure, key, visitor);
+            value.visit(statistic, key, visitor);
         }
     }
 }
 
-impl<K: Display, T: Figures> Figures for BTreeMap<K, T> {
-    const FIGURES: &'static [Figure] = T::FIGURES;
+impl<K: Display, T: Statistics> Statistics for BTreeMap<K, T> {
+    const STATISTICS: &'static [Statistic] = T::STATISTICS;
 
-    fn visit(&self, figure: &Figure, _: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
+    fn visit(&self, statistic: &Statistic, _: Option<&dyn Display>, visitor: &mut Visitor<'_>) {
         for (key, value) in self {
-            value.visit(figure, Some(key), visitor);
+            value.visit(statistic, Some(key), visitor);
         }
     }
 }
@@ -89,44 +89,44 @@ impl<K: Display, T: Figures> Figures for BTreeMap<K, T> {
 /// field as "name in JSON": Type = Unit.gauge("name in Prometheus").info("name in INFO"),
 /// ```
 ///
-/// The name in JSON defaults to that of the field, and the figure to [`Figure::GROUP`]. The figure's parts
+/// The name in JSON defaults to that of the field, and the statistic to [`Statistic::GROUP`]. The statistic's parts
 /// default to the fields of the type.
 #[doc(hidden)]
 #[macro_export]
-macro_rules! figures {
+macro_rules! statistics {
     ($(
         $(#[$attribute:meta])*
         $visibility:vis struct $name:ident {$(
             $(#[doc = $doc:literal])+
             $(#[serde($($serde:tt)*)])?
-            $field:ident $(as $json:literal)?: $ty:ty $(= $figure:expr)?,
+            $field:ident $(as $json:literal)?: $ty:ty $(= $statistic:expr)?,
         )*}
     )*) => {$(
         $(#[$attribute])*
         $visibility struct $name {$(
             $(#[doc = $doc])+
-            $(#[doc = concat!("\n Declared as `", stringify!($figure), "`.")])?
+            $(#[doc = concat!("\n Declared as `", stringify!($statistic), "`.")])?
             $(#[cfg_attr(feature = "serde", serde($($serde)*))])?
             $(#[cfg_attr(feature = "serde", serde(rename = $json))])?
             pub $field: $ty,
         )*}
 
-        impl $crate::stats::Figures for $name {
-            const FIGURES: &'static [Figure] = &[$({
+        impl $crate::stats::Statistics for $name {
+            const STATISTICS: &'static [Statistic] = &[$({
                 let name = [$($json,)? stringify!($field)][0];
-                let figure = [$($figure,)? Figure::GROUP][0].named(name, concat!($($doc, "\n"),+));
-                if figure.parts.is_empty() { figure.of(<$ty as $crate::stats::Figures>::FIGURES) } else { figure }
+                let statistic = [$($statistic,)? Statistic::GROUP][0].named(name, concat!($($doc, "\n"),+));
+                if statistic.parts.is_empty() { statistic.of(<$ty as $crate::stats::Statistics>::STATISTICS) } else { statistic }
             }),*];
 
             #[inline]
-            fn visit(&self, _: &Figure, key: Option<&dyn std::fmt::Display>, visitor: &mut $crate::stats::Visitor<'_>) {
-                let mut figures = Self::FIGURES.iter();
-                $(if let Some(figure) = figures.next() {
-                    $crate::stats::Figures::visit(&self.$field, figure, key, visitor);
+            fn visit(&self, _: &Statistic, key: Option<&dyn std::fmt::Display>, visitor: &mut $crate::stats::Visitor<'_>) {
+                let mut statistics = Self::STATISTICS.iter();
+                $(if let Some(statistic) = statistics.next() {
+                    $crate::stats::Statistics::visit(&self.$field, statistic, key, visitor);
                 })*
             }
         }
     )*};
 }
 
-pub(super) use figures;
+pub(super) use statistics;

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Count, Micros, Moment, Nanos};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Count, Micros, Moment, Nanos};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// Call counts, latencies and the slow log of the Redis server.
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]

@@ -1,17 +1,17 @@
 //! The health report of a database.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::Bytes;
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::Bytes;
 use nokv_core::{MemIndex, Vfs};
 #[cfg(feature = "serde")]
 use serde::Serialize;
 
 use super::PinSnapshot;
-use super::declare::figures;
+use super::declare::statistics;
 use super::section::pin;
 use crate::Db;
 
-figures! {
+statistics! {
     /// Whether a database accepts writes, and the conditions that an operator should know about.
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     #[cfg_attr(feature = "serde", derive(Serialize))]
@@ -22,9 +22,9 @@ figures! {
         /// The failure that made the database read-only, if any.
         cause: Option<String>,
         /// A transient error that is currently blocking background work, such as a full disk.
-        hindrance: Option<String>,
+        transient_error as "hindrance": Option<String>,
         /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a
-        /// sample. Each entry names the segment and gives both figures.
+        /// sample. Each entry names the segment and gives both sizes.
         value_log_refusals: Vec<String>,
         /// The sequence number and the age in milliseconds of each open snapshot.
         snapshots: Vec<(u64, u64)>,
@@ -50,7 +50,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 && !self.is_closed()
                 && engine.write_refusal().is_none(),
             cause,
-            hindrance: engine.transient_error().map(|e| e.to_string()),
+            transient_error: engine.transient_error().map(|e| e.to_string()),
             value_log_refusals: engine.gc_refusals().iter().map(ToString::to_string).collect(),
             snapshots: engine
                 .open_snapshots()

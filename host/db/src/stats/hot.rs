@@ -1,14 +1,14 @@
 //! The statistics of the hot-key trackers.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Count, Moment, Nanos};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Count, Moment, Nanos};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
 use super::HotKeyStat;
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// The most frequently accessed keys. All fields are omitted unless `hot_ring_enabled` is set.
     #[derive(Debug, Clone, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
@@ -18,13 +18,13 @@ figures! {
         read_keys: Vec<HotKeyStat>,
         /// The configuration and counters of the read tracker.
         #[serde(skip_serializing_if = "Option::is_none")]
-        read_ring: Option<RingSnapshot> = Figure::GROUP.labelled("ring", "read"),
+        read_ring: Option<RingSnapshot> = Statistic::GROUP.labelled("ring", "read"),
         /// The most frequently written keys, hottest first.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         write_keys: Vec<HotKeyStat>,
         /// The configuration and counters of the write tracker.
         #[serde(skip_serializing_if = "Option::is_none")]
-        write_ring: Option<RingSnapshot> = Figure::GROUP.labelled("ring", "write"),
+        write_ring: Option<RingSnapshot> = Statistic::GROUP.labelled("ring", "write"),
     }
 
     /// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it
@@ -37,7 +37,7 @@ figures! {
         keys: Vec<HotKeyStat>,
         /// The tracker's configuration and counters.
         #[serde(skip_serializing_if = "Option::is_none")]
-        ring: Option<RingSnapshot> = Figure::GROUP.labelled("ring", "value_log"),
+        ring: Option<RingSnapshot> = Statistic::GROUP.labelled("ring", "value_log"),
     }
 
     /// The configuration and counters of one hot-key tracker (hot ring). With rotation, the tracker has two

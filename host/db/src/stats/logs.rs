@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::Unit::{Bytes, Count, Identifier, Millis, Moment, Share};
-use nokv_core::engine::figure::{Export, Figure};
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Identifier, Millis, Moment, Share};
+use nokv_core::engine::statistic::{Export, Statistic};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// Statistics of the write-ahead log (WAL).
     #[derive(Debug, Clone, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
@@ -98,7 +98,7 @@ figures! {
         discard_queue: i64 = Count.gauge("nokv_value_log_discard_queue_segments"),
         /// The newest segment of each non-empty bucket, by bucket number.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        heads: BTreeMap<u32, ValueLogHead> = Figure::GROUP.by("bucket"),
+        heads: BTreeMap<u32, ValueLogHead> = Statistic::GROUP.by("bucket"),
         /// Counters of value-log garbage collection.
         gc: ValueLogGcSnapshot,
     }

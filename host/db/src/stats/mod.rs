@@ -33,7 +33,7 @@ mod writes;
 
 pub use crate::hot::{HotReport, HotRingReport};
 #[doc(hidden)]
-pub use declare::{Figures, Scalar, Visitor};
+pub use declare::{Scalar, Statistics, Visitor};
 pub use front::{CommandTimes, LatencyHistogram, RedisCommands, RedisSnapshot, SlowCommand};
 pub use health::Health;
 pub use hot::{HotStatsSnapshot, RingSnapshot, ValueLogHotSnapshot};
@@ -43,12 +43,12 @@ pub use logs::{
     WalStatsSnapshot,
 };
 pub use node::{RaftStatsSnapshot, RegionStatsSnapshot, TransportSnapshot};
-pub use process::{BackupFigures, ProcessFigures};
+pub use process::{BackupStatistics, ProcessStatistics};
 pub use reads::{
     CacheDetail, CacheStatsSnapshot, LatencySnapshot, MemorySnapshot, MemoryUse, PinSnapshot, PinsSnapshot,
 };
 pub use redis::{
-    KeyCounters, RedisActivity, RedisCounters, RedisFigures, RedisKeyspace, RedisMaster, RedisReplication,
+    KeyCounters, RedisActivity, RedisCounters, RedisKeyspace, RedisMaster, RedisReplication, RedisStatistics,
     RedisWaits,
 };
 pub use snapshot::{EngineSnapshot, StatsSnapshot};
@@ -89,10 +89,10 @@ pub trait RedisMetrics: Send + Sync {
         Vec::new()
     }
 
-    /// The server's other figures; `None` by default, and until it has published them. A call makes a gateway
+    /// The server's other statistics; `None` by default, and until it has published them. A call makes a gateway
     /// fetch new key counts from its cluster.
     #[doc(hidden)]
-    fn figures(&self) -> Option<RedisFigures> {
+    fn statistics(&self) -> Option<RedisStatistics> {
         None
     }
 }

@@ -1,13 +1,13 @@
 //! The statistics of a cluster node's Raft groups, regions and traffic.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Count, Moment};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Count, Moment};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// How far the Raft groups that store records in the WAL lag behind its end.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]

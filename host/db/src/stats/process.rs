@@ -1,18 +1,18 @@
-//! The figures of a server's process, and of its continuous backup.
+//! The statistics of a server's process, and of its continuous backup.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, Count, Identifier, Millis, Moment, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Identifier, Millis, Moment, Seconds};
 #[cfg(feature = "serde")]
 use serde::Serialize;
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// A process that serves metrics.
     #[doc(hidden)]
     #[derive(Debug, Clone, PartialEq, Eq)]
     #[cfg_attr(feature = "serde", derive(Serialize))]
-    pub struct ProcessFigures {
+    pub struct ProcessStatistics {
         /// Memory budget of the process, for the engine and all buffers.
         memory_budget_bytes: Option<u64> = Bytes.gauge("nokv_process_memory_budget_bytes"),
         /// Resident memory of the process that no file backs.
@@ -31,9 +31,9 @@ figures! {
     #[doc(hidden)]
     #[derive(Debug, Clone, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize))]
-    pub struct BackupFigures {
+    pub struct BackupStatistics {
         /// `ok`, `starting`, `standby` or `err`.
-        status: &'static str = Figure::GROUP.info("nokv_backup_status"),
+        status: &'static str = Statistic::GROUP.info("nokv_backup_status"),
         /// Age of the last moment that the backup can restore. Absent before the first.
         age_seconds: Option<u64> = Seconds.plain(),
         /// Age of the last moment that the backup can restore. Before the first, the time since the start.
@@ -43,7 +43,7 @@ figures! {
         lag_seconds: Option<u64> = Seconds.info("nokv_backup_age_seconds"),
         /// Why the status is `err`. JSON has it among the conditions.
         #[serde(skip)]
-        error: Option<String> = Figure::GROUP.info("nokv_backup_error"),
+        error: Option<String> = Statistic::GROUP.info("nokv_backup_error"),
         /// Unix time of the oldest moment that the backup can restore.
         oldest_unix: Option<f64> = Moment.gauge("nokv_backup_oldest_timestamp_seconds"),
         /// 1 while bases fail, or the latest moment lacks a file.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::Unit::{Bytes, Count, Identifier, Millis, Nanos, Share};
-use nokv_core::engine::figure::{Export, Figure};
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Identifier, Millis, Nanos, Share};
+use nokv_core::engine::statistic::{Export, Statistic};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// Cache hit rates since the database was opened, from 0 to 1; 0 before the first lookup. Compactions
     /// bypass the block cache and are not counted.
     #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -71,7 +71,7 @@ figures! {
         /// - `iterators`: about one block per source of each open iterator.
         /// - `commit_queue`: batches waiting in the commit queue.
         /// - `hot_rings`: keys in the hot-key trackers.
-        consumers: BTreeMap<String, MemoryUse> = Figure::GROUP.by("consumer"),
+        consumers: BTreeMap<String, MemoryUse> = Statistic::GROUP.by("consumer"),
     }
 
     /// The memory usage of one consumer.

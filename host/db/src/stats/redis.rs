@@ -1,23 +1,23 @@
-//! The figures that a Redis server publishes twice a second, for Prometheus, `/debug/vars` and the status page.
+//! The statistics that a Redis server publishes twice a second, for Prometheus, `/debug/vars` and the status page.
 //!
 //! Its `INFO` has those with a name there. To count an event, add a field to [`RedisCounters`] and increment it.
-//! A figure that is too expensive to publish is declared at its section of `INFO` instead.
+//! A statistic that is too expensive to publish is declared at its section of `INFO` instead.
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, BytesPerSecond, Count, Identifier, Millis, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, BytesPerSecond, Count, Identifier, Millis, Seconds};
 #[cfg(feature = "serde")]
 use serde::Serialize;
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// All that a Redis server publishes, besides the statistics of its commands.
     #[doc(hidden)]
     #[derive(Debug, Clone, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize))]
-    pub struct RedisFigures {
+    pub struct RedisStatistics {
         /// The keys.
         keyspace: RedisKeyspace,
         /// Absent on a gateway.
@@ -113,7 +113,7 @@ figures! {
         keys: Option<u64> = Count.gauge("nokv_redis_keys"),
         /// What has happened to the keys.
         #[serde(flatten)]
-        counters: KeyCounters = Figure::FLAT,
+        counters: KeyCounters = Statistic::FLAT,
         /// The setting `maxmemory`; 0 without a limit.
         maxmemory_bytes: u64 = Bytes.gauge("nokv_redis_maxmemory_bytes"),
         /// Data size that counts against `maxmemory`. Absent without a limit, and until it is measured.

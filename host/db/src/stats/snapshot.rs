@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 
 use nokv_core::engine::CounterValues;
-use nokv_core::engine::figure::Unit::{Count, Nanos};
-use nokv_core::engine::figure::{Export, Figure};
+use nokv_core::engine::statistic::Unit::{Count, Nanos};
+use nokv_core::engine::statistic::{Export, Statistic};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 use super::{
     CacheDetail, CacheStatsSnapshot, CompactionStatsSnapshot, FlushStages, FlushStatsSnapshot,
     HotStatsSnapshot, LatencySnapshot, LevelBytes, LsmLevelStats, LsmStatsSnapshot, MemorySnapshot,
@@ -22,7 +22,7 @@ use super::{
     ValueLogStatsSnapshot, WalStatsSnapshot, WriteStatsSnapshot,
 };
 
-figures! {
+statistics! {
     /// A snapshot of a database's statistics.
     ///
     /// Counters, totals, means and maxima cover the time since the database was opened, and are 0 before the
@@ -71,7 +71,7 @@ figures! {
         offline: bool = Count.gauge("nokv_offline"),
         /// Event counters since the database was opened, by name. The `HELP` lines of the metrics
         /// `nokv_NAME_total` define them.
-        counters: BTreeMap<String, u64> = Figure::GROUP.of(CounterValues::FIGURES),
+        counters: BTreeMap<String, u64> = Statistic::GROUP.of(CounterValues::STATISTICS),
         /// The visible, durable and flushed sequence numbers.
         seqs: SeqSnapshot,
         /// The number and size of memtables.

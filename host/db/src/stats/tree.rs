@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::Unit::{Bytes, Count, Identifier, Millis, Share};
-use nokv_core::engine::figure::{Export, Figure};
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Identifier, Millis, Share};
+use nokv_core::engine::statistic::{Export, Statistic};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// Statistics of the LSM tree.
     #[derive(Debug, Clone, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
@@ -26,7 +26,7 @@ figures! {
         value_density_alert: bool = Count.gauge("nokv_lsm_value_density_alert"),
         /// Read and write counts of every existing column family, by name.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        column_families: BTreeMap<String, ColumnFamilySnapshot> = Figure::GROUP.by("family"),
+        column_families: BTreeMap<String, ColumnFamilySnapshot> = Statistic::GROUP.by("family"),
     }
 
     /// Statistics of one level, with sizes in bytes. A level consists of a sorted run and an *ingest set* of

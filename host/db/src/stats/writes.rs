@@ -1,13 +1,13 @@
 //! The statistics of writes: the commit queue, memtables, flushes and stalls.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, BytesPerSecond, Count, Millis, Nanos, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, BytesPerSecond, Count, Millis, Nanos, Seconds};
 #[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
-use super::declare::figures;
+use super::declare::statistics;
 
-figures! {
+statistics! {
     /// Statistics of the group-commit queue. A commit group is a set of batches that are logged together.
     #[derive(Debug, Clone, Copy, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]

@@ -8,16 +8,18 @@
 //!    `page.js`.
 //! 2. Keys and other user data are inserted as text, never as HTML: `page.js` creates elements and sets their
 //!    text.
-//! 3. The page takes each figure's unit and help from `/figures.json`, which is no API.
+//! 3. The page takes each statistic's unit and help from `/statistics.json`, which is no API.
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
-use nokv_core::engine::figure::{Figure, Label};
-use nokv_db::stats::{BackupFigures, Figures, ProcessFigures, RedisCommands, RedisFigures, StatsSnapshot};
+use nokv_core::engine::statistic::{Label, Statistic};
+use nokv_db::stats::{
+    BackupStatistics, ProcessStatistics, RedisCommands, RedisStatistics, Statistics, StatsSnapshot,
+};
 use serde_json::{Map, Value as Json, json};
 
-use super::figures::help_line;
 use super::source::{BACKUP_KEY, PROCESS_KEY, REDIS_KEY, STATS_KEY};
+use super::statistics::help_line;
 
 /// A file of the page.
 pub(super) struct File {
@@ -41,33 +43,33 @@ pub(super) const PARTS: [File; 3] = [
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The declarations of the figures in `/debug/vars`, as a tree of the same shape.
+/// The declarations of the statistics in `/debug/vars`, as a tree of the same shape.
 pub(super) fn declarations() -> Json {
-    const REDIS: &[Figure] =
-        &[Figure::FLAT.of(RedisCommands::FIGURES), Figure::FLAT.of(RedisFigures::FIGURES)];
-    const VARS: &[Figure] = &[
-        Figure::GROUP.named(PROCESS_KEY, "").of(ProcessFigures::FIGURES),
-        Figure::GROUP.named(REDIS_KEY, "").of(REDIS),
-        Figure::GROUP.named(BACKUP_KEY, "").of(BackupFigures::FIGURES),
-        Figure::GROUP.named(STATS_KEY, "").of(StatsSnapshot::FIGURES),
+    const REDIS: &[Statistic] =
+        &[Statistic::FLAT.of(RedisCommands::STATISTICS), Statistic::FLAT.of(RedisStatistics::STATISTICS)];
+    const VARS: &[Statistic] = &[
+        Statistic::GROUP.named(PROCESS_KEY, "").of(ProcessStatistics::STATISTICS),
+        Statistic::GROUP.named(REDIS_KEY, "").of(REDIS),
+        Statistic::GROUP.named(BACKUP_KEY, "").of(BackupStatistics::STATISTICS),
+        Statistic::GROUP.named(STATS_KEY, "").of(StatsSnapshot::STATISTICS),
     ];
     json!({"parts": parts(VARS)})
 }
 
-fn parts(figures: &[Figure]) -> Map<String, Json> {
+fn parts(statistics: &[Statistic]) -> Map<String, Json> {
     let mut by_name = Map::new();
-    for figure in figures {
-        if figure.is_flat {
-            by_name.extend(parts(figure.parts));
+    for statistic in statistics {
+        if statistic.is_flat {
+            by_name.extend(parts(statistic.parts));
             continue;
         }
         let declaration = json!({
-            "unit": format!("{:?}", figure.unit),
-            "help": help_line(figure.help),
-            "is_map": matches!(figure.label, Label::Key(_)),
-            "parts": parts(figure.parts),
+            "unit": format!("{:?}", statistic.unit),
+            "help": help_line(statistic.help),
+            "is_map": matches!(statistic.label, Label::Key(_)),
+            "parts": parts(statistic.parts),
         });
-        by_name.insert(figure.name.to_owned(), declaration);
+        by_name.insert(statistic.name.to_owned(), declaration);
     }
     by_name
 }
@@ -110,10 +112,10 @@ mod tests {
 
         let mut groups = vec![&root];
         while let Some(group) = groups.pop() {
-            for figure in group["parts"].as_object().expect("parts").values() {
-                let unit = figure["unit"].as_str().expect("a unit");
+            for statistic in group["parts"].as_object().expect("parts").values() {
+                let unit = statistic["unit"].as_str().expect("a unit");
                 assert!(PARTS[0].text.contains(&format!("\n  {unit}: ")), "{unit}");
-                groups.push(figure);
+                groups.push(statistic);
             }
         }
     }

@@ -2,7 +2,7 @@
 //
 // 1. User data (keys, commands) is inserted as text, never as HTML.
 // 2. `fill` changes only what differs, which preserves focus, selection and the position of a screen reader.
-// 3. A figure's unit and help come from its declaration in `figures.json`, through `show` and `fact`.
+// 3. A statistic's unit and help come from its declaration in `statistics.json`, through `show` and `fact`.
 "use strict";
 
 const EVERY_MS = 2000;
@@ -16,7 +16,7 @@ const SVG = "http://www.w3.org/2000/svg";
 
 const state = {
   /** The declarations, as a tree in the shape of a sample. */
-  figures: null,
+  statistics: null,
   /** The last sample and its time. */
   vars: null, at: 0,
   /** The error of the last poll, if it failed. */
@@ -110,7 +110,7 @@ function time(seconds) {
 
 const duration = (ns) => (ns === 0 || ns >= 60e9 ? time(ns / 1e9) : nanos(ns));
 
-// ---- Figures
+// ---- Statistics
 
 const UNITS = {
   Count: count,
@@ -126,36 +126,36 @@ const UNITS = {
 };
 
 /** The key under which an object of a sample has its declaration. */
-const FIGURE = Symbol("figure");
+const STATISTIC = Symbol("statistic");
 
 /** The declaration of a part of a group, or of an element of a map. */
-const partOf = (figure, name) => (figure?.is_map ? { ...figure, is_map: false } : figure?.parts[name]);
-const figureOf = (group, name) => partOf(group[FIGURE], name);
+const partOf = (statistic, name) => (statistic?.is_map ? { ...statistic, is_map: false } : statistic?.parts[name]);
+const statisticOf = (group, name) => partOf(group[STATISTIC], name);
 
 /** Gives each object in `value` its declaration. */
-function declare(value, figure) {
-  if (!figure || value === null || typeof value !== "object") return;
+function declare(value, statistic) {
+  if (!statistic || value === null || typeof value !== "object") return;
   const isList = Array.isArray(value);
-  value[FIGURE] = figure;
-  for (const [name, part] of Object.entries(value)) declare(part, isList ? figure : partOf(figure, name));
+  value[STATISTIC] = statistic;
+  for (const [name, part] of Object.entries(value)) declare(part, isList ? statistic : partOf(statistic, name));
 }
 
-/** The figure `name` of `group`, or a `value` derived from it, in the figure's unit. */
+/** The statistic `name` of `group`, or a `value` derived from it, in the statistic's unit. */
 function show(group, name, value = group[name]) {
   if (typeof value === "boolean") return value ? "yes" : "no";
-  return typeof value === "number" ? UNITS[figureOf(group, name).unit](value) : "–";
+  return typeof value === "number" ? UNITS[statisticOf(group, name).unit](value) : "–";
 }
 
-/** A row for `facts`, with the help of a figure. */
-const fact = (label, group, name, text = show(group, name)) => [label, text, figureOf(group, name).help];
+/** A row for `facts`, with the help of a statistic. */
+const fact = (label, group, name, text = show(group, name)) => [label, text, statisticOf(group, name).help];
 
 /** The path, value and help of each declared number in `group`, except those in lists. */
-function figuresOf(group, path) {
+function statisticsOf(group, path) {
   return Object.entries(group).flatMap(([name, value]) => {
-    const figure = figureOf(group, name);
-    if (!figure || value === null || Array.isArray(value) || typeof value === "string") return [];
-    if (typeof value === "object") return figuresOf(value, `${path}${name}.`);
-    return [[path + name, show(group, name), figure.help]];
+    const statistic = statisticOf(group, name);
+    if (!statistic || value === null || Array.isArray(value) || typeof value === "string") return [];
+    if (typeof value === "object") return statisticsOf(value, `${path}${name}.`);
+    return [[path + name, show(group, name), statistic.help]];
   });
 }
 
@@ -164,7 +164,7 @@ function figuresOf(group, path) {
 const COUNTERS = ["NoKV.Stats", "engine", "counters"];
 const LATENCY = ["NoKV.Stats", "engine", "latency"];
 
-/** A curve is the growth of the figure `total` in `group`: per second, or divided by that of the figure `per`. */
+/** A curve is the growth of the statistic `total` in `group`: per second, or divided by that of the statistic `per`. */
 const CURVES = {
   commands: { name: "Redis commands", tone: "c", group: ["NoKV.Stats", "redis"], total: "commands_total" },
   reads: { name: "Storage reads", tone: "a", group: COUNTERS, total: "reads" },
@@ -174,7 +174,7 @@ const CURVES = {
   set: { name: "Write", tone: "b", group: [...LATENCY, "set"], total: "sum_ns", per: "count" },
 };
 
-const unitOf = ({ group, total }) => UNITS[[...group, total].reduce(partOf, state.figures).unit];
+const unitOf = ({ group, total }) => UNITS[[...group, total].reduce(partOf, state.statistics).unit];
 
 /** Extracts the chart inputs: for each curve its total, and its divisor if it has one. */
 function counters(vars) {
@@ -281,7 +281,7 @@ function health() {
   if (missed) return [["bad", missed + from]];
   if (!vars) return [["wait", "Connecting to the server"]];
 
-  const { hindrance, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
+  const { hindrance: transientError, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
   const cluster = vars["NoKV.Cluster"];
   // A node reports its own conditions to the cluster too, after its name.
   const isNew = ({ name, cause }) => !conditions.some((own) => own.name === name && cause.endsWith(own.cause));
@@ -293,8 +293,8 @@ function health() {
     lines.unshift(["bad", `Unavailable: ${cluster.unavailable}. Next: run nokv cluster status`]);
   }
   // A process without a database sums up its cluster.
-  if (hindrance && !vars["NoKV.Stats"].engine) {
-    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${hindrance}. Next: run nokv cluster status`]);
+  if (transientError && !vars["NoKV.Stats"].engine) {
+    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${transientError}. Next: run nokv cluster status`]);
   }
   const well = `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`;
   return lines.length ? lines : [["good", well]];
@@ -532,14 +532,14 @@ function work({ cache, compaction, engine, flush, redis }, process) {
   ]);
 }
 
-/** Every declared figure of this process. The statistics are those of the selected node. */
+/** Every declared statistic of this process. The statistics are those of the selected node. */
 function all(vars, shown, of) {
   const groups = [
     ["Redis server", vars["NoKV.Redis"]], ["Backup", vars["NoKV.Backup"]], ["Process", vars["NoKV.Process"]],
     [of("Statistics"), shown["NoKV.Stats"]],
   ];
   return groups.filter(([, group]) => group).map(([title, group]) =>
-    table(null, [[title, "wrap"], ["value"]], figuresOf(group, "").map(([path, value, help]) =>
+    table(null, [[title, "wrap"], ["value"]], statisticsOf(group, "").map(([path, value, help]) =>
       [[h("code", null, path), h("p", { class: "quiet" }, help)], value])));
 }
 
@@ -597,7 +597,7 @@ function render() {
   // A cluster always counts its busiest keys, in a card of their own.
   place("hot").parentElement.hidden = Boolean(vars["NoKV.Cluster"]) && !hotKeys?.read_ring && !hotKeys?.write_ring;
   fill(place("work"), stats.engine ? work(stats, shown["NoKV.Process"] ?? {}) : none);
-  fill(place("figures"), place("all").open && all(vars, shown, of));
+  fill(place("statistics"), place("all").open && all(vars, shown, of));
 }
 
 // ---- Polling
@@ -606,11 +606,11 @@ const get = (path) => fetch(path, { cache: "no-store", signal: AbortSignal.timeo
 
 /** Gives a sample and those of its nodes their declarations. */
 function declareSample(vars) {
-  declare(vars, state.figures);
+  declare(vars, state.statistics);
   for (const node of vars["NoKV.Cluster"]?.nodes ?? []) {
-    declare(node.vars, state.figures);
+    declare(node.vars, state.statistics);
     // A node's recent latencies have the parts of the engine's.
-    declare(node.recent?.latency, LATENCY.reduce(partOf, state.figures));
+    declare(node.recent?.latency, LATENCY.reduce(partOf, state.statistics));
   }
 }
 
@@ -624,7 +624,7 @@ async function ask() {
     const vars = await answer.json();
     // A server that was restarted may be another version.
     if (vars["NoKV.Process"].version !== state.vars?.["NoKV.Process"].version) {
-      state.figures = await (await get("figures.json")).json();
+      state.statistics = await (await get("statistics.json")).json();
     }
     declareSample(vars);
     Object.assign(state, { vars, at: Date.now(), missed: null });

@@ -26,7 +26,7 @@ impl Entry {
         let (time, name) =
             split_expiry_key(expiry_key).map_err(|why| Error::malformed("an expiry", 0, why))?;
         let space = expiry_key[0];
-        let row = if attached::is_hint(index_key) {
+        let row = if attached::is_index_entry(index_key) {
             Expiry::of(expiry_key)?.colocated
         } else {
             owner_of(space, name)?

@@ -135,13 +135,13 @@ fn run_batches(
         spare = batch.units;
     }
 
-    let (rows, hints) = region.finish()?;
+    let (rows, index_entries) = region.finish()?;
     // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.
     if start == 0 && region.depends_on_time() {
         return Some((rows, Bytes::new()));
     }
 
-    RedisReports { reports: Vec::new(), hints }.encode_raw(&mut reports);
+    RedisReports { reports: Vec::new(), index_entries }.encode_raw(&mut reports);
     Some((rows, reports.into()))
 }
 

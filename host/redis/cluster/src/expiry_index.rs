@@ -130,7 +130,7 @@ impl<N: Net> ExpiryIndex<N> {
         let update = Update { exists, is_sent: false };
         if let Some(wanted) = queue.wanted.get_mut(key) {
             *wanted = update;
-        } else if queue.bytes < within_budget(QUEUE_BYTES_MAX) && attached::is_hint(key) {
+        } else if queue.bytes < within_budget(QUEUE_BYTES_MAX) && attached::is_index_entry(key) {
             queue.bytes += ENTRY_BYTES + key.len();
             queue.wanted.insert(Bytes::copy_from_slice(key), update);
             if !std::mem::replace(&mut queue.is_writing, true) {
@@ -232,7 +232,8 @@ impl<N: Net> ExpiryIndex<N> {
     /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries
     /// without a row are removed from the page and queued for deletion.
     pub(crate) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
-        let entries: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
+        let entries: Vec<&mut Pair> =
+            pairs.iter_mut().filter(|pair| attached::is_index_entry(&pair.key)).collect();
         let rows = entries.iter().map(|entry| Ok(Expiry::of(&attached::owner(&entry.key)[1..])?.colocated));
         let rows = read(&rows.collect::<Result<Vec<_>>>()?)?;
         for (entry, row) in entries.into_iter().zip(rows) {
@@ -281,7 +282,7 @@ impl<N: Net> ExpiryIndex<N> {
                 let is_over = |time| time <= nokv_client::unix_ms(page.at);
                 let over = page.pairs.iter().filter(|pair| attached::expiry(&pair.key).is_some_and(is_over));
                 for at in over.filter_map(|pair| Expiry::of_colocated(&pair.key)) {
-                    self.want(&attached::hint(&at.separate), true);
+                    self.want(&attached::index_entry(&at.separate), true);
                 }
                 rest = page.rest;
             }

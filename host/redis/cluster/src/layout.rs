@@ -265,7 +265,7 @@ impl Layout {
                 if old.as_ref().is_none_or(|old| old.value != new.value)
                     || changes.hides(Table::Expiries, row)
                 {
-                    mutations.extend([new, nokv_client::put(attached::hint(&at.separate), "")]);
+                    mutations.extend([new, nokv_client::put(attached::index_entry(&at.separate), "")]);
                 }
                 if old.is_none() {
                     added.push(at);
@@ -274,7 +274,7 @@ impl Layout {
             }
 
             if old.is_some() {
-                mutations.extend([delete(attached::hint(&at.separate)), delete(at.colocated)]);
+                mutations.extend([delete(attached::index_entry(&at.separate)), delete(at.colocated)]);
             }
             match put {
                 Some(put) => mutations.push(self.put(Table::Expiries, row, put, at.separate)?),

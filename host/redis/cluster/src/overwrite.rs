@@ -42,7 +42,7 @@ impl Leftovers {
         let Some((space, name)) = name_of(key) else { return Ok(()) };
         if old.expires_at != 0 && name.len() <= redis::NAME_BYTES_MAX {
             let Expiry { colocated, separate } = Expiry::of(&redis::expiry_key(space, old.expires_at, name))?;
-            self.expiry_rows.extend([attached::hint(&separate).into(), colocated, separate]);
+            self.expiry_rows.extend([attached::index_entry(&separate).into(), colocated, separate]);
         }
         if let Some(elements) = elements_of(space, name, old)? {
             let record = SYSTEM.key(&[SYSTEM_BUILDING, &elements.number.to_be_bytes()].concat())?;

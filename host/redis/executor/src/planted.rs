@@ -48,7 +48,7 @@ bugs! {
     GroupsIgnoreWatches,
     /// The members of a group get their replies although its commit has met a conflict.
     GroupsIgnoreConflicts,
-    /// `WATCH` replies before the invalidations that are owed for its keys.
+    /// `WATCH` replies before the invalidations that are pending for its keys.
     WatchesOvertakeInvalidations,
     /// A flush deletes the keys of its snapshot, and overlooks those that were renamed since.
     FlushesMissNewKeys,

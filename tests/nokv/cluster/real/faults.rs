@@ -22,13 +22,13 @@ pub enum Kind {
     Bridge,
     Sigstop,
     Sigkill,
-    RestartWave,
+    RollingRestart,
 }
 
 use Kind::*;
 
 pub const KINDS: [Kind; 10] =
-    [MovedClock, FullDisk, HungDisk, PacketLoss, Partition, OneWay, Bridge, Sigstop, Sigkill, RestartWave];
+    [MovedClock, FullDisk, HungDisk, PacketLoss, Partition, OneWay, Bridge, Sigstop, Sigkill, RollingRestart];
 
 #[derive(Debug)]
 pub struct Fault {
@@ -59,20 +59,20 @@ pub fn draw(rng: &mut Rng, round: u64, spared: &[u64]) -> Vec<Fault> {
         let rivals: &[Kind] = match kind {
             HungDisk => &[FullDisk],
             Sigkill => &[Sigstop],
-            RestartWave => &[HungDisk, Sigstop, Sigkill],
+            RollingRestart => &[HungDisk, Sigstop, Sigkill],
             _ => &[],
         };
         let is_free = |host: &u64| {
             !(faults.iter().any(|other| rivals.contains(&other.kind) && other.victims.contains(host))
-                || matches!(kind, Sigkill | RestartWave) && spared.contains(host))
+                || matches!(kind, Sigkill | RollingRestart) && spared.contains(host))
         };
         let mut victims = shuffled(rng, STORES.filter(is_free));
         match kind {
-            Bridge | RestartWave => {}
+            Bridge | RollingRestart => {}
             Sigkill | PacketLoss if rng.chance(200) => {}
             _ => victims.truncate(1 + rng.below(2) as usize),
         }
-        if !matches!(kind, FullDisk | HungDisk | RestartWave) && rng.chance(400) {
+        if !matches!(kind, FullDisk | HungDisk | RollingRestart) && rng.chance(400) {
             victims.extend(shuffled(rng, GATEWAYS.filter(is_free)).pop());
         }
         faults.push(Fault { kind, victims, form: rng.below(6) as usize });
@@ -112,7 +112,7 @@ impl Fault {
             }
             Sigstop => pause(hosts, victims),
             Sigkill => kill(hosts, victims),
-            RestartWave => {
+            RollingRestart => {
                 restart(hosts, victims, 1 + form % 2, if form < 2 { Signal::TERM } else { Signal::KILL })
             }
         }
@@ -195,7 +195,7 @@ fn kill<'a>(hosts: &Hosts, victims: &'a [u64]) -> Heal<'a> {
     })
 }
 
-/// The wave does not wait for one store to recover before it takes the next.
+/// The restart does not wait for one store to recover before it takes the next.
 fn restart<'a>(hosts: &mut Hosts, stores: &'a [u64], at_once: usize, signal: Signal) -> Heal<'a> {
     for some in stores.chunks(at_once) {
         some.iter().for_each(|store| hosts.signal(*store, signal));

@@ -144,7 +144,7 @@ fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
     ] {
         redis.all(&format!("ZADD a -1 {long}{};SADD b 1;EXPIRE a 999;SET c 1 EX 999", numbers(80)));
         until("hints", || {
-            (world.rows().iter().filter(|row| attached::is_hint(row)).count() == 2).then_some(())
+            (world.rows().iter().filter(|row| attached::is_index_entry(row)).count() == 2).then_some(())
         });
         redis.all(end);
         until(end, || world.rows().is_empty().then_some(()));
@@ -293,7 +293,9 @@ fn missing_and_stale_expiry_index_entries_are_harmless() {
     until("the program runs", || {
         client.wait(cluster.run_coprocessor(key("a"), program.clone(), true, 4)).expect("an answer")
     });
-    client.wait(cluster.write(vec![put(attached::hint(b"\xcc\0\0\0\0\0\0\0\0\x09c"), "")])).expect("a hint");
+    client
+        .wait(cluster.write(vec![put(attached::index_entry(b"\xcc\0\0\0\0\0\0\0\0\x09c"), "")]))
+        .expect("a hint");
     until("the sweep reports it, and drops the keys", || {
         let regions = client.wait(cluster.overview()).ok()?.regions;
         regions

@@ -92,8 +92,10 @@ fn set_del_and_import_leave_no_rows_of_the_old_value() {
     world.cli(&["import", "--format", "tsv", file.to_str().expect("text")]);
     assert_eq!(redis.all("MGET a b c d;TTL d;SMEMBERS kept;DEL a c d kept"), "[new nil new new] :-1 [x] :4");
     // The server writes hints in the background, and removes those without a row by itself.
-    let left =
-        world.rows().into_iter().filter(|row| !before.contains(row) && !nokv_proto::attached::is_hint(row));
+    let left = world
+        .rows()
+        .into_iter()
+        .filter(|row| !before.contains(row) && !nokv_proto::attached::is_index_entry(row));
     assert_eq!(left.collect::<Vec<_>>(), Vec::<nokv_client::Bytes>::new());
 }
 

@@ -40,7 +40,7 @@ fn local_requests_need_no_connection_and_meet_the_limits_of_remote_ones() {
     );
     let status = client.wait(client.cluster().status(&address)).expect("a status");
     let timed: Vec<String> =
-        status.diagnostics.expect("figures").timings.into_iter().map(|t| t.name).collect();
+        status.diagnostics.expect("statistics").timings.into_iter().map(|t| t.name).collect();
     assert!(timed.contains(&"read".to_owned()) && timed.contains(&"write".to_owned()), "{timed:?}");
 
     for (keys, words) in [

@@ -109,7 +109,7 @@ fn open_cache(lab: &mut Lab, options: &'static str) -> Cache {
 }
 
 #[test]
-fn watch_delivers_owed_invalidations_wherever_the_writer_and_the_cache_are() {
+fn watch_delivers_pending_invalidations_wherever_the_writer_and_the_cache_are() {
     for options in
         ["", "NOLOOP", "BCAST", "BCAST PREFIX n NOLOOP"].into_iter().take(nokv_testkit::sampled(1, 4))
     {

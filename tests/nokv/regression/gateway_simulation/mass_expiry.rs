@@ -55,7 +55,7 @@ fn leaders_delete_most_keys_and_each_expires_once() {
 }
 
 #[test]
-fn a_step_reaches_all_its_regions_in_one_wave() {
+fn a_step_reaches_all_its_regions_in_one_round() {
     let mut lab = Lab::with_regions(3);
     let cluster = lab.cluster.clone();
     lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");

@@ -240,7 +240,7 @@ fn reads_of_a_rarely_written_region_take_one_round() {
 }
 
 #[test]
-fn batches_that_arrive_during_a_wave_leave_together() {
+fn batches_that_arrive_during_a_round_leave_together() {
     let mut meter = Meter::new();
     let clients = Vec::from_iter((0..20).map(|_| meter.lab.connect()));
     meter.settle();
@@ -253,7 +253,7 @@ fn batches_that_arrive_during_a_wave_leave_together() {
     let answers = meter.lab.wait(futures_util::future::join_all(answers));
     assert!(answers.into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
     let requests = meter.gateway.trace().requests;
-    // Three waves leave within the 10 ms. Then one or two regions, depending on the seed, wait for a request
+    // Three rounds leave within the 10 ms. Then one or two regions, depending on the seed, wait for a request
     // to return.
     assert!(requests["Time"] <= 5, "{requests:?}");
 }

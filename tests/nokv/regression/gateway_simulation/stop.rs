@@ -15,7 +15,7 @@ use super::workload::key;
 
 #[test]
 fn a_gateway_writes_its_expiry_index_entries_before_it_stops() {
-    // The keys and their hints are in different regions.
+    // The keys and their index entries are in different regions.
     let options = WorldOptions {
         cuts: vec![key("z").into()],
         evaluator: Some(Arc::new(Commands)),
@@ -34,6 +34,6 @@ fn a_gateway_writes_its_expiry_index_entries_before_it_stops() {
             join(calm.process(|client| serve(&client, listener, drop)), client).await;
             rows(&calm.cluster, 0).await.expect("a scan")
         });
-        assert_eq!(rows.keys().filter(|key| attached::is_hint(key)).count(), keys);
+        assert_eq!(rows.keys().filter(|key| attached::is_index_entry(key)).count(), keys);
     }
 }

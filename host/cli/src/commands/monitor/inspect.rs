@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use nokv_core::engine::figure::Figure;
-use nokv_db::stats::{Figures, Health, StatsSnapshot};
+use nokv_core::engine::statistic::Statistic;
+use nokv_db::stats::{Health, Statistics, StatsSnapshot};
 use nokv_metrics::{HEALTH_KEY, PROCESS_KEY, STATS_KEY};
 use serde_json::{Value as Json, json};
 
@@ -15,7 +15,7 @@ use super::screen;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result, Store};
 
-const STATS: Figure = Figure::GROUP.of(StatsSnapshot::FIGURES);
+const STATS: Statistic = Statistic::GROUP.of(StatsSnapshot::STATISTICS);
 
 /// `nokv stats`.
 #[derive(Debug, Args)]
@@ -99,7 +99,7 @@ impl<B: Backend> Session<'_, B> {
             lines.push(String::new());
             lines.extend(screen::lines(
                 "health",
-                &Figure::GROUP.of(Health::FIGURES),
+                &Statistic::GROUP.of(Health::STATISTICS),
                 &without_lists(health),
                 now(),
             ));
@@ -146,14 +146,14 @@ impl<B: Backend> Session<'_, B> {
         }
 
         let mut lines = Vec::new();
-        for (name, figure) in
+        for (name, statistic) in
             [("hot", STATS.part("hot")), ("value_log_hot", STATS.part("engine").part("value_log_hot"))]
         {
-            if screen::is_shown(figure, &answer[name]) {
+            if screen::is_shown(statistic, &answer[name]) {
                 if !lines.is_empty() {
                     lines.push(String::new());
                 }
-                lines.extend(screen::lines(name, figure, &answer[name], now()));
+                lines.extend(screen::lines(name, statistic, &answer[name], now()));
             }
         }
         if lines.is_empty() {
@@ -172,9 +172,9 @@ impl<B: Backend> Session<'_, B> {
         if self.json {
             return self.answer(&pins);
         }
-        let figure = STATS.part("engine").part("pins");
-        if screen::is_shown(figure, &pins) {
-            self.print(&screen::lines("pins", figure, &pins, now()))
+        let statistic = STATS.part("engine").part("pins");
+        if screen::is_shown(statistic, &pins) {
+            self.print(&screen::lines("pins", statistic, &pins, now()))
         } else {
             self.print(&["nothing is pinned".to_owned()])
         }

@@ -1,13 +1,13 @@
 //! Renders statistics as text: groups of numbers in two columns, and tables. No line is wider than [`WIDTH`].
 //!
-//! 1. Names are the JSON field names, and units are those of their [`Figure`]s. In a group, a name that spells
+//! 1. Names are the JSON field names, and units are those of their [`Statistic`]s. In a group, a name that spells
 //!    a unit of time (`_ms`) gets a plain number; in a table, the header drops the unit and each cell shows it.
 //! 2. All-zero data is hidden. Such groups are listed by name at the end, and such columns are omitted unless
 //!    the rows would be meaningless without them.
 //! 3. Strings, especially keys, are user input, so they are escaped to one line of ASCII. Only keys keep the
 //!    letters and digits of other scripts.
 
-use nokv_core::engine::figure::{Figure, Label};
+use nokv_core::engine::statistic::{Label, Statistic};
 use serde_json::{Map, Value as Json};
 
 use super::key_cell::key_cell;
@@ -23,12 +23,12 @@ const GAP: usize = 3;
 /// Maximum width of a text cell in a table.
 const TEXT_WIDTH: usize = 44;
 
-/// Renders the JSON object `value` of the group `figure`, under the title `path`: first its scalar fields, then
+/// Renders the JSON object `value` of the group `statistic`, under the title `path`: first its scalar fields, then
 /// its nested objects and lists. `now` is Unix time in seconds.
-pub fn lines(path: &str, figure: &Figure, value: &Json, now: u64) -> Vec<String> {
+pub fn lines(path: &str, statistic: &Statistic, value: &Json, now: u64) -> Vec<String> {
     let mut screen = Screen { now, lines: Vec::new(), zero: Vec::new() };
     if let Json::Object(fields) = value {
-        screen.object(path, figure, fields);
+        screen.object(path, statistic, fields);
     }
     if !screen.zero.is_empty() {
         let names = format!("all 0: {}", screen.zero.join(", "));
@@ -39,19 +39,19 @@ pub fn lines(path: &str, figure: &Figure, value: &Json, now: u64) -> Vec<String>
 }
 
 /// Returns whether any group or table within `value` is shown.
-pub fn is_shown(figure: &Figure, value: &Json) -> bool {
+pub fn is_shown(statistic: &Statistic, value: &Json) -> bool {
     match value {
-        Json::Object(rows) if key_of_rows(figure).is_some() => !rows.is_empty(),
-        Json::Object(fields) => fields.iter().any(|(name, value)| is_shown(figure.part(name), value)),
+        Json::Object(rows) if key_of_rows(statistic).is_some() => !rows.is_empty(),
+        Json::Object(fields) => fields.iter().any(|(name, value)| is_shown(statistic.part(name), value)),
         Json::Array(items) => items.iter().any(Json::is_object),
         plain => !is_zero(plain),
     }
 }
 
-/// The header of the key column, if the figure is a map that is shown as a table.
-fn key_of_rows(figure: &Figure) -> Option<&'static str> {
-    match figure.label {
-        Label::Key(key) if !figure.parts.is_empty() => Some(key),
+/// The header of the key column, if the statistic is a map that is shown as a table.
+fn key_of_rows(statistic: &Statistic) -> Option<&'static str> {
+    match statistic.label {
+        Label::Key(key) if !statistic.parts.is_empty() => Some(key),
         _ => None,
     }
 }
@@ -68,17 +68,17 @@ struct Screen {
 }
 
 impl Screen {
-    fn object(&mut self, path: &str, figure: &Figure, fields: &Map<String, Json>) {
+    fn object(&mut self, path: &str, statistic: &Statistic, fields: &Map<String, Json>) {
         let (nested, plain): (Vec<_>, Vec<_>) =
             fields.iter().partition(|(_, v)| matches!(v, Json::Object(_) | Json::Array(_)));
         if !plain.is_empty() {
             // A group with visible children is not listed as all zero.
-            let is_shown = nested.iter().any(|(name, value)| is_shown(figure.part(name), value));
-            self.group(path, figure, &plain, is_shown);
+            let is_shown = nested.iter().any(|(name, value)| is_shown(statistic.part(name), value));
+            self.group(path, statistic, &plain, is_shown);
         }
         for (name, value) in nested {
             let path = below(path, name);
-            let part = figure.part(name);
+            let part = statistic.part(name);
             match (value, key_of_rows(part)) {
                 (Json::Object(map), Some(key)) => self.map(&path, part, key, map),
                 (Json::Object(fields), None) => self.object(&path, part, fields),
@@ -97,7 +97,7 @@ impl Screen {
         }
     }
 
-    fn group(&mut self, path: &str, figure: &Figure, fields: &[(&String, &Json)], is_shown: bool) {
+    fn group(&mut self, path: &str, statistic: &Statistic, fields: &[(&String, &Json)], is_shown: bool) {
         if !path.is_empty() && !is_shown && fields.iter().all(|(_, value)| is_zero(value)) {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
@@ -108,7 +108,7 @@ impl Screen {
         let mut texts = Vec::new();
         for (name, value) in fields {
             let label = clip(name.as_bytes(), NAME_WIDTH);
-            let number = match figure.part(name).unit {
+            let number = match statistic.part(name).unit {
                 unit @ (Unit::Nanos | Unit::Millis | Unit::Seconds) if spells(name, unit) => plain(value),
                 Unit::BytesPerSecond => show(value, Unit::Bytes, self.now),
                 unit => show(value, unit, self.now),
@@ -132,7 +132,7 @@ impl Screen {
         self.lines.extend(texts.iter().map(|line| line.trim_end().to_owned()));
     }
 
-    fn map(&mut self, path: &str, figure: &Figure, key: &str, map: &Map<String, Json>) {
+    fn map(&mut self, path: &str, statistic: &Statistic, key: &str, map: &Map<String, Json>) {
         let row = |(name, value): (&String, &Json)| {
             let mut row = Map::new();
             row.insert(key.to_owned(), Json::from(name.as_str()));
@@ -141,18 +141,18 @@ impl Screen {
             }
             Json::Object(row)
         };
-        self.table(path, figure, &map.iter().map(row).collect::<Vec<_>>());
+        self.table(path, statistic, &map.iter().map(row).collect::<Vec<_>>());
     }
 
     /// Renders objects as rows. Columns that do not fit continue in another table below, which repeats the
     /// first column.
-    fn table(&mut self, path: &str, figure: &Figure, items: &[Json]) {
+    fn table(&mut self, path: &str, statistic: &Statistic, items: &[Json]) {
         let rows: Vec<&Map<String, Json>> = items.iter().filter_map(Json::as_object).collect();
         if rows.is_empty() {
             self.zero.push(clip(path.as_bytes(), WIDTH / 2));
             return;
         }
-        let columns = columns(figure, &rows, self.now);
+        let columns = columns(statistic, &rows, self.now);
         if columns.is_empty() {
             return;
         }
@@ -163,7 +163,7 @@ impl Screen {
 
 /// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are
 /// omitted. `key_hex` is merged into the `key` column.
-fn columns(figure: &Figure, rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
+fn columns(statistic: &Statistic, rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     let mut names: Vec<&str> = Vec::new();
     for name in rows.iter().flat_map(|row| row.keys()) {
         let name = if name == "key_hex" { "key" } else { name };
@@ -174,7 +174,7 @@ fn columns(figure: &Figure, rows: &[&Map<String, Json>], now: u64) -> Vec<Column
 
     let is_hex_key = |name: &str, row: &Map<String, Json>| name == "key" && row.contains_key("key_hex");
     let is_shown = |name: &str| {
-        figure.part(name).is_essential
+        statistic.part(name).is_essential
             || !values_of(rows, name).all(is_zero)
             || rows.iter().any(|row| is_hex_key(name, row))
     };
@@ -197,7 +197,7 @@ fn columns(figure: &Figure, rows: &[&Map<String, Json>], now: u64) -> Vec<Column
             {
                 return key_cell(&key, TEXT_WIDTH);
             }
-            match show(value, figure.part(name).unit, now) {
+            match show(value, statistic.part(name).unit, now) {
                 Some(number) => number,
                 None if value.is_null() => String::new(),
                 None if name == "key" => key_cell(&text_of(value), TEXT_WIDTH),
@@ -205,7 +205,7 @@ fn columns(figure: &Figure, rows: &[&Map<String, Json>], now: u64) -> Vec<Column
             }
         };
         let cells: Vec<String> = rows.iter().zip(values()).map(cell).collect();
-        let header = clip(header(name, figure.part(name)).as_bytes(), 20);
+        let header = clip(header(name, statistic.part(name)).as_bytes(), 20);
         columns.push(Column { header, cells, is_number: !is_text });
     }
     columns
@@ -231,10 +231,10 @@ fn spells(name: &str, unit: Unit) -> bool {
     name.split('_').any(|part| Some(part) == word(unit))
 }
 
-fn header<'n>(name: &'n str, figure: &Figure) -> &'n str {
-    match (figure.heading, name.rsplit_once('_')) {
+fn header<'n>(name: &'n str, statistic: &Statistic) -> &'n str {
+    match (statistic.heading, name.rsplit_once('_')) {
         (Some(heading), _) => heading,
-        (None, Some((stem, last))) if Some(last) == word(figure.unit) => stem,
+        (None, Some((stem, last))) if Some(last) == word(statistic.unit) => stem,
         (None, _) => name,
     }
 }
@@ -280,12 +280,12 @@ fn wrap(lines: &mut Vec<String>, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use nokv_db::stats::{Figures, StatsSnapshot};
+    use nokv_db::stats::{Statistics, StatsSnapshot};
     use serde_json::json;
 
     use super::*;
 
-    const STATS: Figure = Figure::GROUP.of(StatsSnapshot::FIGURES);
+    const STATS: Statistic = Statistic::GROUP.of(StatsSnapshot::STATISTICS);
 
     fn lines(value: &Json, now: u64) -> Vec<String> {
         super::lines("", &STATS, value, now)

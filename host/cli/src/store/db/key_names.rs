@@ -72,7 +72,7 @@ mod tests {
     fn redis_rows_are_named_by_their_keys() {
         let row = |part: &[u8]| [&redis::collection_prefix(0, 7)[..], part].concat();
         let element = attached::key(b"\x01cart", attached::ELEMENT, &row(b"sku"));
-        let index = attached::hint(&[&b"\xcc"[..], &redis::expiry_key(2, 5, b"cart")[..]].concat());
+        let index = attached::index_entry(&[&b"\xcc"[..], &redis::expiry_key(2, 5, b"cart")[..]].concat());
         assert!(is_internal_value(&index, b"") && !is_internal_value(&element, b"3"));
         assert!(!is_internal_value(b"\x01cart", b"3"));
         for (key, text) in [

@@ -255,7 +255,7 @@ impl Store for FileStore {
             stats.wal.typed_record_reason.clear();
         }
 
-        // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other figures
+        // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other statistics
         // still help.
         #[cfg(feature = "cluster")]
         if let Ok(Some(replicas)) = super::replicas(&self.db) {

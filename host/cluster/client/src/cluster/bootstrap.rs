@@ -330,18 +330,18 @@ impl<N: Net> Cluster<N> {
     /// Queries the seed stores, then their peers, transitively. The first `required` seeds must respond.
     async fn discover(&self, seeds: &[StoreInfo], required: usize, backoff: &Backoff) -> Result<Discovery> {
         let mut discovery = Discovery::default();
-        let mut wave: Vec<(u64, String)> = seeds.iter().map(|seed| (0, seed.address.clone())).collect();
+        let mut round: Vec<(u64, String)> = seeds.iter().map(|seed| (0, seed.address.clone())).collect();
         let mut asked = BTreeSet::new();
         let mut are_seeds = true;
-        while !wave.is_empty() {
-            let answers = wave
+        while !round.is_empty() {
+            let answers = round
                 .iter()
                 .enumerate()
                 .map(|(at, (id, address))| async move { (at, self.inspect(*id, address, backoff).await) });
             let answers: BTreeMap<usize, _> = run_all(answers.collect()).await.into_iter().collect();
 
             let mut next = Vec::new();
-            for (target, (at, answer)) in wave.into_iter().zip(answers) {
+            for (target, (at, answer)) in round.into_iter().zip(answers) {
                 match answer {
                     Ok((voter, peers)) => {
                         next.extend(peers.into_iter().map(|peer| (peer.id, peer.address)));
@@ -379,7 +379,7 @@ impl<N: Net> Cluster<N> {
             if asked.len() > STORES_MAX {
                 return Err(ClusterError::Invalid(format!("the nodes list more than {STORES_MAX} peers")));
             }
-            wave = next;
+            round = next;
             are_seeds = false;
         }
 

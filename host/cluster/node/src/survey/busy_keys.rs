@@ -1,4 +1,4 @@
-//! The most requested keys of the whole cluster, from the recent figures of its nodes.
+//! The most requested keys of the whole cluster, from the recent statistics of its nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1083,7 +1083,7 @@ pub struct SnapshotEntry {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Diagnostics {
-    /// The length of the period that the figures cover.
+    /// The length of the period that the statistics cover.
     #[prost(uint64, tag = "1")]
     pub window_ms: u64,
     /// One for each kind of request and each stage of a write that occurred in the period.
@@ -3211,10 +3211,10 @@ pub struct RedisReports {
     pub reports: ::prost::alloc::vec::Vec<RedisReport>,
     /// Updates to the expiry index that lie outside the region. The Redis server must write them itself.
     #[prost(message, repeated, tag = "80")]
-    pub hints: ::prost::alloc::vec::Vec<RedisHint>,
+    pub index_entries: ::prost::alloc::vec::Vec<RedisIndexEntry>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RedisHint {
+pub struct RedisIndexEntry {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
     #[prost(bool, tag = "2")]

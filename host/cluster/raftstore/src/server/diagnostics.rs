@@ -1,6 +1,6 @@
 //! A store's latency histograms, event counters and most requested keys.
 //!
-//! The totals since the start become Prometheus metrics. The figures of the last five to ten seconds go into
+//! The totals since the start become Prometheus metrics. The statistics of the last five to ten seconds go into
 //! each status response, so that any process can compare all nodes.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, BusyKey, EventCount, Refusal, Timing};
 
-/// The recent figures cover between one and two periods of this length.
+/// The recent statistics cover between one and two periods of this length.
 const PERIOD: Duration = Duration::from_secs(5);
 /// The number of keys in a report.
 const BUSY_KEYS_MAX: usize = 10;
@@ -192,7 +192,7 @@ impl Diagnostics {
         }
     }
 
-    /// Returns the figures since the start of the previous period.
+    /// Returns the statistics since the start of the previous period.
     pub(super) fn recent(&self, now: Instant, with_keys: bool) -> v1::Diagnostics {
         let State {
             totals,

@@ -1,6 +1,6 @@
 //! What Linux reports about the process and its machine, in `/proc` and in cgroups.
 //!
-//! A figure is `None` if it cannot be read, as on other systems. Functions that tests run on files of their own
+//! A value is `None` if it cannot be read, as on other systems. Functions that tests run on files of their own
 //! take the root of the file system.
 
 use std::path::Path;
@@ -66,7 +66,7 @@ pub struct Resident {
 }
 
 impl Resident {
-    /// Reads the current figures.
+    /// Reads the current values.
     pub fn now() -> Self {
         let status = read("/proc/self/status").unwrap_or_default();
         let bytes = |name| kib_field(&status, name);
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_figures_of_this_process_can_be_read() {
+    fn the_values_of_this_process_can_be_read() {
         assert!(Resident::now().total.is_some_and(|bytes| bytes > 0));
         assert!(machine_memory(Path::new("/")).is_some_and(|bytes| bytes > 0));
         assert!(CpuTimes::of_process().is_some());

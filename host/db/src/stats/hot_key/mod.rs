@@ -1,14 +1,14 @@
 //! A hot key in the statistics.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::Count;
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::Count;
 
-use super::declare::figures;
+use super::declare::statistics;
 
 #[cfg(feature = "serde")]
 mod json;
 
-figures! {
+statistics! {
     /// A frequently accessed key and its count.
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     pub struct HotKeyStat {

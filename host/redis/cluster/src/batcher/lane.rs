@@ -1,12 +1,12 @@
 //! The queues of the reads, or of the writes, of one gateway, and the choice of the batches that leave
 //! together.
 //!
-//! A *wave* is the requests that leave at one moment, for all regions. They share one timestamp request and
-//! one message for each store, so the cost of a wave follows the number of stores.
+//! A *round* is the requests that leave at one moment, for all regions. They share one timestamp request and
+//! one message for each store, so the cost of a round follows the number of stores.
 //!
-//! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many
+//! 1. Few rounds are in flight, and batches that arrive meanwhile form the next one. Without this limit, many
 //!    regions would give nearly every batch a request and a message of its own.
-//! 2. A wave that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
+//! 2. A round that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
 //! 3. A region has a limited number of requests in flight, and a few more while they are small.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,22 +22,22 @@ const NUMBERS_MAX: u32 = 32 << 10;
 const FRAME_BYTES: usize = 64;
 /// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
 pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
-/// The limit on concurrent requests per region that applies while they have fewer than [`FULL_WAVE`] commands
+/// The limit on concurrent requests per region that applies while they have fewer than [`FULL_ROUND`] commands
 /// in total. During a slow sync they collect in the leader's next Raft entry, whereas a write that is still
 /// queued here misses that entry's sync too.
 const SMALL_IN_FLIGHT_MAX: usize = 8;
 /// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the
 /// fast ones.
 pub(super) const READS_IN_FLIGHT_MAX: usize = 16;
-/// How long a wave counts towards the limit.
+/// How long a round counts towards the limit.
 pub(super) const PACE_MS: u64 = 5;
-/// This many commands are worth a wave of their own, however many are in flight.
-const FULL_WAVE: usize = 128;
+/// This many commands are worth a round of their own, however many are in flight.
+const FULL_ROUND: usize = 128;
 
 /// The batches of one coprocessor request, at least one.
 pub(super) struct Program {
     pub(super) region: u64,
-    pub(super) wave: u64,
+    pub(super) round: u64,
     pub(super) commands: usize,
     pub(super) waiters: Vec<Waiter>,
     pub(super) code: Vec<Code>,
@@ -51,8 +51,8 @@ struct Queue {
     commands: usize,
 }
 
-/// A wave in flight. `running` counts its unfinished requests.
-struct Wave {
+/// A round in flight. `running` counts its unfinished requests.
+struct Round {
     id: u64,
     begun_ms: u64,
     running: usize,
@@ -62,24 +62,24 @@ struct Wave {
 pub(super) struct Lane {
     /// The queues by region id. Each has a waiting batch or a request in flight.
     queues: BTreeMap<u64, Queue>,
-    waves: Vec<Wave>,
-    waves_max: usize,
+    rounds: Vec<Round>,
+    rounds_max: usize,
     in_flight_max: usize,
-    last_wave: u64,
-    /// The commands that were queued since the last wave.
+    last_round: u64,
+    /// The commands that were queued since the last round.
     arrived: usize,
-    /// Whether a wave might take a batch that the last one could not.
+    /// Whether a round might take a batch that the last one could not.
     has_work: bool,
 }
 
 impl Lane {
-    pub(super) const fn new(waves_max: usize, in_flight_max: usize) -> Self {
+    pub(super) const fn new(rounds_max: usize, in_flight_max: usize) -> Self {
         Self {
             queues: BTreeMap::new(),
-            waves: Vec::new(),
-            waves_max,
+            rounds: Vec::new(),
+            rounds_max,
             in_flight_max,
-            last_wave: 0,
+            last_round: 0,
             arrived: 0,
             has_work: false,
         }
@@ -90,12 +90,12 @@ impl Lane {
         self.queues.is_empty()
     }
 
-    /// Returns whether batches wait only for a wave to end or to grow old.
+    /// Returns whether batches wait only for a round to end or to grow old.
     pub(super) const fn is_held_back(&self) -> bool {
-        self.has_work && self.waves.len() >= self.waves_max && self.arrived < FULL_WAVE
+        self.has_work && self.rounds.len() >= self.rounds_max && self.arrived < FULL_ROUND
     }
 
-    /// Returns whether the next wave can leave.
+    /// Returns whether the next round can leave.
     pub(super) const fn is_due(&self) -> bool {
         self.has_work && !self.is_held_back()
     }
@@ -107,9 +107,9 @@ impl Lane {
     }
 
     /// Ends a request. The batches in `again` go back to the head of their queue.
-    pub(super) fn end(&mut self, region: u64, wave: u64, commands: usize, again: Vec<Waiter>) {
-        self.waves.retain_mut(|known| {
-            known.running -= usize::from(known.id == wave);
+    pub(super) fn end(&mut self, region: u64, round: u64, commands: usize, again: Vec<Waiter>) {
+        self.rounds.retain_mut(|known| {
+            known.running -= usize::from(known.id == round);
             known.running > 0
         });
         let Some(queue) = self.queues.get_mut(&region) else { return };
@@ -137,27 +137,27 @@ impl Lane {
         all
     }
 
-    /// Returns the requests of the next wave; none if it is not due.
-    pub(super) fn next_wave(&mut self, now_ms: u64) -> Vec<Program> {
-        self.waves.retain(|wave| now_ms < wave.begun_ms + PACE_MS);
+    /// Returns the requests of the next round; none if it is not due.
+    pub(super) fn next_round(&mut self, now_ms: u64) -> Vec<Program> {
+        self.rounds.retain(|round| now_ms < round.begun_ms + PACE_MS);
         let mut programs = Vec::new();
         if !self.is_due() {
             return programs;
         }
         self.arrived = 0;
         self.has_work = false;
-        self.last_wave += 1;
+        self.last_round += 1;
         for (&region, queue) in &mut self.queues {
             while queue.may_send(self.in_flight_max) {
                 let (waiters, code) = queue.take();
                 let commands = waiters.iter().map(|waiter| waiter.commands).sum();
                 queue.running += 1;
                 queue.commands += commands;
-                programs.push(Program { region, wave: self.last_wave, commands, waiters, code });
+                programs.push(Program { region, round: self.last_round, commands, waiters, code });
             }
         }
         if !programs.is_empty() {
-            self.waves.push(Wave { id: self.last_wave, begun_ms: now_ms, running: programs.len() });
+            self.rounds.push(Round { id: self.last_round, begun_ms: now_ms, running: programs.len() });
         }
         programs
     }
@@ -165,7 +165,7 @@ impl Lane {
 
 impl Queue {
     fn may_send(&self, in_flight_max: usize) -> bool {
-        let has_small_ones = self.commands < FULL_WAVE && self.running < SMALL_IN_FLIGHT_MAX;
+        let has_small_ones = self.commands < FULL_ROUND && self.running < SMALL_IN_FLIGHT_MAX;
         !self.waiting.is_empty() && (self.running < in_flight_max || has_small_ones)
     }
 
@@ -198,7 +198,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batcher::WRITE_WAVES_MAX;
+    use crate::batcher::WRITE_ROUNDS_MAX;
 
     /// Queues a batch for region 1, and returns how many batches leave.
     fn send(lane: &mut Lane, commands: usize, now_ms: u64) -> usize {
@@ -215,12 +215,12 @@ mod tests {
             sender: tokio::sync::oneshot::channel().0,
         };
         lane.push(1, waiter);
-        lane.next_wave(now_ms).iter().map(|program| program.waiters.len()).sum()
+        lane.next_round(now_ms).iter().map(|program| program.waiters.len()).sum()
     }
 
     #[test]
     fn writes_pass_requests_that_wait_for_a_slow_disk_but_not_those_just_sent() {
-        let mut lane = Lane::new(WRITE_WAVES_MAX, WRITES_IN_FLIGHT_MAX);
+        let mut lane = Lane::new(WRITE_ROUNDS_MAX, WRITES_IN_FLIGHT_MAX);
         assert_eq!([0; 4].map(|now_ms| send(&mut lane, 1, now_ms)), [1, 1, 0, 0]);
         assert_eq!(send(&mut lane, 1, PACE_MS), 3);
 
@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn large_requests_stay_two_in_flight_until_they_end() {
-        let mut lane = Lane::new(WRITE_WAVES_MAX, WRITES_IN_FLIGHT_MAX);
-        assert_eq!([0, 1, 2].map(|step| send(&mut lane, FULL_WAVE, step * PACE_MS)), [1, 1, 0]);
-        lane.end(1, 1, FULL_WAVE, Vec::new());
+        let mut lane = Lane::new(WRITE_ROUNDS_MAX, WRITES_IN_FLIGHT_MAX);
+        assert_eq!([0, 1, 2].map(|step| send(&mut lane, FULL_ROUND, step * PACE_MS)), [1, 1, 0]);
+        lane.end(1, 1, FULL_ROUND, Vec::new());
         assert_eq!(send(&mut lane, 1, 3 * PACE_MS), 2);
     }
 }

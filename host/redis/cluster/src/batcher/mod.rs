@@ -1,5 +1,5 @@
 //! Sends clients' batches of units to region leaders. Batches queued for the same region are combined into
-//! one coprocessor request, and the requests of all regions leave in [waves](lane). One task drives all of
+//! one coprocessor request, and the requests of all regions leave in [rounds](lane). One task drives all of
 //! them.
 //!
 //! 1. Reads have their own lane: they never wait for a lock, and their replies are not stored.
@@ -41,10 +41,10 @@ use crate::units;
 mod lane;
 
 pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
-/// The maximum number of waves in flight. A second wave of writes works while the first one waits for the
+/// The maximum number of rounds in flight. A second round of writes works while the first one waits for the
 /// disks.
-const READ_WAVES_MAX: usize = 1;
-const WRITE_WAVES_MAX: usize = 2;
+const READ_ROUNDS_MAX: usize = 1;
+const WRITE_ROUNDS_MAX: usize = 2;
 /// Forwarding is disabled for this long after a store declines a whole request, as one without an evaluator
 /// does.
 const PAUSE_MS: u64 = 1000;
@@ -79,7 +79,7 @@ struct State {
     /// Whether the batcher's task is running. It ends at a check of the deadlines that finds no batch.
     is_running: bool,
     waker: Option<Waker>,
-    /// The task has a timer for the age of waves.
+    /// The task has a timer for the age of rounds.
     is_pacing: bool,
     /// A [`Flush`] was created since the last check of the deadlines, and still exists.
     will_flush: bool,
@@ -112,7 +112,7 @@ pub(crate) struct Batcher<N: Net> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wake {
     Now,
-    /// After the thread's other ready tasks have sent their batches, so that all share a wave. If the first
+    /// After the thread's other ready tasks have sent their batches, so that all share a round. If the first
     /// one's future is neither awaited nor dropped, they leave at the next check of the deadlines.
     AfterTurn,
 }
@@ -152,8 +152,8 @@ async fn yield_to_ready_tasks() {
 impl<N: Net> Batcher<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>, expiry_index: ExpiryIndex<N>) -> Arc<Self> {
         let lanes = [
-            Lane::new(READ_WAVES_MAX, lane::READS_IN_FLIGHT_MAX),
-            Lane::new(WRITE_WAVES_MAX, lane::WRITES_IN_FLIGHT_MAX),
+            Lane::new(READ_ROUNDS_MAX, lane::READS_IN_FLIGHT_MAX),
+            Lane::new(WRITE_ROUNDS_MAX, lane::WRITES_IN_FLIGHT_MAX),
         ];
         let state = State { lanes, is_running: false, waker: None, is_pacing: false, will_flush: false };
         Arc::new(Self {
@@ -231,7 +231,7 @@ impl<N: Net> Batcher<N> {
         Box::pin(async move { cluster.net().sleep(ms).await })
     }
 
-    /// Sends the waves and runs their requests. Its two timers outlive many waves, because a new timer can
+    /// Sends the rounds and runs their requests. Its two timers outlive many rounds, because a new timer can
     /// cost a system call.
     async fn drive(self: Arc<Self>) {
         let mut requests = pin!(FuturesUnordered::new());
@@ -261,7 +261,7 @@ impl<N: Net> Batcher<N> {
                 }
                 let now_ms = self.cluster.net().now_ms();
                 let mut state = self.state.lock();
-                let waves = state.lanes.each_mut().map(|lane| lane.next_wave(now_ms));
+                let rounds = state.lanes.each_mut().map(|lane| lane.next_round(now_ms));
                 let starts_pacing = pace.is_none() && state.lanes.iter().any(Lane::is_held_back);
                 state.is_pacing = pace.is_some() || starts_pacing;
                 state.waker = Some(context.waker().clone());
@@ -269,12 +269,12 @@ impl<N: Net> Batcher<N> {
 
                 if starts_pacing {
                     pace = Some(self.timer(PACE_MS));
-                } else if waves.iter().all(Vec::is_empty) {
+                } else if rounds.iter().all(Vec::is_empty) {
                     return Poll::Pending;
                 }
 
-                for (wave, writes) in waves.into_iter().zip([false, true]) {
-                    for program in wave {
+                for (round, writes) in rounds.into_iter().zip([false, true]) {
+                    for program in round {
                         requests.push(self.request(program, writes));
                     }
                 }
@@ -297,7 +297,7 @@ impl<N: Net> Batcher<N> {
         state.is_running
     }
 
-    async fn request(&self, Program { region, wave, commands, waiters, code }: Program, writes: bool) {
+    async fn request(&self, Program { region, round, commands, waiters, code }: Program, writes: bool) {
         let mut again = Vec::new();
         match self.run(&waiters, &code, writes).await {
             Ok(Some(reports)) => self.deliver(writes, waiters, reports),
@@ -308,7 +308,7 @@ impl<N: Net> Batcher<N> {
             }
             Err(error) => again = self.fail(waiters, &error),
         }
-        self.state.lock().lane(writes).end(region, wave, commands, again);
+        self.state.lock().lane(writes).end(region, round, commands, again);
     }
 
     /// Fails the batches of a request. A request gives up at the earliest deadline of its batches. If it
@@ -410,13 +410,14 @@ impl<N: Net> Batcher<N> {
             return Ok(Some(vec![RedisReport { declined: true, ..RedisReport::default() }; waiters.len()]));
         };
 
-        let mut decoded = RedisReports { reports: Vec::with_capacity(waiters.len()), hints: Vec::new() };
+        let mut decoded =
+            RedisReports { reports: Vec::with_capacity(waiters.len()), index_entries: Vec::new() };
         if decoded.merge(reply).is_err() || decoded.reports.len() != waiters.len() {
             return Ok(None);
         }
 
-        for hint in &decoded.hints {
-            self.expiry_index.want(&hint.key, hint.exists);
+        for entry in &decoded.index_entries {
+            self.expiry_index.want(&entry.key, entry.exists);
         }
         Ok(Some(decoded.reports))
     }

@@ -13,7 +13,7 @@ use nokv_client::{Bytes, Mutation, MutationKind, Value};
 use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, collection_prefix};
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
-use nokv_proto::v1::RedisHint;
+use nokv_proto::v1::RedisIndexEntry;
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, NeedsTransaction, Obstacle};
 use nokv_redis::store::backend::{Admin, Clock, Placement};
 use nokv_redis::store::backend::{
@@ -42,7 +42,7 @@ struct ProgramState {
     /// The request has read a hash whose fields expire.
     depends_on_time: bool,
     /// Changes to expiry index entries in other regions. They are returned to the gateway, which writes them.
-    hints: Vec<RedisHint>,
+    index_entries: Vec<RedisIndexEntry>,
 }
 
 /// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor
@@ -62,8 +62,12 @@ impl Region {
     pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
         let timestamp = rows.timestamp();
         let clock_offset_ms = rows.clock_offset_ms();
-        let state =
-            ProgramState { rows: Some(rows), has_missed: false, depends_on_time: false, hints: Vec::new() };
+        let state = ProgramState {
+            rows: Some(rows),
+            has_missed: false,
+            depends_on_time: false,
+            index_entries: Vec::new(),
+        };
         let layout = Arc::<Layout>::default();
         layout.set_colocates(colocates);
         Self { state: Arc::new(Mutex::new(state)), layout, timestamp, clock_offset_ms }
@@ -92,9 +96,9 @@ impl Region {
 
     /// Ends the request. Returns its rows and the expiry index entries that the gateway must write, or `None`
     /// if it has ended before.
-    pub(crate) fn finish(&self) -> Option<(CoprocessorRows, Vec<RedisHint>)> {
+    pub(crate) fn finish(&self) -> Option<(CoprocessorRows, Vec<RedisIndexEntry>)> {
         let mut state = self.state.lock();
-        Some((state.rows.take()?, std::mem::take(&mut state.hints)))
+        Some((state.rows.take()?, std::mem::take(&mut state.index_entries)))
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut CoprocessorRows) -> Access<T>) -> Result<T> {
@@ -273,17 +277,16 @@ impl Backend for Region {
                 }
             }
             let mut mutations = self.mutations(changes, rows)?;
-            let is_elsewhere = |m: &mut Mutation| attached::is_hint(&m.key) && !rows.covers(&m.key);
-            let hints: Vec<_> = mutations.extract_if(.., is_elsewhere).collect();
+            let is_elsewhere = |m: &mut Mutation| attached::is_index_entry(&m.key) && !rows.covers(&m.key);
+            let index_entries: Vec<_> = mutations.extract_if(.., is_elsewhere).collect();
             let written =
                 if changes.uses_reserve() { rows.write_on_reserve(mutations) } else { rows.write(mutations) };
-            written.map(|()| Some(hints))
+            written.map(|()| Some(index_entries))
         });
-        let hints = written.map_err(CommitError::Store)?.ok_or(CommitError::Conflict)?.into_iter();
-        self.state
-            .lock()
-            .hints
-            .extend(hints.map(|m| RedisHint { exists: m.kind() == MutationKind::Put, key: m.key }));
+        let index_entries = written.map_err(CommitError::Store)?.ok_or(CommitError::Conflict)?.into_iter();
+        self.state.lock().index_entries.extend(
+            index_entries.map(|m| RedisIndexEntry { exists: m.kind() == MutationKind::Put, key: m.key }),
+        );
         Ok(self.seq())
     }
 

@@ -148,9 +148,9 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
     fn scan(&self, table: Table) -> Result<Rows<'_>> {
         let (span, skip) = Layout::default().span(table, &[], None)?;
         let span = Span { keys_only: matches!(table, Table::Elements | Table::Scores), ..span };
-        // An index entry for a co-located expiry is only a hint.
+        // An index entry for a co-located expiry may be missing or stale.
         let separate = self.rows(span, move |key, value| {
-            if attached::is_hint(key) {
+            if attached::is_index_entry(key) {
                 return None;
             }
             Some(row_of(table, key.get(skip..)?, value))

@@ -293,7 +293,7 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
     let sum = |of: fn(&Layer) -> u64| Reply::count(filter.layers.iter().map(of).fold(0, u64::saturating_add));
     let growth =
         if filter.options & Filter::FIXED == 0 { Reply::Int(i64::from(filter.growth)) } else { Reply::Nil };
-    let figures = [
+    let fields = [
         ("capacity", "Capacity", sum(|layer| layer.capacity)),
         ("size", "Size", sum(|layer| layer.bytes)),
         ("filters", "Number of filters", Reply::count(filter.layers.len())),
@@ -303,15 +303,15 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
 
     match call.args[2..] {
         [] => {
-            let pairs = figures.into_iter().map(|(_, name, figure)| (Reply::Status(name.into()), figure));
+            let pairs = fields.into_iter().map(|(_, name, field)| (Reply::Status(name.into()), field));
             Ok(Reply::Map(pairs.collect()))
         }
         [word] => {
-            let figure = figures.into_iter().find(|(name, ..)| is(word, name));
-            let (_, name, figure) = figure.ok_or(Fail::of("ERR Invalid information value"))?;
+            let field = fields.into_iter().find(|(name, ..)| is(word, name));
+            let (_, name, field) = field.ok_or(Fail::of("ERR Invalid information value"))?;
             Ok(match call.session.protocol {
-                Protocol::V2 => Reply::Array(vec![figure]),
-                Protocol::V3 => Reply::Map(vec![(Reply::Status(name.into()), figure)]),
+                Protocol::V2 => Reply::Array(vec![field]),
+                Protocol::V3 => Reply::Map(vec![(Reply::Status(name.into()), field)]),
             })
         }
         _ => Err(Fail::arity(call.command.name)),

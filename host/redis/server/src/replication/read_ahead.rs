@@ -1,6 +1,6 @@
 //! Loads the cold keys of the master's next commands together, off the connection thread.
 //!
-//! It rehearses them as a connection does after a miss. That is only a hint: `apply` reads whatever is still
+//! It gives them a trial run, as a connection does after a miss. That is only a hint: `apply` reads whatever is still
 //! missing.
 
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::server::state::Shared;
 
 const BATCH_COMMANDS: usize = 128;
 const BATCH_BYTES: usize = 256 << 10;
-/// After this many commands without a miss, rehearsals pause for [`PAUSE_FACTOR`] times the duration of the
+/// After this many commands without a miss, trial runs pause for [`PAUSE_FACTOR`] times the duration of the
 /// last one.
 const WARM_COMMANDS: usize = 64;
 const PAUSE_FACTOR: u32 = 32;
@@ -54,7 +54,7 @@ impl ReadAhead {
         }
         let mut fetch = Fetch::default();
         for round in 0..ROUNDS_MAX {
-            let Some(missed) = batch.rehearse(&mut shared.server.borrow_mut(), master, fetch) else {
+            let Some(missed) = batch.trial_run(&mut shared.server.borrow_mut(), master, fetch) else {
                 if round == 0 && batch.commands >= WARM_COMMANDS {
                     self.paused_until = Some(started + started.elapsed() * PAUSE_FACTOR);
                 }
@@ -92,13 +92,13 @@ impl<'a> Batch<'a> {
     }
 
     /// Dry-runs the commands to find their cache misses. Returns the fetch if it has blocks to load.
-    fn rehearse(&self, server: &mut Server, master: &Master, fetch: Fetch) -> Option<Fetch> {
+    fn trial_run(&self, server: &mut Server, master: &Master, fetch: Fetch) -> Option<Fetch> {
         let scope = fetch.enter();
         let selected = master.client.borrow().db;
         server.clock = Clock::before_all();
         for (db, parts) in &self.runs {
             master.client.borrow_mut().db = *db;
-            server.rehearse(&master.client, parts);
+            server.trial_run(&master.client, parts);
         }
         master.client.borrow_mut().db = selected;
         server.refresh_clock();

@@ -124,7 +124,7 @@ impl Replication {
 }
 
 impl State {
-    pub(crate) fn replication_figures(&self) -> RedisReplication {
+    pub(crate) fn replication_statistics(&self) -> RedisReplication {
         let lag_bytes = |replica: &Replica| self.replication.offset.saturating_sub(replica.acked);
         RedisReplication {
             is_link_down: self.is_replica() && self.replication.link.state != LinkState::Up,
@@ -139,11 +139,11 @@ impl State {
             full_syncs: self.diagnostics.counters.totals.full_syncs + self.replication.resync.syncs.received,
             backlog_disk_bytes: self.replication.resync.retention.disk_bytes(),
             role: if self.config.replicated.master.is_some() { "replica" } else { "master" },
-            master: self.master_figures(),
+            master: self.master_statistics(),
         }
     }
 
-    fn master_figures(&self) -> Option<RedisMaster> {
+    fn master_statistics(&self) -> Option<RedisMaster> {
         let (host, port) = self.config.replicated.master.clone()?;
         let link = &self.replication.link;
         // A link that ends drops its input.

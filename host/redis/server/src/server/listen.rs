@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_db::stats::BackupFigures;
+use nokv_db::stats::BackupStatistics;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
@@ -56,7 +56,7 @@ pub struct Bound {
     /// File descriptors that the rest of the process needs.
     descriptors_kept: usize,
     host: Option<String>,
-    backup: Option<Arc<std::sync::Mutex<BackupFigures>>>,
+    backup: Option<Arc<std::sync::Mutex<BackupStatistics>>>,
     standing: Option<SharedStanding>,
     directory: Directory,
     native: Option<Arc<dyn NativePort>>,
@@ -361,10 +361,14 @@ impl Bound {
         self.host = host;
     }
 
-    /// Declares that the caller runs `nokv-backup`. The caller keeps `figures` current, for `INFO persistence`,
+    /// Declares that the caller runs `nokv-backup`. The caller keeps `statistics` current, for `INFO persistence`,
     /// and the server keeps `standing` current.
-    pub fn report_backup(&mut self, figures: Arc<std::sync::Mutex<BackupFigures>>, standing: SharedStanding) {
-        self.backup = Some(figures);
+    pub fn report_backup(
+        &mut self,
+        statistics: Arc<std::sync::Mutex<BackupStatistics>>,
+        standing: SharedStanding,
+    ) {
+        self.backup = Some(statistics);
         self.standing = Some(standing);
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::clients::client::ClientRef;
 use super::pending::Pending;
-use super::remote::{Change, Event, Later, Scoped, Statistics, Subscription};
+use super::remote::{Change, Event, Later, RemoteStatistics, Scoped, Subscription};
 use super::state::{Server, Shared, State};
 use crate::acl::User;
 use crate::commands::{Call, Entry};
@@ -98,7 +98,7 @@ impl Frontend {
         self.0
     }
 
-    pub(crate) fn statistics(&self) -> Statistics {
+    pub(crate) fn statistics(&self) -> RemoteStatistics {
         self.0
     }
 

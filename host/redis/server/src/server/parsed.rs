@@ -22,7 +22,7 @@ pub(super) struct Parsed {
     pub(super) entry: Option<&'static Entry>,
     /// It has failed in a shared commit, so it runs alone.
     pub(super) is_unbatched: bool,
-    /// A rehearsal (a trial run) has found no cache miss in it.
+    /// A trial run has found no cache miss in it.
     pub(super) is_warm: bool,
 }
 

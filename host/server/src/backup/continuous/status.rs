@@ -7,9 +7,9 @@ use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
 use nokv_db::internal::conditions::{Condition, Reporter, Severity};
 use nokv_db::internal::units::{exact_bytes, whole_seconds};
-use nokv_db::stats::{BackupFigures, Figures};
+use nokv_db::stats::{BackupStatistics, Statistics};
 use nokv_location::Location;
-use nokv_metrics::internal::{BACKUP_KEY, Source, render_figures};
+use nokv_metrics::internal::{BACKUP_KEY, Source, render_statistics};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use nokv_redis::internal::role_status::{self, SharedStanding};
 use serde_json::{Value as Json, json};
@@ -52,8 +52,8 @@ struct Facts {
 
 pub(crate) struct Status {
     facts: Mutex<Facts>,
-    /// The figures for `INFO persistence`.
-    pub(crate) published: Arc<std::sync::Mutex<BackupFigures>>,
+    /// The statistics for `INFO persistence`.
+    pub(crate) published: Arc<std::sync::Mutex<BackupStatistics>>,
     /// The replication role and link, which the Redis server keeps current.
     pub(crate) standing: SharedStanding,
 }
@@ -143,10 +143,10 @@ impl Status {
         facts.stands_by && self.standing().is_replica
     }
 
-    fn figures(&self, facts: &Facts) -> BackupFigures {
+    fn statistics(&self, facts: &Facts) -> BackupStatistics {
         let error = facts.error();
         let lag_ms = facts.age_ms();
-        BackupFigures {
+        BackupStatistics {
             status: match error {
                 Some(_) => "err",
                 None if self.stands_by(facts) => "standby",
@@ -165,7 +165,7 @@ impl Status {
     }
 
     fn to_json(&self) -> Json {
-        json!(self.figures(&self.facts.lock()))
+        json!(self.statistics(&self.facts.lock()))
     }
 
     /// Records that the server does not have the address. `exclusion` is the reason; without one, the server
@@ -221,7 +221,7 @@ impl Status {
         facts.report();
     }
 
-    /// Publishes the conditions and the figures. Call it periodically, because a writer that hangs
+    /// Publishes the conditions and the statistics. Call it periodically, because a writer that hangs
     /// reports nothing.
     pub(super) fn report(&self) {
         let mut facts = self.facts.lock();
@@ -229,8 +229,8 @@ impl Status {
             facts.started_ms = now_unix_ms();
         }
         facts.report();
-        let figures = self.figures(&facts);
-        *self.published.lock().unwrap_or_else(PoisonError::into_inner) = figures;
+        let statistics = self.statistics(&facts);
+        *self.published.lock().unwrap_or_else(PoisonError::into_inner) = statistics;
     }
 
     /// Records that the writer has done all that was due, which clears the last failure.
@@ -294,7 +294,7 @@ impl<S: Source> Source for WithBackup<S> {
     fn add_metrics(&self, text: &mut String) {
         self.source.add_metrics(text);
         if let Some(status) = &self.backup {
-            render_figures(text, BackupFigures::FIGURES, &status.to_json());
+            render_statistics(text, BackupStatistics::STATISTICS, &status.to_json());
         }
     }
 

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nokv_core::engine::figure::Figure;
+use nokv_core::engine::statistic::Statistic;
 use nokv_db::Options;
-use nokv_db::stats::{Figures, HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
+use nokv_db::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, Statistics, StatsSnapshot};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;
@@ -159,30 +159,30 @@ const KEYED: [&str; 3] = ["engine.counters", "engine.latency", "engine.memory.co
 
 /// The help of each statistic, by JSON path, and of each key of the `KEYED` maps.
 fn definitions() -> BTreeMap<String, String> {
-    fn walk(figures: &[Figure], values: &Value, prefix: &str, found: &mut BTreeMap<String, String>) {
-        for figure in figures {
-            let path = format!("{prefix}{}", figure.name);
+    fn walk(statistics: &[Statistic], values: &Value, prefix: &str, found: &mut BTreeMap<String, String>) {
+        for statistic in statistics {
+            let path = format!("{prefix}{}", statistic.name);
             if KEYED.contains(&path.as_str()) {
-                let items = figure.help.split(" - `").skip(1).filter_map(|item| item.split_once("`: "));
+                let items = statistic.help.split(" - `").skip(1).filter_map(|item| item.split_once("`: "));
                 found.extend(items.map(|(key, help)| (format!("{path}.{key}"), help.to_string())));
             }
-            if figure.parts.is_empty() || TALLIES.contains(&path.as_str()) {
-                found.insert(path.clone(), figure.help.to_string());
+            if statistic.parts.is_empty() || TALLIES.contains(&path.as_str()) {
+                found.insert(path.clone(), statistic.help.to_string());
             }
-            if figure.help.contains("`key_hex`") {
-                found.insert(format!("{prefix}key_hex"), figure.help.to_string());
+            if statistic.help.contains("`key_hex`") {
+                found.insert(format!("{prefix}key_hex"), statistic.help.to_string());
             }
 
-            let (each, value) = match &values[figure.name] {
+            let (each, value) = match &values[statistic.name] {
                 Value::Array(items) => ("[]", &items[0]),
                 Value::Object(map) if MAPS.contains(&path.as_str()) => (".*", map.values().next().unwrap()),
                 value => ("", value),
             };
-            walk(figure.parts, value, &format!("{path}{each}."), found);
+            walk(statistic.parts, value, &format!("{path}{each}."), found);
         }
     }
     let mut found = BTreeMap::new();
-    walk(StatsSnapshot::FIGURES, &serde_json::to_value(full_with_engine()).unwrap(), "", &mut found);
+    walk(StatsSnapshot::STATISTICS, &serde_json::to_value(full_with_engine()).unwrap(), "", &mut found);
     found
 }
 

@@ -272,8 +272,8 @@ impl Source for ClusterSource {
     }
 
     fn health(&self) -> Json {
-        let (cause, hindrance) = self.view.problem();
-        json!({"writable": cause.is_none(), "cause": cause, "hindrance": hindrance, "closed": false, "read_only": false})
+        let (cause, transient_error) = self.view.problem();
+        json!({"writable": cause.is_none(), "cause": cause, "hindrance": transient_error, "closed": false, "read_only": false})
     }
 
     fn process(&self) -> Json {

@@ -138,7 +138,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 /// Runs a request against the applied rows and discards the result, so that the rows it reads are in memory
 /// afterwards. It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those
 /// rows.
-pub(super) fn rehearse(
+pub(super) fn trial_run(
     evaluator: &dyn Evaluator,
     program: &Bytes,
     start: u64,

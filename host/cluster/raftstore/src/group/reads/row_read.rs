@@ -35,7 +35,7 @@ pub(in crate::group) struct RowRead {
     pub ranges: ColdRanges,
     /// Whether the region has counters, which need the values that a command replaces.
     pub has_counters: bool,
-    /// Whether the command has missed before. Its reads may then depend on each other, so it is rehearsed
+    /// Whether the command has missed before. Its reads may then depend on each other, so it gets a trial run
     /// whole.
     pub is_retry: bool,
 }
@@ -62,7 +62,7 @@ impl RowRead {
             Command::Commit(commit) => (commit.start, false),
             Command::Rollback(rollback) => (rollback.start, false),
             Command::CheckTxn(check) => (check.start, false),
-            Command::Run(run) => self.rehearse(run).map(|()| (run.start, false))?,
+            Command::Run(run) => self.trial_run(run).map(|()| (run.start, false))?,
             _ => return Ok(()),
         };
 
@@ -85,16 +85,16 @@ impl RowRead {
         })
     }
 
-    fn rehearse(&self, run: &Run) -> Result<()> {
+    fn trial_run(&self, run: &Run) -> Result<()> {
         let blocking = self.db.applied();
         self.ranges.read(&*blocking)?;
         let Some(evaluator) = self.evaluator.as_deref() else { return Ok(()) };
-        let rehearse = |data: &_, program: &_| {
-            coprocessor::rehearse(evaluator, program, run.start, data, &self.state, self.time)
+        let trial_run = |data: &_, program: &_| {
+            coprocessor::trial_run(evaluator, program, run.start, data, &self.state, self.time)
         };
         match (!self.is_retry).then(|| evaluator.divide(&run.program, PARTS_MAX)).flatten() {
-            Some(parts) if parts.len() > 1 => self.overlap(&parts, AHEAD_BYTES_MAX, rehearse),
-            _ => rehearse(&blocking, &run.program),
+            Some(parts) if parts.len() > 1 => self.overlap(&parts, AHEAD_BYTES_MAX, trial_run),
+            _ => trial_run(&blocking, &run.program),
         }
     }
 

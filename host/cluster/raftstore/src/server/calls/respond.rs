@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         quota.is_some()
     }
 
-    /// Notes a response for the diagnostics, and adds their recent figures to a status response.
+    /// Notes a response for the diagnostics, and adds their recent statistics to a status response.
     fn diagnose(&mut self, in_flight: &InFlight, mut answer: Answer) -> Answer {
         if let Some((kind, arrived_at)) = in_flight.timed {
             self.answered.push(Answered::new(kind, arrived_at, &answer));

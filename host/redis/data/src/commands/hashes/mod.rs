@@ -381,7 +381,7 @@ fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
         return Ok(Reply::Map(pairs));
     }
 
-    // The head's figures are only a hint, so bound them.
+    // The head's sizes are only estimates, so bound them.
     let count = of.head.count.min(256);
     let bytes = of.head.bytes.unwrap_or(0).min(4096);
     let mut bulks = Bulks::with_capacity(2 * count as usize, bytes as usize);

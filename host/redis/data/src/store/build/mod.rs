@@ -302,7 +302,7 @@ impl Build<'_> {
 
     /// Commits the buffered piece ahead of the transaction, with the `building` record if it is the first.
     fn write_ahead(&mut self, keys: &mut Keyspace, key: &[u8]) -> Result<()> {
-        // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by
+        // A non-blocking attempt may be a trial run, which must store nothing. A cluster's backend decides by
         // itself.
         if !keys.is_blocking() && !keys.is_shared() {
             return Err(nokv_core::Error::WouldBlock);

@@ -1,14 +1,14 @@
 //! The section `Clients`.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, Count};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, Count};
 
 use super::text::Info;
 use crate::commands::{Answer, Call};
 use crate::server::remote::queries;
 use crate::server::state::State;
 
-nokv_db::figures! {
+nokv_db::statistics! {
     /// On a cluster, the first six count the clients of all gateways.
     struct Clients {
         /// Open connections.
@@ -69,7 +69,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
         output_max = client.waiting_bytes().max(output_max);
     }
 
-    out.figures(&Clients {
+    out.statistics(&Clients {
         connected,
         blocked,
         tracking,
@@ -81,7 +81,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
         output_max,
         blocking_keys: state.clients.common.waiting.keys(),
     });
-    out.figures(&state.waits());
+    out.statistics(&state.waits());
     out.field("maxclients", state.config.clients_max);
     out.field("cluster_connections", 0);
     Ok(())

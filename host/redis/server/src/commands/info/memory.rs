@@ -1,7 +1,7 @@
-//! The section `Memory`. `MEMORY STATS` has the same figures.
+//! The section `Memory`. `MEMORY STATS` has the same statistics.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, Count, Millis, Share};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Millis, Share};
 use nokv_db::internal::PROCESS_MEMORY;
 use nokv_db::internal::system::Resident;
 
@@ -9,7 +9,7 @@ use super::process::system_memory_bytes;
 use super::text::Info;
 use crate::commands::{Answer, Call};
 
-nokv_db::figures! {
+nokv_db::statistics! {
     /// The sizes that `INFO` also shows with a unit.
     pub(crate) struct Sizes {
         /// The memory of the store and the clients. With `maxmemory`, the size of the data.
@@ -125,7 +125,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     let (sizes, usage) = measure(call);
     out.sizes(&sizes);
     out.field("maxmemory_policy", call.state.config.text_of("maxmemory-policy"));
-    out.figures(&usage);
+    out.statistics(&usage);
 
     out.field("mem_not_counted_for_evict", 0);
     out.field("mem_clients_slaves", 0);
@@ -134,7 +134,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     out.field("mem_allocator", "libc");
     out.field("active_defrag_running", 0);
 
-    out.figures(&cleanup(call));
+    out.statistics(&cleanup(call));
     budget(call, out);
     Ok(())
 }
@@ -220,12 +220,12 @@ fn cleanup(call: &mut Call<'_>) -> Cleanup {
 /// Writes how the memory budget is used.
 fn budget(call: &mut Call<'_>, out: &mut Info) {
     let budget = PROCESS_MEMORY.get().map(|process| process.budget_bytes);
-    out.figures(&Process { budget, heap: heap_bytes() });
+    out.statistics(&Process { budget, heap: heap_bytes() });
 
     let mut part = |name: &str, used: u64, limit: u64| {
-        out.figures_of(name, &Part { bytes: used });
+        out.statistics_of(name, &Part { bytes: used });
         if limit != 0 {
-            out.figures_of(format_args!("{name}_limit"), &Part { bytes: limit });
+            out.statistics_of(format_args!("{name}_limit"), &Part { bytes: limit });
         }
     };
     part("clients", call.state.clients.bytes as u64, call.state.config.clients_limit() as u64);

@@ -1,10 +1,10 @@
 //! `INFO` and its sections. Fields that this server cannot provide are omitted.
 //!
-//! A measured number is a declared figure, and a section computes only its own. The figures that the server also
+//! A measured number is a declared statistic, and a section computes only its own. The statistics that the server also
 //! publishes are declared in `nokv_db::stats`, and the others at their sections.
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Count, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Count, Seconds};
 use nokv_core::formats::redis::SPACES;
 
 use self::text::{Info, or_unknown};
@@ -75,7 +75,7 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Verbatim("txt", out.0))
 }
 
-nokv_db::figures! {
+nokv_db::statistics! {
     /// The sizes of tables in the section `Stats`. A gateway counts the subscriptions of all gateways.
     struct Tables {
         /// Channels with a subscriber.
@@ -115,15 +115,15 @@ fn stats(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     let state = &call.state;
     let counters = &state.diagnostics.counters;
     let activity = state.activity(call.keys.counts().expired_fields);
-    out.figures(&counters.snapshot());
-    out.figures(&counters.totals);
-    out.figures(&counters.keys);
-    out.figures(&activity);
+    out.statistics(&counters.snapshot());
+    out.statistics(&counters.totals);
+    out.statistics(&counters.keys);
+    out.statistics(&activity);
     // Redis's name for what Valkey calls `expired_fields`.
     out.field("expired_subkeys", activity.expired_fields);
 
     let [tracked_keys, tracked_items, tracked_prefixes] = state.clients.tracking.sizes();
-    out.figures(&Tables {
+    out.statistics(&Tables {
         channels: state.subscribed_count(Topic::Channel),
         patterns: state.subscribed_count(Topic::Pattern),
         shard_channels: state.subscribed_count(Topic::Shard),
@@ -193,7 +193,7 @@ fn keyspace(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
 
     if let Some(remote) = call.state.remote_statistics().filter(|remote| remote.are_keys_estimated) {
         let age_seconds = or_unknown(remote.keys_age_ms.map(|ms| ms / 1000));
-        out.figures(&Estimate { is_estimated: true, age_seconds });
+        out.statistics(&Estimate { is_estimated: true, age_seconds });
     }
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, Count, Moment, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Moment, Seconds};
 
 use super::text::{Info, or_unknown};
 use crate::commands::{Answer, Call};
 
-nokv_db::figures! {
+nokv_db::statistics! {
     struct Persistence {
         /// Whether a dump is being loaded.
         is_loading: bool = Count.info("loading"),
@@ -44,7 +44,7 @@ nokv_db::figures! {
 pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     let of = &call.state.persistence;
     let disk_bytes = call.keys.txn().backend().space().disk;
-    out.figures(&Persistence {
+    out.statistics(&Persistence {
         is_loading: of.loading.is_some(),
         loaded_bytes: of.loading.as_ref().map(|loading| loading.bytes.load(Ordering::Relaxed)),
         loaded_keys: of.loading.as_ref().map(|loading| loading.keys.load(Ordering::Relaxed)),
@@ -74,7 +74,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     if let Some(failure) = failure {
         out.field("nokv_storage_error", failure.replace(['\r', '\n'], " "));
     }
-    out.figures(&call.state.backup_figures());
+    out.statistics(&call.state.backup_statistics());
 
     out.field("async_loading", 0);
     out.field("aof_enabled", 1);

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::Seconds;
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::Seconds;
 use nokv_db::internal::system::{CpuTimes, kernel_release, machine_memory};
 
 use super::text::Info;
@@ -90,7 +90,7 @@ pub(super) fn system_memory_bytes() -> Option<u64> {
     read_once(&BYTES, || machine_memory(Path::new("/"))).copied()
 }
 
-nokv_db::figures! {
+nokv_db::statistics! {
     struct Cpu {
         /// CPU time of the process in the kernel.
         system: Option<f64> = Seconds.info("used_cpu_sys"),
@@ -111,7 +111,7 @@ pub(super) fn cpu(_: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     let process = CpuTimes::of_process();
     // `INFO` runs on the connection thread.
     let thread = CpuTimes::of_thread();
-    out.figures(&Cpu {
+    out.statistics(&Cpu {
         system: process.map(|times| times.system),
         user: process.map(|times| times.user),
         children_system: process.map(|times| times.children_system),

@@ -2,15 +2,15 @@
 
 use std::time::Instant;
 
-use nokv_core::engine::figure::Figure;
-use nokv_core::engine::figure::Unit::{Bytes, Count, Identifier, Seconds};
+use nokv_core::engine::statistic::Statistic;
+use nokv_core::engine::statistic::Unit::{Bytes, Count, Identifier, Seconds};
 
 use super::text::{Info, or_unknown};
 use crate::commands::{Answer, Call};
 use crate::replication::LinkState;
 use crate::server::state::State;
 
-nokv_db::figures! {
+nokv_db::statistics! {
     /// A replica's link to its master. A time is -1 if it is unknown.
     #[derive(Default)]
     struct Link {
@@ -58,7 +58,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
         out.field("master_host", "?");
         out.field("master_port", 0);
         out.field("master_link_status", "down");
-        out.figures(&Link {
+        out.statistics(&Link {
             down_seconds: Some(or_unknown(Some(state.silence_ms() / 1000))),
             ..Link::default()
         });
@@ -75,7 +75,7 @@ pub(super) fn section(call: &mut Call<'_>, out: &mut Info) -> Answer<()> {
     out.field("master_replid", &of.id);
     out.field("master_replid2", of.before.as_ref().map_or_else(|| "0".repeat(40), |(id, _)| id.clone()));
     let start = of.backlog_start();
-    out.figures(&Stream {
+    out.statistics(&Stream {
         offset: of.offset,
         second_offset: or_unknown(of.before.as_ref().map(|(_, offset)| offset + 1)),
         has_backlog: of.backlog.is_some(),
@@ -92,7 +92,7 @@ fn link(state: &State, out: &mut Info) {
     let is_syncing = of.link.state == LinkState::Syncing;
     let ago = |since: Option<Instant>| or_unknown(since.map(|since| since.elapsed().as_secs()));
     out.field("master_link_status", if is_up { "up" } else { "down" });
-    out.figures(&Link {
+    out.statistics(&Link {
         silent_seconds: Some(ago(of.link.heard.filter(|_| is_up))),
         is_syncing: Some(is_syncing),
         read_offset: Some(of.link.read_offset.max(of.offset)),
@@ -126,7 +126,7 @@ fn link(state: &State, out: &mut Info) {
 fn replicas(state: &State, out: &mut Info) {
     let replicas = state.replication.replicas_shown();
     let good = state.config.replicated.requires_replicas().then(|| state.count_good_replicas());
-    out.figures(&Replicas { connected: replicas.len(), good });
+    out.statistics(&Replicas { connected: replicas.len(), good });
     for (at, (of, (_, replica))) in replicas.iter().zip(state.replication.replicas()).enumerate() {
         let state = replica.state();
         let port = of.port;

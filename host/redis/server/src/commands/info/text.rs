@@ -2,8 +2,8 @@
 
 use std::fmt::{Arguments, Display, Write as _};
 
-use nokv_core::engine::figure::{Figure, Unit};
-use nokv_db::stats::{Figures, Scalar};
+use nokv_core::engine::statistic::{Statistic, Unit};
+use nokv_db::stats::{Scalar, Statistics};
 
 #[derive(Default)]
 pub(super) struct Info(pub String);
@@ -21,34 +21,38 @@ impl Info {
         self.line(format_args!(":{value}"));
     }
 
-    /// Writes each figure that has a value and a name in `INFO`, as Redis formats its unit.
-    pub fn figures(&mut self, figures: &impl Figures) {
-        figures.visit(&Figure::GROUP, None, &mut |figure, key, value| self.figure(figure, key, value));
+    /// Writes each statistic that has a value and a name in `INFO`, as Redis formats its unit.
+    pub fn statistics(&mut self, statistics: &impl Statistics) {
+        statistics.visit(&Statistic::GROUP, None, &mut |statistic, key, value| {
+            self.statistic(statistic, key, value)
+        });
     }
 
-    /// Writes like [`Self::figures`], with `key` appended to each name.
-    pub(crate) fn figures_of(&mut self, key: impl Display, figures: &impl Figures) {
-        figures.visit(&Figure::GROUP, Some(&key), &mut |figure, key, value| self.figure(figure, key, value));
+    /// Writes like [`Self::statistics`], with `key` appended to each name.
+    pub(crate) fn statistics_of(&mut self, key: impl Display, statistics: &impl Statistics) {
+        statistics.visit(&Statistic::GROUP, Some(&key), &mut |statistic, key, value| {
+            self.statistic(statistic, key, value)
+        });
     }
 
-    /// Writes sizes like [`Self::figures`], each followed by its field `_human`.
-    pub fn sizes(&mut self, figures: &impl Figures) {
-        figures.visit(&Figure::GROUP, None, &mut |figure, key, value| {
-            self.figure(figure, key, value);
-            if let (Some(name), Scalar::Unsigned(bytes)) = (figure.info, value) {
+    /// Writes sizes like [`Self::statistics`], each followed by its field `_human`.
+    pub fn sizes(&mut self, statistics: &impl Statistics) {
+        statistics.visit(&Statistic::GROUP, None, &mut |statistic, key, value| {
+            self.statistic(statistic, key, value);
+            if let (Some(name), Scalar::Unsigned(bytes)) = (statistic.info, value) {
                 self.line(format_args!("{name}_human:{}", human(bytes)));
             }
         });
     }
 
-    fn figure(&mut self, figure: &Figure, key: Option<&dyn Display>, value: Scalar<'_>) {
-        let Some(name) = figure.info else { return };
+    fn statistic(&mut self, statistic: &Statistic, key: Option<&dyn Display>, value: Scalar<'_>) {
+        let Some(name) = statistic.info else { return };
         self.0.push_str(name);
         if let Some(key) = key {
             let _ = write!(self.0, "{key}");
         }
         self.0.push(':');
-        match (value, figure.unit) {
+        match (value, statistic.unit) {
             (Scalar::Unsigned(number), _) => self.line(format_args!("{number}")),
             (Scalar::Signed(number), _) => self.line(format_args!("{number}")),
             (Scalar::Decimal(seconds), Unit::Seconds) => self.line(format_args!("{seconds:.6}")),
@@ -81,11 +85,11 @@ fn human(bytes: u64) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
-    use nokv_core::engine::figure::Unit::{Bytes, BytesPerSecond, Count, Seconds, Share};
+    use nokv_core::engine::statistic::Unit::{Bytes, BytesPerSecond, Count, Seconds, Share};
 
     use super::*;
 
-    nokv_db::figures! {
+    nokv_db::statistics! {
         #[derive(Default)]
         struct Example {
             /// Has no name in `INFO`.
@@ -103,14 +107,14 @@ mod tests {
             /// A rate.
             rate: f64 = BytesPerSecond.info("kbps"),
             /// A text.
-            text: &'static str = Figure::GROUP.info("text"),
+            text: &'static str = Statistic::GROUP.info("text"),
         }
     }
 
     #[test]
-    fn the_unit_of_a_figure_decides_its_format() {
+    fn the_unit_of_a_statistic_decides_its_format() {
         let mut out = Info::default();
-        out.figures(&Example {
+        out.statistics(&Example {
             map: [("a", -1), ("b", 2)].into(),
             time: 1.5,
             share: 0.125,

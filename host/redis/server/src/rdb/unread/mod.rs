@@ -2,7 +2,7 @@
 //!
 //! 1. A new database loads the newest data. If the files do not show which that is, the start is refused.
 //! 2. Any other database starts only if it [knows](super::known) every file. A file's time cannot excuse it:
-//!    the final dump of a move is older than the last write of a rehearsal.
+//!    the final dump of a move is older than the last write of a practice move.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

@@ -389,7 +389,7 @@ impl Connection<'_> {
                     parts.add(&self.queue.args(later, &self.input), false);
                     end += 1;
                 }
-                let is_warm = server.rehearse(self.client, &parts);
+                let is_warm = server.trial_run(self.client, &parts);
                 for later in &mut self.queue.list[self.next + 1..end] {
                     later.is_warm = is_warm;
                 }

@@ -1,7 +1,7 @@
 //! The server's conditions. They come from the same states as its replies to `PING`, `ROLE` and `INFO`.
 
 use nokv_db::internal::conditions::{Condition, Reporter, Severity};
-use nokv_db::stats::BackupFigures;
+use nokv_db::stats::BackupStatistics;
 
 use crate::commands::Command;
 use crate::fail::{Answer, Fail};
@@ -19,7 +19,7 @@ pub(crate) struct Health {
     /// The master of the last handshake, if it is a node of a Redis Cluster.
     pub shard: Option<(String, u16)>,
     pub(in crate::server) excess: crate::server::memory::over_limit::Excess,
-    pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<BackupFigures>>>,
+    pub(in crate::server) backup: Option<std::sync::Arc<std::sync::Mutex<BackupStatistics>>>,
     pub(in crate::server) standing: Option<super::role_status::SharedStanding>,
 }
 
@@ -30,9 +30,9 @@ impl State {
         self.diagnostics.health.backup.is_none() && self.config.backup.address.is_some()
     }
 
-    pub(crate) fn backup_figures(&self) -> Option<BackupFigures> {
+    pub(crate) fn backup_statistics(&self) -> Option<BackupStatistics> {
         if self.ignores_backup() {
-            return Some(BackupFigures {
+            return Some(BackupStatistics {
                 status: "err",
                 error: Some(NO_BACKUP.to_owned()),
                 ..Default::default()

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use nokv_core::formats::redis::SPACES;
 use nokv_db::stats::{
-    CommandTimes, LatencyHistogram, RedisActivity, RedisCommands, RedisFigures, RedisKeyspace, RedisMetrics,
-    RedisSnapshot,
+    CommandTimes, LatencyHistogram, RedisActivity, RedisCommands, RedisKeyspace, RedisMetrics, RedisSnapshot,
+    RedisStatistics,
 };
 use parking_lot::Mutex;
 
@@ -44,8 +44,8 @@ pub struct Published {
     totals: Mutex<RedisSnapshot>,
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
-    figures: Mutex<Option<RedisFigures>>,
-    /// `figures` was read since the last tick.
+    statistics: Mutex<Option<RedisStatistics>>,
+    /// `statistics` was read since the last tick.
     is_scraped: AtomicBool,
 }
 
@@ -62,9 +62,9 @@ impl RedisMetrics for Published {
         self.histograms.lock().clone()
     }
 
-    fn figures(&self) -> Option<RedisFigures> {
+    fn statistics(&self) -> Option<RedisStatistics> {
         self.is_scraped.store(true, Ordering::Relaxed);
-        self.figures.lock().clone()
+        self.statistics.lock().clone()
     }
 }
 
@@ -146,17 +146,17 @@ impl Server {
             self.state.notify_remote(Event::Scraped);
         }
         self.state.diagnostics.counters.sample_rates();
-        let figures = self.state.diagnostics.refresh.start_if_due().then(|| self.figures(size));
+        let statistics = self.state.diagnostics.refresh.start_if_due().then(|| self.statistics(size));
 
         let State { diagnostics, table, config, clients, .. } = &self.state;
-        if figures.is_some() {
-            *diagnostics.published.figures.lock() = figures;
+        if statistics.is_some() {
+            *diagnostics.published.statistics.lock() = statistics;
             diagnostics.published.publish_commands(table, &diagnostics.counters, &diagnostics.slow, config);
         }
         diagnostics.published.publish_totals(table, &diagnostics.counters, clients.by_id.len());
     }
 
-    fn figures(&mut self, size: Option<u64>) -> RedisFigures {
+    fn statistics(&mut self, size: Option<u64>) -> RedisStatistics {
         let keyspace = RedisKeyspace {
             keys: self.known_key_count(),
             counters: self.state.diagnostics.counters.keys,
@@ -164,9 +164,9 @@ impl Server {
             maxmemory_used_bytes: size,
             spaces: self.keys.spaces(),
         };
-        RedisFigures {
+        RedisStatistics {
             keyspace,
-            replication: self.state.is_standalone().then(|| self.state.replication_figures()),
+            replication: self.state.is_standalone().then(|| self.state.replication_statistics()),
             counters: self.state.diagnostics.counters.totals,
             activity: self.state.activity(self.keys.counts().expired_fields),
             waits: self.state.waits(),
@@ -189,21 +189,21 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use nokv_core::engine::figure::Figure;
-    use nokv_db::stats::{Figures, RedisMaster};
+    use nokv_core::engine::statistic::Statistic;
+    use nokv_db::stats::{RedisMaster, Statistics};
 
     use super::*;
     use crate::replication::LinkState;
     use crate::testing::Bench;
 
     #[test]
-    fn info_has_each_published_figure_that_has_a_name_there() {
+    fn info_has_each_published_statistic_that_has_a_name_there() {
         let mut bench = Bench::new();
         let info = bench.run("INFO everything");
         let mut names = Vec::new();
-        bench.server.figures(None).visit(&Figure::GROUP, None, &mut |figure, key, _| {
+        bench.server.statistics(None).visit(&Statistic::GROUP, None, &mut |statistic, key, _| {
             let key = key.unwrap_or(&"");
-            names.extend(figure.info.map(|name| format!("\n{name}{key}:")));
+            names.extend(statistic.info.map(|name| format!("\n{name}{key}:")));
         });
         assert!(names.len() > 30, "{names:?}");
         for name in names {
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_replica_publishes_its_master_and_what_it_has_yet_to_apply() {
         let mut state = State::new(Config::default()).expect("a state");
-        let shown = state.replication_figures();
+        let shown = state.replication_statistics();
         assert_eq!((shown.role, shown.master), ("master", None));
 
         state.config.replicated.master = Some(("db1".to_owned(), 6379));
@@ -222,12 +222,12 @@ mod tests {
         state.replication.link.read_offset = 130;
         let host = "db1".to_owned();
         let down = RedisMaster { host, port: 6379, link: "down", silent_seconds: None, unapplied_bytes: 0 };
-        let shown = state.replication_figures();
+        let shown = state.replication_statistics();
         assert_eq!((shown.role, shown.master), ("replica", Some(down.clone())));
 
         state.replication.link.state = LinkState::Up;
         let up = RedisMaster { link: "up", unapplied_bytes: 30, ..down };
-        assert_eq!(state.replication_figures().master, Some(up));
+        assert_eq!(state.replication_statistics().master, Some(up));
     }
 
     #[test]
@@ -239,7 +239,7 @@ mod tests {
             bench.run(command);
         }
         let size = bench.server.limited_size();
-        let shown = bench.server.figures(size).keyspace;
+        let shown = bench.server.statistics(size).keyspace;
         assert_eq!(shown.keys, Some(2));
         assert_eq!(shown.counters.hits, 1);
         assert_eq!(shown.counters.misses, 2);

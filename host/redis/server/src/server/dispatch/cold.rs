@@ -2,10 +2,10 @@
 //! the connection thread once its blocks are loaded.
 //!
 //! ```text
-//! rehearse  runs the request's parts and the requests behind it, and discards all but their misses
+//! trial run runs the request's parts and the requests behind it, and discards all but their misses
 //! load      one worker reads the missed blocks of all clients together
 //! ```
-//! A rehearsal is only a hint. It commits nothing and changes no reply.
+//! A trial run is only a hint. It commits nothing and changes no reply.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 
 impl Server {
     /// Finds the misses of `parts`. Returns whether there were none.
-    pub(crate) fn rehearse(&mut self, client: &ClientRef, parts: &Parts<'_>) -> bool {
+    pub(crate) fn trial_run(&mut self, client: &ClientRef, parts: &Parts<'_>) -> bool {
         if self.is_busy() || parts.all.is_empty() {
             return false;
         }

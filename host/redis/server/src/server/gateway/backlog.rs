@@ -1,8 +1,8 @@
 //! How far the deletion of expired keys is behind, whichever gateway does it.
 //!
-//! 1. While a cleanup runs, each write that adds an expiring key *owes* one deletion. If the debt is not paid
-//!    and the oldest due key keeps waiting, those writers are slowed.
-//! 2. A gateway that is behind reports that. The others leave the work to it, tell it their debts, and slow
+//! 1. While a cleanup runs, each write that adds an expiring key adds one deletion to the backlog. If the
+//!    backlog stays and the oldest due key keeps waiting, those writers are slowed.
+//! 2. A gateway that is behind reports that. The others leave the work to it, hand it their backlogs, and slow
 //!    their writers with it. Of two that report, the one with the lower id goes on. Without reports, each
 //!    works for itself.
 
@@ -17,10 +17,10 @@ pub(super) const BEHIND_MS: u64 = 1000;
 /// The minimum interval between two reports. `VALID_MS` is how long a received report stays valid.
 const REPORT_MS: u64 = 100;
 const VALID_MS: u64 = 3000;
-/// Above this lag, writers are slowed if the debt exceeds `OWED_MAX` or is older than `DEBT_MS_MAX`.
+/// Above this lag, writers are slowed if the backlog exceeds `DELETIONS_MAX` or is older than `AGE_MS_MAX`.
 const THROTTLE_LAG_MS: u64 = 5000;
-const OWED_MAX: usize = 8192;
-const DEBT_MS_MAX: u64 = 2000;
+const DELETIONS_MAX: usize = 8192;
+const AGE_MS_MAX: u64 = 2000;
 
 /// The state of a cleanup.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +36,9 @@ pub(super) struct Backlog {
     own: Cell<Option<Report>>,
     /// Another gateway's report, when it arrived, and that gateway's id.
     other: Cell<Option<(Report, u64, u64)>>,
-    /// The number of deletions that writers of expiring keys owe (rule 1).
-    owed: Cell<usize>,
-    owed_since_ms: Cell<Option<u64>>,
+    /// The deletions that writers of expiring keys have added (rule 1).
+    deletions: Cell<usize>,
+    oldest_ms: Cell<Option<u64>>,
     /// When this gateway last reported that it is behind; `None` if it has since reported that it is not.
     reported_ms: Cell<Option<u64>>,
     /// The cluster time since which cleanup transactions have hung or failed, as while the index is
@@ -76,14 +76,14 @@ impl Backlog {
         self.other.get().is_some()
     }
 
-    pub(super) const fn owed(&self) -> usize {
-        self.owed.get()
+    pub(super) const fn deletions(&self) -> usize {
+        self.deletions.get()
     }
 
     /// Records writes that have set an expiry.
     pub(super) fn add(&self, writes: usize) {
         if self.report().is_some() {
-            self.owed.set(self.owed().saturating_add(writes).min(4 * OWED_MAX));
+            self.deletions.set(self.deletions().saturating_add(writes).min(4 * DELETIONS_MAX));
         }
     }
 
@@ -103,9 +103,9 @@ impl Backlog {
     /// Ends this gateway's cleanup. Returns whether the other gateways must be notified.
     pub(super) fn end(&self) -> bool {
         self.own.set(None);
-        self.owed_since_ms.set(None);
+        self.oldest_ms.set(None);
         if !self.is_cleaned_elsewhere() {
-            self.owed.set(0);
+            self.deletions.set(0);
         }
         self.progress.notify_waiters();
         self.reported_ms.take().is_some()
@@ -113,12 +113,12 @@ impl Backlog {
 
     /// Records a step of the cleanup. Returns a report for the others, if one is due.
     pub(super) fn pay(&self, deleted: usize, lag_ms: u64, now_ms: u64) -> Option<Report> {
-        let owed = self.owed().saturating_sub(deleted);
-        let since_ms = self.owed_since_ms.get().unwrap_or(now_ms);
-        self.owed.set(owed);
-        self.owed_since_ms.set((owed > 0).then_some(since_ms));
-        let is_unpaid = owed > OWED_MAX || owed > 0 && now_ms > since_ms + DEBT_MS_MAX;
-        let report = Report { lag_ms, slows_writers: is_unpaid && lag_ms > THROTTLE_LAG_MS };
+        let deletions = self.deletions().saturating_sub(deleted);
+        let since_ms = self.oldest_ms.get().unwrap_or(now_ms);
+        self.deletions.set(deletions);
+        self.oldest_ms.set((deletions > 0).then_some(since_ms));
+        let is_overdue = deletions > DELETIONS_MAX || deletions > 0 && now_ms > since_ms + AGE_MS_MAX;
+        let report = Report { lag_ms, slows_writers: is_overdue && lag_ms > THROTTLE_LAG_MS };
         self.own.set(Some(report));
         self.progress.notify_waiters();
         let is_due = self.reported_ms.get().map_or(lag_ms > BEHIND_MS, |ms| now_ms >= ms + REPORT_MS);
@@ -128,7 +128,7 @@ impl Backlog {
         })
     }
 
-    /// Handles another gateway's report. Returns the debt to pass on to it.
+    /// Handles another gateway's report. Returns the backlog to pass on to it.
     pub(super) fn receive(&self, report: Report, sender: u64, own: u64, now_ms: u64) -> usize {
         let yields = report.lag_ms > BEHIND_MS && (sender < own || self.reported_ms.get().is_none());
         self.other.update(|other| {
@@ -139,7 +139,7 @@ impl Backlog {
             return 0;
         }
         self.reported_ms.set(None);
-        self.owed.take()
+        self.deletions.take()
     }
 
     /// Forgets a report that was not renewed.

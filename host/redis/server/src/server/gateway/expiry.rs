@@ -5,7 +5,7 @@
 //!    live key, so a stale index entry or a second gateway does no harm.
 //! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders
 //!    could not, such as large collections.
-//! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog)
+//! 3. The work is paced, so that clients keep most of their speed. Deletions of the [backlog](super::backlog)
 //!    are made without a pause, and with as many requests in flight as the debt needs. So the time of a sync
 //!    does not limit their rate.
 //! 4. Neither a transaction nor a step waits long for one region: see [`super::late_regions`].
@@ -26,7 +26,7 @@ use crate::fail::Answer;
 use crate::server::state::Server;
 use crate::store::backend::{Backend, Table};
 
-/// The index entries of one scan, and the keys that are deleted between two pauses, while nothing is owed.
+/// The index entries of one scan, and the keys that are deleted between two pauses, while there is no backlog.
 const SCAN_KEYS: usize = 2048;
 const STEP_KEYS: usize = 256;
 /// Both grow to this many times the debt, so that deletion gains on the writers, up to `STEP_KEYS_MAX`.
@@ -162,12 +162,12 @@ impl Task {
     /// pauses, unless the lag or the debt is too large.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
         let lag_ms = self.expiry_lag_ms(due_ms);
-        let owed = self.backlog.owed();
+        let deletions = self.backlog.deletions();
         if let Some(report) = self.backlog.pay(deleted, lag_ms, self.router.now_ms()) {
             let cleaner = cleaner_id(&self.server());
             self.signal(&Signal::Cleaning(cleaner, report));
         }
-        if lag_ms <= LAG_MS_MAX && owed < STEP_KEYS / 2 {
+        if lag_ms <= LAG_MS_MAX && deletions < STEP_KEYS / 2 {
             let spent_ms = self.router.now_ms().saturating_sub(began_ms).max(1);
             self.router.sleep((PAUSE_FACTOR * spent_ms).min(PAUSE_MS_MAX)).await;
         }
@@ -186,7 +186,7 @@ impl Task {
     }
 
     fn step_keys(&self) -> usize {
-        (CATCH_UP_FACTOR * self.backlog.owed()).clamp(STEP_KEYS, STEP_KEYS_MAX)
+        (CATCH_UP_FACTOR * self.backlog.deletions()).clamp(STEP_KEYS, STEP_KEYS_MAX)
     }
 
     async fn expire_space(&self, space: u8, mut from: Vec<u8>) -> Option<Answer<()>> {

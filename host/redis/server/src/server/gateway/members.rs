@@ -159,7 +159,7 @@ impl Frontend {
                 BusEvent::StateChanged => {
                     self.members.blocked_polled.set(None);
                     self.shared.borrow_mut().invalidate();
-                    self.census.borrow_mut().invalidate();
+                    self.key_counts.borrow_mut().invalidate();
                 }
             }
         }

@@ -16,7 +16,7 @@
 //! memory       `maxmemory`
 //! tracking     `CLIENT TRACKING`
 //! copies       `WAIT`
-//! census       numbers of keys
+//! key_counts   numbers of keys
 //! expiry       deletes expired keys; `late_regions` keeps slow regions from delaying the others
 //! ```
 //! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server
@@ -41,18 +41,18 @@ use crate::fail::{Answer, Fail};
 use crate::server::clients::client::ClientRef;
 use crate::server::dispatch::Scheduler;
 use crate::server::pending::Pending;
-use crate::server::remote::{Change, Event, Later, Scoped, Statistics};
+use crate::server::remote::{Change, Event, Later, RemoteStatistics, Scoped};
 use crate::server::state::{Server, Shared, State};
 use crate::store::effects::Listeners;
 
 mod backlog;
-mod census;
 mod contention;
 mod copies;
 mod expiry;
 mod forward;
 mod group;
 pub(crate) mod inbound;
+mod key_counts;
 pub(crate) mod late_regions;
 mod lead;
 mod members;
@@ -90,7 +90,7 @@ pub(crate) struct Frontend {
     /// The permits for mixed group commits: see [`group::SLOTS`]. The semaphore is never closed.
     slots: Semaphore,
     contention: RefCell<contention::Contention>,
-    census: RefCell<census::Census>,
+    key_counts: RefCell<key_counts::KeyCounts>,
     memory: RefCell<memory::Memory>,
     /// Set while clients track keys.
     change_log: RefCell<Option<tracking::ChangeLog>>,
@@ -173,7 +173,7 @@ impl Frontend {
             waiters: RefCell::default(),
             slots: Semaphore::new(group::SLOTS),
             contention: RefCell::default(),
-            census: RefCell::default(),
+            key_counts: RefCell::default(),
             is_following: Cell::new(false),
             peers: RefCell::default(),
             memory: RefCell::default(),
@@ -245,7 +245,7 @@ impl Frontend {
             Event::Scraped => {
                 let is_limited = state.config.eviction.bytes_max != 0;
                 self.spawn(move |task| async move {
-                    task.update_census(route::FRESH_WAIT_MS).await;
+                    task.update_key_counts(route::FRESH_WAIT_MS).await;
                     if is_limited {
                         task.update_size(route::FRESH_WAIT_MS).await;
                     }
@@ -257,7 +257,7 @@ impl Frontend {
             Event::Committed(effects, commit) => {
                 self.note_own_commit(effects, commit);
                 if !effects.swapped.is_empty() {
-                    self.census.borrow_mut().invalidate();
+                    self.key_counts.borrow_mut().invalidate();
                     self.router.bus().publish(BusEvent::StateChanged);
                 }
             }
@@ -314,12 +314,12 @@ impl Frontend {
     }
 
     /// The last known statistics.
-    pub(crate) fn statistics(&self) -> Statistics {
-        let census = self.census.borrow();
-        Statistics {
-            keys: census.counts(),
-            are_keys_estimated: !census.is_exact,
-            keys_age_ms: census.age_ms(self.router.now_ms()),
+    pub(crate) fn statistics(&self) -> RemoteStatistics {
+        let key_counts = self.key_counts.borrow();
+        RemoteStatistics {
+            keys: key_counts.counts(),
+            are_keys_estimated: !key_counts.is_exact,
+            keys_age_ms: key_counts.age_ms(self.router.now_ms()),
             is_standby: !self.is_following.get(),
             data_bytes: self.cluster_size(),
             follower: self.follower.borrow().clone(),

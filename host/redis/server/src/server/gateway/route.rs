@@ -279,7 +279,7 @@ impl Task {
                 self.update_size(FRESH_WAIT_MS).await;
             }
             if shows_keyspace(&args) {
-                is_counted = self.update_census(FRESH_WAIT_MS).await;
+                is_counted = self.update_key_counts(FRESH_WAIT_MS).await;
             }
         } else if !concerns_peers(unit.entry, &borrowed(&unit.unit.args)) {
             self.update_shared_state(FRESH_WAIT_MS).await;
@@ -297,9 +297,9 @@ impl Task {
             }
 
             let before = self.last_request();
-            self.census.borrow_mut().is_exact = is_counted;
+            self.key_counts.borrow_mut().is_exact = is_counted;
             let ran = server.run_inline(client, unit.request(&args), Mode::default()).into_answer();
-            self.census.borrow_mut().is_exact = false;
+            self.key_counts.borrow_mut().is_exact = false;
             let Ok(answer) = ran else {
                 return server.fail(client, &unit, crate::executor::WOULD_BLOCK);
             };

@@ -9,7 +9,7 @@
 //!         | 04 poll:u64 (space:u8 length:u64 key)*                 how cold are these keys?
 //!         | 05 poll:u64 coldness:u64*                              the answer of one gateway
 //!         | 06 cleaner:u64 lag_ms:u64 slows_writers:u64            how far expiry is behind
-//!         | 07 cleaner:u64 deletions:u64                           the answer of a gateway that owes some
+//!         | 07 cleaner:u64 deletions:u64                           the answer of a gateway with a backlog
 //!         | 10 ...                                                 see `peers::message`
 //! ```
 //! Numbers are big-endian. A gateway ignores a signal that it cannot decode.
@@ -32,7 +32,7 @@ pub(super) enum Signal {
     AskColdness(u64, Vec<SpaceKey>),
     Coldness(u64, Vec<u64>),
     Cleaning(u64, Report),
-    Owed(u64, u64),
+    Backlog(u64, u64),
 }
 
 pub(super) fn numbers(tag: u8, numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
@@ -57,7 +57,7 @@ impl Signal {
             Self::Cleaning(cleaner, report) => {
                 numbers(6, [*cleaner, report.lag_ms, report.slows_writers.into()])
             }
-            Self::Owed(cleaner, deletions) => numbers(7, [*cleaner, *deletions]),
+            Self::Backlog(cleaner, deletions) => numbers(7, [*cleaner, *deletions]),
             Self::AskColdness(poll, keys) => {
                 let mut bytes = numbers(4, [*poll]);
                 for (space, key) in keys {
@@ -99,7 +99,7 @@ impl Signal {
             }
             5 => Self::Coldness(number()?, std::iter::from_fn(number).collect()),
             6 => Self::Cleaning(number()?, Report { lag_ms: number()?, slows_writers: number()? != 0 }),
-            7 => Self::Owed(number()?, number()?),
+            7 => Self::Backlog(number()?, number()?),
             _ => return None,
         })
     }
@@ -133,13 +133,13 @@ impl Frontend {
             Signal::Size(size) => self.receive_size(&mut server.state, size),
             Signal::Cleaning(cleaner, report) => {
                 self.backlog.reached_ms.set(server.clock.unix_ms().saturating_sub(report.lag_ms));
-                if let owed @ 1.. =
+                if let deletions @ 1.. =
                     self.backlog.receive(report, cleaner, cleaner_id(server), self.router.now_ms())
                 {
-                    self.signal(&Signal::Owed(cleaner, owed as u64));
+                    self.signal(&Signal::Backlog(cleaner, deletions as u64));
                 }
             }
-            Signal::Owed(cleaner, deletions) => {
+            Signal::Backlog(cleaner, deletions) => {
                 if cleaner == cleaner_id(server) {
                     self.backlog.add(usize::try_from(deletions).unwrap_or(usize::MAX));
                 }
@@ -169,7 +169,7 @@ mod tests {
             Signal::Measure,
             ask,
             Signal::Cleaning(1, Report { lag_ms: 2, slows_writers: true }),
-            Signal::Owed(1, 2),
+            Signal::Backlog(1, 2),
             Signal::Coldness(7, Vec::new()),
         ] {
             let bytes = signal.encode();

@@ -38,7 +38,7 @@ const PAUSE_MS_MAX: u64 = 250;
 const LAG_MS_MAX: u64 = 3000;
 /// The longest time from a commit to its invalidations, or to the flush of all caches: a poll that has just
 /// missed it, a pause, and another poll.
-pub(super) const OWED_MS_MAX: u64 = 2 * LAG_MS_MAX + PAUSE_MS_MAX + 1000;
+pub(super) const PENDING_MS_MAX: u64 = 2 * LAG_MS_MAX + PAUSE_MS_MAX + 1000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 500;
 /// The keys in one generation of recent changes.

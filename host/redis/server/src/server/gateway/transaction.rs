@@ -224,7 +224,7 @@ impl Task {
             }
 
             let unknown_cursor = fork.unknown_cursor;
-            let unprotected = self.deliver_owed(client, &*transaction, &ended, &keys).await;
+            let unprotected = self.deliver_pending(client, &*transaction, &ended, &keys).await;
             let again = self.finish_transaction(&mut self.server(), client, &*transaction, ended, started);
             for (db, key) in unprotected {
                 if let Some(watch) = client.borrow_mut().watched.get_mut(db, &key) {
@@ -261,7 +261,7 @@ impl Task {
 
     /// Sends the invalidations that must precede the replies: see [`super::tracking`]. Returns the databases
     /// and keys whose watches must fail, because a client of another gateway may still cache an old value.
-    async fn deliver_owed(
+    async fn deliver_pending(
         &self,
         client: &ClientRef,
         transaction: &dyn Transaction,
@@ -386,7 +386,7 @@ impl Task {
                     && crate::commands::info::shows_keyspace(&borrowed(args))
             });
         if shows_counts {
-            self.update_census(super::route::FRESH_WAIT_MS).await;
+            self.update_key_counts(super::route::FRESH_WAIT_MS).await;
         }
 
         let mut fetches = 0;

@@ -4,7 +4,7 @@
 //! 1. the client's database, its key space, the protocol and the settings are the same;
 //! 2. no key that it has read was written since it began, not even in the open transaction;
 //! 3. none of those keys, or of their fields, has expired;
-//! 4. it owes no `keymiss` event.
+//! 4. it has to send no `keymiss` event.
 //!
 //! By the second rule, it needs no snapshot: a write between two of its reads makes it invalid.
 

@@ -6,11 +6,11 @@ use crate::acl::User;
 use crate::commands::{Flags, Table};
 use crate::executor::{Executor, Request, would_block};
 
-/// The most commands of one rehearsal, a trial run that only finds cache misses. On the connection thread,
+/// The most commands of one trial run, which only finds cache misses. On the connection thread,
 /// they share the budget of one tentative attempt.
 pub(in crate::server) const COMMANDS_MAX: usize = 128;
 
-/// The commands of a rehearsal: a trial run that finds cache misses, and never commits.
+/// The commands of a trial run, which finds cache misses, and never commits.
 pub struct Parts<'a> {
     table: &'static Table,
     /// The arguments of each command.

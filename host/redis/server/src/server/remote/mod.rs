@@ -53,7 +53,7 @@ pub enum Event<'e> {
     RequestEnded,
     /// The requests of the clients that had left by this time of the gateway's clock are cancelled.
     Watched(u64),
-    /// The metrics were read. The key counts and the data size of [`Statistics`] should be refreshed.
+    /// The metrics were read. The key counts and the data size of [`RemoteStatistics`] should be refreshed.
     Scraped,
     /// An attempt has ended, so the users and settings that it has staged no longer apply.
     Unstaged,
@@ -158,7 +158,7 @@ impl RemoteStatus {
 
 /// The last known statistics of a remote store.
 #[derive(Default)]
-pub struct Statistics {
+pub struct RemoteStatistics {
     /// The key counts, by key space.
     pub keys: [KeyCount; SPACES],
     /// `keys` holds estimates, not counts made for the current command.
@@ -272,7 +272,7 @@ impl State {
         }
     }
 
-    pub(crate) fn remote_statistics(&self) -> Option<Statistics> {
+    pub(crate) fn remote_statistics(&self) -> Option<RemoteStatistics> {
         self.gateway.as_ref().map(|gateway| gateway.statistics())
     }
 

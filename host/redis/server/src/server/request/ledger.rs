@@ -223,7 +223,7 @@ impl State {
         let mut aside_bytes = 0;
         for shared in self.clients.awake.values() {
             let client = &mut *shared.borrow_mut();
-            let owes_input = (client.input.bytes > 0 || client.queue.is_some())
+            let awaits_input = (client.input.bytes > 0 || client.queue.is_some())
                 && !(client.is_in_flight() || client.is_postponed || client.request.memory.is_waiting())
                 && client.output.sending == 0;
             let bytes: usize = client.buffers(self.allowance()).iter().sum();
@@ -234,7 +234,7 @@ impl State {
 
             let own = &mut client.request.memory;
             let is_sending = client.request.transfer == Transfer::Sending;
-            if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
+            if own.moved_bytes >= PROGRESS_BYTES || !(awaits_input || is_sending) {
                 own.moved_bytes = 0;
                 own.stalled_ticks = 0;
                 own.is_set_aside = false;

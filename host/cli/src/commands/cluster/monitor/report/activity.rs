@@ -14,7 +14,7 @@ use crate::output::units::{Unit, amount};
 const TIMINGS: [&str; 6] = ["sync", "commit", "apply", "read", "write", "redis"];
 const EVENTS: [(&str, &[&str]); 2] = [("elections", &["election"]), ("conflicts", &["conflict", "locked"])];
 
-/// A store's recent figures; `null` if it is down.
+/// A store's recent statistics; `null` if it is down.
 pub(crate) fn recent_json(store: &StoreView) -> Json {
     let Some(recent) = &store.recent else { return Json::Null };
     let timings = recent.timings.iter().map(|Timing { name, count, p50_ns, p99_ns }| {

@@ -237,7 +237,7 @@ impl CoprocessorRows {
     fn touch(&mut self, key: &[u8]) {
         // The accessed key range feeds load-based region splitting. Leave expiry index entries out of it,
         // because a split that separates them from the request's other keys does not slow the request.
-        if !attached::is_hint(key) {
+        if !attached::is_index_entry(key) {
             self.touched.add(key);
         }
     }

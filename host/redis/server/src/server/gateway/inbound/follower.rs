@@ -260,7 +260,7 @@ impl Follower {
             self.task.router.sleep(POLL_MS).await;
         }
         if !effects.swapped.is_empty() {
-            self.task.census.borrow_mut().invalidate();
+            self.task.key_counts.borrow_mut().invalidate();
         }
         let server = &mut *self.task.server();
         server.state.replication.offset = position.offset;

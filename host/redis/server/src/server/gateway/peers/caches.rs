@@ -1,4 +1,4 @@
-//! Before `WATCH` replies, the other gateways deliver the invalidations that they owe for its keys. Otherwise
+//! Before `WATCH` replies, the other gateways deliver their pending invalidations for its keys. Otherwise
 //! a program could compute a new value from a stale cache, and `EXEC` would accept it.
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! ```
 //! 1. A gateway announces that it tracks. Until all peers have answered, its clients cannot cache.
 //! 2. A peer counts as tracking if one of its requests was lost.
-//! 3. A change that is older than [`OWED_MS_MAX`] needs no query. By then each gateway has either delivered
+//! 3. A change that is older than [`PENDING_MS_MAX`] needs no query. By then each gateway has either delivered
 //!    it, or has flushed the caches of its clients.
 //! 4. If a peer that tracks does not answer, `EXEC` fails.
 
@@ -15,15 +15,15 @@ use nokv_percolator::unix_ms;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::{Link, PEER_WAIT_MS, REQUEST_BYTES_MAX};
-use crate::server::gateway::tracking::OWED_MS_MAX;
+use crate::server::gateway::tracking::PENDING_MS_MAX;
 use crate::server::gateway::{Frontend, Task};
 use crate::server::state::State;
 
 const TRACKING: &[u8] = b"tracking";
 const WATCHED: &[u8] = b"watched";
 /// A gateway that leaves the member list may be frozen, and then flushes no caches. It counts as silent for
-/// as long as the changes before its departure are owed.
-pub(super) const DEPARTURE_MS: u64 = OWED_MS_MAX;
+/// as long as the changes before its departure are pending.
+pub(super) const DEPARTURE_MS: u64 = PENDING_MS_MAX;
 
 /// What a gateway knows of tracking beyond its own clients.
 #[derive(Default)]
@@ -104,17 +104,17 @@ impl Task {
         versions: &[(u64, SpaceKey)],
         at: u64,
     ) -> bool {
-        let is_owed = |version: u64| version != 0 && unix_ms(at.saturating_sub(version)) <= OWED_MS_MAX;
-        let swapped = Some(self.peers.borrow().caches.swapped).filter(|swapped| is_owed(*swapped));
-        let mut owed = versions.iter().filter(|(version, _)| is_owed(*version)).peekable();
-        if owed.peek().is_none() && swapped.is_none() {
+        let is_pending = |version: u64| version != 0 && unix_ms(at.saturating_sub(version)) <= PENDING_MS_MAX;
+        let swapped = Some(self.peers.borrow().caches.swapped).filter(|swapped| is_pending(*swapped));
+        let mut pending = versions.iter().filter(|(version, _)| is_pending(*version)).peekable();
+        if pending.peek().is_none() && swapped.is_none() {
             return true;
         }
 
         while self.peers.borrow().links.values().any(Link::may_track) {
             let mut words = vec![WATCHED.to_vec(), swapped.unwrap_or(0).to_be_bytes().to_vec()];
             let mut bytes = 0;
-            while let Some((version, (_, key))) = owed.next_if(|_| bytes < REQUEST_BYTES_MAX / 2) {
+            while let Some((version, (_, key))) = pending.next_if(|_| bytes < REQUEST_BYTES_MAX / 2) {
                 bytes += 64 + key.len();
                 words.extend([version.to_be_bytes().to_vec(), key.clone()]);
             }
@@ -127,7 +127,7 @@ impl Task {
                 return false;
             }
 
-            if owed.peek().is_none() {
+            if pending.peek().is_none() {
                 break;
             }
         }

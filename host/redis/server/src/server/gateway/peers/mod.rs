@@ -4,7 +4,7 @@
 //! 1. A gateway broadcasts numbered requests, and each peer answers them in order. A command that has sent
 //!    one replies after the answers, so its effect then holds at all gateways.
 //! 2. A peer that misses [`PEER_WAIT_MS`] is not waited for until it has caught up.
-//! 3. The bus may lose messages. A sender probes peers that owe answers, so they notice any gap in the
+//! 3. The bus may lose messages. A sender probes peers whose answers are missing, so they notice any gap in the
 //!    numbers, and ask for all counts again.
 //! 4. A gateway without peers sends nothing. One that has no number is no peer here.
 

@@ -364,7 +364,7 @@ impl Frontend {
                 apply_role(server, &rows);
             }
             if was_loading != server.state.persistence.loading.is_some() {
-                self.census.borrow_mut().invalidate();
+                self.key_counts.borrow_mut().invalidate();
             }
             self.apply_rows(&mut server.state, rows);
         }
@@ -381,7 +381,7 @@ impl Frontend {
         if old != spaces {
             self.flush_caches(&mut server.state, guard);
             self.note_swap(guard);
-            self.census.borrow_mut().invalidate();
+            self.key_counts.borrow_mut().invalidate();
         }
         server.keys.set_spaces(spaces);
 

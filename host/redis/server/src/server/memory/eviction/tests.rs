@@ -20,7 +20,7 @@ fn eviction_keeps_data_below_maxmemory() {
         assert!(
             info.contains("maxmemory:20000\r\n") && info.contains(&format!("maxmemory_policy:{policy}\r\n"))
         );
-        let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("a figure");
+        let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("a number");
         assert!(used.parse::<u64>().expect("a number") <= 20_150, "{used}");
     }
 }

@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use nokv_core::engine::figure::{Export, Figure, Label, Unit};
+use nokv_core::engine::statistic::{Export, Label, Statistic, Unit};
 use serde_json::Value as Json;
 
 use super::prometheus::{head, sample};
 
 type Labels = Vec<(&'static str, String)>;
 
-/// Appends the metrics of `values`, an object whose fields are declared by `figures`.
-pub fn render(text: &mut String, figures: &'static [Figure], values: &Json) {
+/// Appends the metrics of `values`, an object whose fields are declared by `statistics`.
+pub fn render(text: &mut String, statistics: &'static [Statistic], values: &Json) {
     let mut metrics = Metrics::default();
-    metrics.add_parts(&Figure::GROUP.of(figures), values, Vec::new());
+    metrics.add_parts(&Statistic::GROUP.of(statistics), values, Vec::new());
     text.extend(metrics.0.into_values());
 }
 
@@ -23,29 +23,29 @@ pub fn render(text: &mut String, figures: &'static [Figure], values: &Json) {
 struct Metrics(BTreeMap<&'static str, String>);
 
 impl Metrics {
-    fn add_parts(&mut self, whole: &Figure, values: &Json, mut labels: Labels) {
-        for figure in whole.parts.iter().filter(|figure| figure.export == Export::Label) {
-            let value = &values[figure.name];
-            labels.push((figure.name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    fn add_parts(&mut self, whole: &Statistic, values: &Json, mut labels: Labels) {
+        for statistic in whole.parts.iter().filter(|statistic| statistic.export == Export::Label) {
+            let value = &values[statistic.name];
+            labels.push((statistic.name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
         }
 
-        for figure in whole.parts {
-            let value = if figure.is_flat { values } else { &values[figure.name] };
-            for (label, value) in elements(figure, value) {
+        for statistic in whole.parts {
+            let value = if statistic.is_flat { values } else { &values[statistic.name] };
+            for (label, value) in elements(statistic, value) {
                 let labels = Labels::from_iter(labels.iter().cloned().chain(label));
-                match number(value, figure.unit) {
-                    Some(number) => self.add_sample(whole, figure, labels, &number),
-                    None if value.is_object() => self.add_parts(figure, value, labels),
+                match number(value, statistic.unit) {
+                    Some(number) => self.add_sample(whole, statistic, labels, &number),
+                    None if value.is_object() => self.add_parts(statistic, value, labels),
                     None => {}
                 }
             }
         }
     }
 
-    fn add_sample(&mut self, whole: &Figure, figure: &Figure, mut labels: Labels, number: &str) {
-        let (name, kind, described, suffix) = match (figure.export, whole.export) {
-            (Export::Gauge(name), _) => (name, "gauge", figure, ""),
-            (Export::Counter(name), _) => (name, "counter", figure, ""),
+    fn add_sample(&mut self, whole: &Statistic, statistic: &Statistic, mut labels: Labels, number: &str) {
+        let (name, kind, described, suffix) = match (statistic.export, whole.export) {
+            (Export::Gauge(name), _) => (name, "gauge", statistic, ""),
+            (Export::Counter(name), _) => (name, "counter", statistic, ""),
             (Export::Sum, Export::Summary(name)) => (name, "summary", whole, "_sum"),
             (Export::Count, Export::Summary(name)) => (name, "summary", whole, "_count"),
             (Export::Quantile(quantile), Export::Summary(name)) => {
@@ -63,9 +63,9 @@ impl Metrics {
     }
 }
 
-/// The elements of a list or map, or else the value itself, each with the label that the figure gives it.
-fn elements<'j>(figure: &Figure, value: &'j Json) -> Vec<(Option<(&'static str, String)>, &'j Json)> {
-    match (figure.label, value) {
+/// The elements of a list or map, or else the value itself, each with the label that the statistic gives it.
+fn elements<'j>(statistic: &Statistic, value: &'j Json) -> Vec<(Option<(&'static str, String)>, &'j Json)> {
+    match (statistic.label, value) {
         (_, Json::Array(items)) => items.iter().map(|item| (None, item)).collect(),
         (Label::Key(label), Json::Object(map)) => {
             map.iter().map(|(key, value)| (Some((label, key.clone())), value)).collect()
@@ -95,14 +95,14 @@ pub(super) fn help_line(doc: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nokv_db::stats::{BackupFigures, Figures, ProcessFigures, RedisFigures, StatsSnapshot};
+    use nokv_db::stats::{BackupStatistics, ProcessStatistics, RedisStatistics, Statistics, StatsSnapshot};
     use serde_json::json;
 
     use super::*;
 
     fn rendered(stats: &Json) -> String {
         let mut text = String::new();
-        render(&mut text, StatsSnapshot::FIGURES, stats);
+        render(&mut text, StatsSnapshot::STATISTICS, stats);
         text
     }
 
@@ -185,22 +185,27 @@ nokv_reads_total 3
 
     #[test]
     fn metric_names_are_unique_and_follow_prometheus_conventions() {
-        let roots =
-            [StatsSnapshot::FIGURES, RedisFigures::FIGURES, ProcessFigures::FIGURES, BackupFigures::FIGURES];
-        let mut figures: Vec<&Figure> = roots.into_iter().flatten().collect();
+        let roots = [
+            StatsSnapshot::STATISTICS,
+            RedisStatistics::STATISTICS,
+            ProcessStatistics::STATISTICS,
+            BackupStatistics::STATISTICS,
+        ];
+        let mut statistics: Vec<&Statistic> = roots.into_iter().flatten().collect();
         let mut seen = BTreeMap::new();
-        while let Some(figure) = figures.pop() {
-            figures.extend(figure.parts);
-            let (Export::Gauge(name) | Export::Counter(name) | Export::Summary(name)) = figure.export else {
+        while let Some(statistic) = statistics.pop() {
+            statistics.extend(statistic.parts);
+            let (Export::Gauge(name) | Export::Counter(name) | Export::Summary(name)) = statistic.export
+            else {
                 continue;
             };
-            assert_eq!(*seen.entry(name).or_insert(figure), figure, "{name} stands twice");
+            assert_eq!(*seen.entry(name).or_insert(statistic), statistic, "{name} stands twice");
             assert!(name.starts_with("nokv_"), "{name}");
             assert!(name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'_')), "{name}");
-            assert_eq!(matches!(figure.export, Export::Counter(_)), name.ends_with("_total"), "{name}");
-            assert!(help_line(figure.help).ends_with('.'), "{name}");
+            assert_eq!(matches!(statistic.export, Export::Counter(_)), name.ends_with("_total"), "{name}");
+            assert!(help_line(statistic.help).ends_with('.'), "{name}");
             let is_time = matches!(
-                figure.unit,
+                statistic.unit,
                 Unit::Nanos | Unit::Micros | Unit::Millis | Unit::Seconds | Unit::Moment
             );
             assert_eq!(is_time, name.contains("_seconds"), "{name}");

@@ -35,7 +35,7 @@ struct CompletedCount {
 
 /// The last counts.
 #[derive(Default)]
-pub(crate) struct Census {
+pub(crate) struct KeyCounts {
     counts: Counts,
     /// What the running count has found so far.
     partial: Arc<Mutex<Counts>>,
@@ -52,7 +52,7 @@ pub(crate) struct Census {
     refresh: Rc<Refresh>,
 }
 
-impl Census {
+impl KeyCounts {
     /// Keys were flushed or replaced, so the next `INFO` counts again.
     pub(crate) const fn invalidate(&mut self) {
         self.until_ms = 0;
@@ -114,35 +114,35 @@ fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<
 impl Task {
     /// Counts the keys if that is due, and waits at most `wait_ms` for the result. Returns whether a count
     /// has both begun and ended meanwhile.
-    pub(super) async fn update_census(&self, wait_ms: u64) -> bool {
-        let begun = self.census.borrow().begun;
-        let refresh = Some(self.census.borrow())
-            .filter(|census| census.until_ms <= self.router.now_ms())
-            .map(|census| census.refresh.clone());
+    pub(super) async fn update_key_counts(&self, wait_ms: u64) -> bool {
+        let begun = self.key_counts.borrow().begun;
+        let refresh = Some(self.key_counts.borrow())
+            .filter(|key_counts| key_counts.until_ms <= self.router.now_ms())
+            .map(|key_counts| key_counts.refresh.clone());
         if let Some(refresh) = refresh {
-            refresh.run_briefly(self, wait_ms, Self::take_census).await;
+            refresh.run_briefly(self, wait_ms, Self::count_keys).await;
         }
-        self.census.borrow().last.is_some_and(|last| last.number > begun)
+        self.key_counts.borrow().last.is_some_and(|last| last.number > begun)
     }
 
-    async fn take_census(self) -> Answer<()> {
+    async fn count_keys(self) -> Answer<()> {
         let started_ms = self.router.now_ms();
         let (number, partial) = {
-            let census = &mut *self.census.borrow_mut();
-            if census.until_ms > started_ms {
+            let key_counts = &mut *self.key_counts.borrow_mut();
+            if key_counts.until_ms > started_ms {
                 return Ok(());
             }
-            census.begun += 1;
-            census.is_outdated = false;
-            census.partial = Arc::default();
-            (census.begun, census.partial.clone())
+            key_counts.begun += 1;
+            key_counts.is_outdated = false;
+            key_counts.partial = Arc::default();
+            (key_counts.begun, key_counts.partial.clone())
         };
 
         if let Some((at, totals)) = self.router.totals().await? {
             self.catch_up(self.deadline()).await?;
-            let census = &mut *self.census.borrow_mut();
-            census.counts = totals.map(|totals| KeyCount::of(&totals, nokv_percolator::unix_ms(at)));
-            census.last = Some(CompletedCount { number, started_ms });
+            let key_counts = &mut *self.key_counts.borrow_mut();
+            key_counts.counts = totals.map(|totals| KeyCount::of(&totals, nokv_percolator::unix_ms(at)));
+            key_counts.last = Some(CompletedCount { number, started_ms });
             return Ok(());
         }
 
@@ -157,10 +157,10 @@ impl Task {
 
         let now_ms = self.router.now_ms();
         let is_small = counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL;
-        let census = &mut *self.census.borrow_mut();
-        census.counts = counts;
-        census.last = Some(CompletedCount { number, started_ms });
-        census.until_ms = if is_small || census.is_outdated {
+        let key_counts = &mut *self.key_counts.borrow_mut();
+        key_counts.counts = counts;
+        key_counts.last = Some(CompletedCount { number, started_ms });
+        key_counts.until_ms = if is_small || key_counts.is_outdated {
             0
         } else {
             now_ms + EVERY_MS.max((now_ms - started_ms) * TIMES)

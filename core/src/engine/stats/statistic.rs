@@ -1,7 +1,7 @@
 //! The declaration of a statistic: its names, unit and help. Every view of the statistics iterates over these.
 //!
 //! 1. A metric's name starts with `nokv_` and ends in its unit, and a counter's in `_total`.
-//! 2. A metric of time is in seconds, whatever the unit of its figure.
+//! 2. A metric of time is in seconds, whatever the unit of its statistic.
 
 /// The unit of a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Unit {
     Moment,
 }
 
-/// What a figure is to Prometheus.
+/// What a statistic is to Prometheus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Export {
     /// Nothing by itself.
@@ -37,7 +37,7 @@ pub enum Export {
     Gauge(&'static str),
     /// A metric that only grows while the process runs.
     Counter(&'static str),
-    /// A metric whose samples are the parts of this figure.
+    /// A metric whose samples are the parts of this statistic.
     Summary(&'static str),
     /// This quantile of the enclosing summary.
     Quantile(&'static str),
@@ -45,16 +45,16 @@ pub enum Export {
     Sum,
     /// The count of the enclosing summary.
     Count,
-    /// A label of the figures beside it, which tells the elements of a list apart.
+    /// A label of the statistics beside it, which tells the elements of a list apart.
     Label,
 }
 
-/// The label that a figure gives to its samples, and to those of its parts.
+/// The label that a statistic gives to its samples, and to those of its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Label {
     /// No label.
     None,
-    /// The figure is a map, and this label holds the key.
+    /// The statistic is a map, and this label holds the key.
     Key(&'static str),
     /// This label and value.
     Fixed(&'static str, &'static str),
@@ -62,7 +62,7 @@ pub enum Label {
 
 /// A statistic, or a group, list or map of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Figure {
+pub struct Statistic {
     /// The name in JSON and in the terminal.
     pub name: &'static str,
     /// The definition. Its first paragraph is the `HELP` text of the metric.
@@ -81,34 +81,34 @@ pub struct Figure {
     pub is_essential: bool,
     /// Whether JSON has the parts in place of the group.
     pub is_flat: bool,
-    /// The figures of a group, or of each element of a list or map.
-    pub parts: &'static [Figure],
+    /// The statistics of a group, or of each element of a list or map.
+    pub parts: &'static [Statistic],
 }
 
 impl Unit {
-    /// A figure in this unit that is no metric.
-    pub const fn plain(self) -> Figure {
+    /// A statistic in this unit that is no metric.
+    pub const fn plain(self) -> Statistic {
         self.exported(Export::None)
     }
 
-    /// A figure in this unit that goes up and down.
-    pub const fn gauge(self, metric: &'static str) -> Figure {
+    /// A statistic in this unit that goes up and down.
+    pub const fn gauge(self, metric: &'static str) -> Statistic {
         self.exported(Export::Gauge(metric))
     }
 
-    /// A figure in this unit that only grows.
-    pub const fn counter(self, metric: &'static str) -> Figure {
+    /// A statistic in this unit that only grows.
+    pub const fn counter(self, metric: &'static str) -> Statistic {
         self.exported(Export::Counter(metric))
     }
 
-    /// A figure in this unit that is a field of `INFO`, and no metric.
-    pub const fn info(self, name: &'static str) -> Figure {
+    /// A statistic in this unit that is a field of `INFO`, and no metric.
+    pub const fn info(self, name: &'static str) -> Statistic {
         self.plain().info(name)
     }
 
-    /// A figure in this unit with any role.
-    pub const fn exported(self, export: Export) -> Figure {
-        Figure {
+    /// A statistic in this unit with any role.
+    pub const fn exported(self, export: Export) -> Statistic {
+        Statistic {
             name: "",
             help: "",
             unit: self,
@@ -123,8 +123,8 @@ impl Unit {
     }
 }
 
-impl Figure {
-    /// A figure that has only parts, or text.
+impl Statistic {
+    /// A statistic that has only parts, or text.
     pub const GROUP: Self = Unit::Count.plain();
 
     /// A group whose field is `#[serde(flatten)]`.
@@ -142,7 +142,7 @@ impl Figure {
         Self { parts, ..self }
     }
 
-    /// Makes the figure a map, whose key is the label `key`.
+    /// Makes the statistic a map, whose key is the label `key`.
     #[must_use]
     pub const fn by(self, key: &'static str) -> Self {
         Self { label: Label::Key(key), ..self }
@@ -154,19 +154,19 @@ impl Figure {
         Self { label: Label::Fixed(label, value), ..self }
     }
 
-    /// Shows the figure in `INFO`.
+    /// Shows the statistic in `INFO`.
     #[must_use]
     pub const fn info(self, name: &'static str) -> Self {
         Self { info: Some(name), ..self }
     }
 
-    /// Sets the head of the figure's column.
+    /// Sets the head of the statistic's column.
     #[must_use]
     pub const fn heading(self, heading: &'static str) -> Self {
         Self { heading: Some(heading), ..self }
     }
 
-    /// Keeps the figure's column even if it has only zeros.
+    /// Keeps the statistic's column even if it has only zeros.
     #[must_use]
     pub const fn essential(self) -> Self {
         Self { is_essential: true, ..self }
