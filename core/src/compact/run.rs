@@ -26,7 +26,7 @@ use crate::vfs::{Vfs, VfsFile};
 const CANCEL_CHECK_ENTRIES: u64 = 4096;
 
 /// Parameters of a flush or compaction.
-pub struct Job<'a> {
+pub struct MergeParams<'a> {
     /// Snapshot seqs, ascending.
     pub horizon: &'a [Seq],
     /// Entries that expired by this time are treated as tombstones.
@@ -175,7 +175,7 @@ pub struct RunStats {
 
 /// Merges `sources` (newest first) and the range deletes `ranges` into tables.
 pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
-    job: &Job<'_>,
+    job: &MergeParams<'_>,
     sources: Vec<C>,
     ranges: &RangeSet,
     older: &mut OlderTables<V>,
@@ -187,7 +187,7 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
 
 /// As [`run`], with further limits on the outputs.
 pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
-    job: &Job<'_>,
+    job: &MergeParams<'_>,
     cuts: &Cuts,
     sources: Vec<C>,
     ranges: &RangeSet,
@@ -298,7 +298,11 @@ struct Ranges<'a> {
     dropped: Seq,
 }
 
-fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderTables<V>) -> Ranges<'a> {
+fn surviving_ranges<'a, V: Vfs>(
+    job: &MergeParams<'_>,
+    all: &'a RangeSet,
+    older: &OlderTables<V>,
+) -> Ranges<'a> {
     let mut kept = Vec::<Fragment>::new();
     let mut dropped = Seq::ZERO;
     for f in all.fragments() {

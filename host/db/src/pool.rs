@@ -58,7 +58,7 @@ enum Status {
     Running { thread: u64, is_woken: bool },
 }
 
-struct Job {
+struct RecurringJob {
     role: Role,
     status: Status,
     /// The job's closure. `None` while it runs.
@@ -122,7 +122,7 @@ impl Queue {
 
 #[derive(Default)]
 struct State {
-    jobs: BTreeMap<u64, Job>,
+    jobs: BTreeMap<u64, RecurringJob>,
     queues: BTreeMap<Role, Queue>,
     threads: BTreeMap<u64, JoinHandle<()>>,
     /// The next id for a job or a thread.
@@ -210,7 +210,7 @@ impl Shared {
                 // A thread that is neither idle nor in a job is about to take one, as soon as it gets the
                 // CPU.
                 let threads = queue.threads;
-                let is_busy = |job: &&Job| job.role == role && job.run.is_none();
+                let is_busy = |job: &&RecurringJob| job.role == role && job.run.is_none();
                 if state.jobs.values().filter(is_busy).count() >= threads {
                     // At the process's thread limit, the queue's threads go on, and the next alarm tries
                     // again.
@@ -407,7 +407,7 @@ impl Jobs {
         state.next_id = ids.end;
         for (id, (role, run)) in ids.clone().zip(jobs) {
             let status = Status::Sleeping { until: None };
-            state.jobs.insert(id, Job { role, status, run: Some(run), is_stopped: false });
+            state.jobs.insert(id, RecurringJob { role, status, run: Some(run), is_stopped: false });
         }
         drop(state);
         Ok(Self { shared, ids, pool: Mutex::new(Some(pool)) })

@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 pub use nokv_formats::names::table as table_name;
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
-use crate::compact::run::{self, Job, OlderTables, Relocate};
+use crate::compact::run::{self, MergeParams, OlderTables, Relocate};
 use crate::compact::{
     BusySet, Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores,
 };
@@ -338,7 +338,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let taken = inputs.iter().map(|input| find(&view.tables, input.id)).collect::<Result<Vec<_>>>()?;
         let families = self.families();
 
-        let job = Job {
+        let job = MergeParams {
             horizon: &horizon.seqs,
             cut_ms: horizon.cut_ms,
             version_min: taken.iter().map(|t| t.meta().props.version_min).min().unwrap_or_default(),

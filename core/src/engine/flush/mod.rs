@@ -19,7 +19,7 @@ use nokv_formats::{Seq, Version};
 
 use crate::clock::Clock;
 use crate::compact::cuts::Cuts;
-use crate::compact::run::{self, Job, OlderTables};
+use crate::compact::run::{self, MergeParams, OlderTables};
 use crate::engine::background::Work;
 use crate::engine::background::backlog::PacedJob;
 use crate::engine::flush::appends::Append;
@@ -200,7 +200,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
 
         let families = self.families();
-        let job = Job {
+        let job = MergeParams {
             horizon: &horizon.seqs,
             cut_ms: horizon.cut_ms,
             version_min: Version(0),

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use super::growth::Growth;
 use super::reuse::Reused;
 use super::stats::GcCounters;
-use super::{GcStats, Job, Refusal, SegmentId};
+use super::{GcStats, Refusal, SegmentBatch, SegmentId};
 use crate::error::{Error, Result};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vlog::{Sampled, SegmentUse};
@@ -34,7 +34,7 @@ struct GcState {
     /// Buckets that have a job.
     buckets: BTreeSet<u16>,
     /// Automatic jobs with no running step.
-    queue: Vec<Job>,
+    queue: Vec<SegmentBatch>,
     /// Automatic jobs that have not ended, and those of them that were started.
     automatic: usize,
     started: usize,
@@ -55,7 +55,7 @@ struct GcState {
 }
 
 impl GcState {
-    fn end(&mut self, job: &Job) {
+    fn end(&mut self, job: &SegmentBatch) {
         for bucket in &job.buckets {
             self.buckets.remove(bucket);
         }
@@ -141,12 +141,13 @@ impl Collector {
     }
 
     /// Queues the jobs that have victims and returns their number. Ends the others.
-    pub(super) fn enqueue(&self, jobs: Vec<Job>, live_bytes: u64) -> usize {
+    pub(super) fn enqueue(&self, jobs: Vec<SegmentBatch>, live_bytes: u64) -> usize {
         debug_assert!(
             jobs.iter().all(|job| job.is_automatic && !job.is_started),
             "expected new automatic jobs"
         );
-        let (jobs, empty): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
+        let (jobs, empty): (Vec<SegmentBatch>, Vec<SegmentBatch>) =
+            jobs.into_iter().partition(|job| !job.victims.is_empty());
         let count = jobs.len();
         let mut gc = self.state.lock();
         for job in &empty {
@@ -170,7 +171,7 @@ impl Collector {
     }
 
     /// Takes the first runnable job, given a limit of `allowed` concurrent jobs.
-    pub(super) fn take_job(&self, allowed: usize) -> Option<Job> {
+    pub(super) fn take_job(&self, allowed: usize) -> Option<SegmentBatch> {
         if allowed == 0 {
             return None;
         }
@@ -186,20 +187,20 @@ impl Collector {
         Some(job)
     }
 
-    pub(super) fn requeue_front(&self, job: Job) {
+    pub(super) fn requeue_front(&self, job: SegmentBatch) {
         self.state.lock().queue.insert(0, job);
     }
 
-    pub(super) fn requeue_back(&self, job: Job) {
+    pub(super) fn requeue_back(&self, job: SegmentBatch) {
         self.state.lock().queue.push(job);
     }
 
     /// Releases the buckets of a job.
-    pub(super) fn end(&self, job: &Job) {
+    pub(super) fn end(&self, job: &SegmentBatch) {
         self.end_locked(&mut self.state.lock(), job);
     }
 
-    fn end_locked(&self, gc: &mut GcState, job: &Job) {
+    fn end_locked(&self, gc: &mut GcState, job: &SegmentBatch) {
         gc.end(job);
         if gc.automatic == 0 {
             self.unmoved_bytes.store(0, Ordering::Relaxed);
@@ -208,8 +209,8 @@ impl Collector {
 
     /// Takes the automatic jobs that are between two steps and hold a bucket of `segments`. The caller must
     /// end them.
-    pub(super) fn take_queued(&self, segments: &[SegmentUse]) -> Vec<Job> {
-        let is_wanted = |job: &mut Job| segments.iter().any(|s| job.buckets.contains(&s.bucket));
+    pub(super) fn take_queued(&self, segments: &[SegmentUse]) -> Vec<SegmentBatch> {
+        let is_wanted = |job: &mut SegmentBatch| segments.iter().any(|s| job.buckets.contains(&s.bucket));
         self.state.lock().queue.extract_if(.., is_wanted).collect()
     }
 
@@ -223,7 +224,7 @@ impl Collector {
 
     /// Drops the victims of the automatic `job`, except the one of the sweep that has the fewest `live`
     /// bytes. The next pass can pick the others again.
-    pub(super) fn narrow_sweep(&self, job: &mut Job, live: &BTreeMap<SegmentId, u64>) {
+    pub(super) fn narrow_sweep(&self, job: &mut SegmentBatch, live: &BTreeMap<SegmentId, u64>) {
         debug_assert!(job.is_automatic, "only an automatic sweep may be narrowed");
         let live_bytes = |id: &SegmentId| live.get(id).copied().unwrap_or(0);
         let mut gc = self.state.lock();
@@ -290,7 +291,7 @@ impl Collector {
     }
 
     /// Drops excluded segments from the job, whichever job excluded them.
-    pub(super) fn drop_refused(&self, job: &mut Job) {
+    pub(super) fn drop_refused(&self, job: &mut SegmentBatch) {
         let gc = self.state.lock();
         let before = job.victims.len();
         job.victims.retain(|v| !gc.refused.contains_key(&v.id));

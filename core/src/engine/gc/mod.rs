@@ -96,7 +96,7 @@ impl From<&SegmentUse> for Victim {
 
 /// Segments that are collected together.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct SegmentBatch {
     pub(crate) buckets: Vec<u16>,
     /// Victims not yet removed.
     pub(crate) victims: Vec<Victim>,
@@ -111,7 +111,7 @@ pub(crate) struct Job {
 /// A manual collection under way: its caller drives it with [`Engine::gc_step`].
 #[derive(Debug)]
 pub struct Collection {
-    job: Job,
+    job: SegmentBatch,
     /// The segments that wait for the space that the job's victims free.
     later: BTreeSet<SegmentId>,
 }
@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.seal_heads(&picked);
         let buckets = buckets_of(&picked);
         let first = self.take_fitting_victims(&mut picked);
-        let job = Job { buckets, ..self.gc_job(&first, false) };
+        let job = SegmentBatch { buckets, ..self.gc_job(&first, false) };
         if job.victims.is_empty() && picked.is_empty() {
             self.gc.end(&job);
             return Err(Error::NothingToCollect);
@@ -169,7 +169,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Builds a job from the segments in `picked` that still exist. The caller has reserved their buckets.
-    fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> Job {
+    fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> SegmentBatch {
         self.seal_heads(picked);
         self.gc.note_picked(picked.iter().map(|s| (s.bucket, s.segment)));
         // ORDER: victims are sealed and known, so writers and merges that enter from now on add no reference
@@ -182,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let existing = self.value_segments().list();
         let victims: Vec<Victim> =
             picked.iter().map(Victim::from).filter(|v| existing.iter().any(|s| s.id() == v.id)).collect();
-        Job {
+        SegmentBatch {
             buckets,
             victims,
             barrier,
@@ -232,7 +232,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         if let Some(victims) = self.take_next_victims(later) {
             let next = self.gc_job(&victims, false);
-            *job = Job { buckets: core::mem::take(&mut job.buckets), report: job.report, ..next };
+            *job = SegmentBatch { buckets: core::mem::take(&mut job.buckets), report: job.report, ..next };
             return Ok(GcStep::Again);
         }
         self.gc_ended(job);

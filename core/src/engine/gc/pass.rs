@@ -9,7 +9,7 @@ use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 use super::segments::live_bytes;
 use super::step::CollectStep;
 use super::verify::{Verifier, table_counts};
-use super::{Job, SegmentId, ValueLogStep};
+use super::{SegmentBatch, SegmentId, ValueLogStep};
 use crate::engine::background::upkeep::Upkeep;
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
@@ -98,7 +98,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.gc.reserve_automatic(&mut jobs);
         let live_bytes = jobs.values().flatten().map(|s| s.live).sum();
-        let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
+        let jobs: Vec<SegmentBatch> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
         let count = self.gc.enqueue(jobs, live_bytes);
         // Writers must leave the space that the sweep needs.
         self.measure_space();

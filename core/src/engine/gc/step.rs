@@ -7,7 +7,7 @@ use nokv_formats::manifest::Edit;
 
 use super::segments::live_bytes;
 use super::verify::Verifier;
-use super::{Job, Relocator, SegmentId, ValueLogStep, Victim};
+use super::{Relocator, SegmentBatch, SegmentId, ValueLogStep, Victim};
 use crate::compact::{Input, LevelSet, Ticket};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -31,10 +31,10 @@ pub(super) enum Action {
 
 /// A step of an automatic collection.
 #[derive(Debug)]
-pub(crate) struct CollectStep(Box<(Job, Action)>);
+pub(crate) struct CollectStep(Box<(SegmentBatch, Action)>);
 
 impl CollectStep {
-    pub(super) fn new(job: Job, action: Action) -> Self {
+    pub(super) fn new(job: SegmentBatch, action: Action) -> Self {
         Self(Box::new((job, action)))
     }
 }
@@ -42,7 +42,7 @@ impl CollectStep {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
     #[inline(never)]
-    pub(super) fn gc_next_action(&self, job: &mut Job) -> Result<Option<Action>> {
+    pub(super) fn gc_next_action(&self, job: &mut SegmentBatch) -> Result<Option<Action>> {
         // A writer or merge that began before the victims were sealed may still add a pointer to them.
         if !self.in_flight.passed(job.barrier) {
             return Ok(None);
@@ -103,7 +103,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline(never)]
     pub(super) fn gc_run_action(
         &self,
-        job: &mut Job,
+        job: &mut SegmentBatch,
         action: Action,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn gc_merge(
         &self,
-        job: &mut Job,
+        job: &mut SegmentBatch,
         input: Input,
         token: Ticket,
         is_cancelled: &dyn Fn() -> bool,
@@ -146,7 +146,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.space.plan().fits_sweep(self.gc.unmoved_bytes()) { self.gc.moving() } else { Vec::new() }
     }
 
-    fn gc_remove(&self, job: &mut Job, victims: &[Victim]) -> Result<()> {
+    fn gc_remove(&self, job: &mut SegmentBatch, victims: &[Victim]) -> Result<()> {
         debug_assert!(job.verified || victims.is_empty(), "unverified segments are removed");
 
         let mut install = self.install.lock();
@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Reports the end of a job. A manual collection also ends queued jobs that still have victims.
-    pub(super) fn gc_ended(&self, job: &Job) {
+    pub(super) fn gc_ended(&self, job: &SegmentBatch) {
         self.counters.collected(job.report.segments);
         self.signals.value_log(&ValueLogStep::Ended { buckets: job.buckets.clone(), report: job.report });
     }

@@ -15,7 +15,7 @@ use nokv_formats::key::key_hash;
 use nokv_formats::vlog::{Record, SEGMENT_HEADER_BYTES};
 use nokv_formats::{KeyRef, Kind, ValuePtr};
 
-use super::{Job, SegmentId, ValueLogStep, Victim};
+use super::{SegmentBatch, SegmentId, ValueLogStep, Victim};
 use crate::engine::gc::Collector;
 use crate::engine::state::{CurrentView, Health};
 use crate::engine::{Engine, EngineOptions};
@@ -103,7 +103,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
     }
 
     /// Verifies all victims, and drops those that fail.
-    pub(super) fn verify(&self, job: &mut Job) -> Result<()> {
+    pub(super) fn verify(&self, job: &mut SegmentBatch) -> Result<()> {
         let mut passed = Vec::with_capacity(job.victims.len());
         for victim in &job.victims {
             match self.verify_segment(victim)? {

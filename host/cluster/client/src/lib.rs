@@ -27,7 +27,7 @@ pub use asynchronous::{AsyncClient, AsyncTransaction, Event, Watch};
 pub use blocking::{BlockingNet, Client};
 pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};
 pub use error::{ClusterError, NextStep, Result};
-pub use net::{Job, Net, Unreachable};
+pub use net::{BoxedTask, Net, Unreachable};
 #[cfg(feature = "wire")]
 pub use nokv_net::{CredentialFiles, Credentials};
 pub use nokv_percolator::unix_ms;

@@ -14,7 +14,7 @@ use futures_util::future::{Either, select};
 use nokv_proto::v1::{Request, Response};
 
 /// A background task.
-pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The network, clock, random number generator and task spawner that a client runs on.
 pub trait Net: Send + Sync + 'static {
@@ -57,7 +57,7 @@ pub trait Net: Send + Sync + 'static {
     fn random(&self) -> u64;
 
     /// Runs `job` in the background until it completes or the process exits.
-    fn spawn(&self, job: Job);
+    fn spawn(&self, job: BoxedTask);
 }
 
 /// A transport error: no response was received from a store.

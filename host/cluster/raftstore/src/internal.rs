@@ -15,7 +15,7 @@ pub use crate::store::reads::read_watch::{ReadWatch, WatchedRead};
 pub use crate::store::replicas::split_policy::AutomaticSplits;
 #[cfg(feature = "server")]
 pub use crate::store::reporting::conditions::{disk_condition, heartbeat_condition};
-pub use crate::store::stages::workers::{Job, Workers};
+pub use crate::store::stages::workers::{StageShare, Workers};
 pub use crate::tombstones::{Tombstones, tombstones_of_flush};
 
 pub mod links {

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use nokv_client::{Bytes, Cluster, ClusterOptions, Job, Net, NextStep, Pair, Result, Span, put};
+use nokv_client::{BoxedTask, Bytes, Cluster, ClusterOptions, Net, NextStep, Pair, Result, Span, put};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use nokv_sim::SimNet;
 use nokv_sim::simulation::{Plan, Workload, WorkloadContext};
@@ -133,7 +133,7 @@ impl Workload for Phantoms {
         Arc::new(Self)
     }
 
-    fn work(&self, context: WorkloadContext) -> Job {
+    fn work(&self, context: WorkloadContext) -> BoxedTask {
         let history = Arc::<Mutex<History>>::default();
         let client = move || Client {
             cluster: Cluster::new(context.net.clone(), &context.addresses, ClusterOptions::default()),

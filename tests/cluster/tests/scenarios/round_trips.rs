@@ -5,7 +5,7 @@
 //! many repetitions therefore shows the round trips, and the 90th percentile shows that the others need no
 //! more.
 
-use nokv_client::{Bytes, Cluster, ClusterOptions, Job, Net, Result, Unreachable, put};
+use nokv_client::{BoxedTask, Bytes, Cluster, ClusterOptions, Net, Result, Unreachable, put};
 use nokv_proto::v1::{Request, Response};
 use nokv_sim::{Clients, SimNet, World, WorldOptions};
 
@@ -42,7 +42,7 @@ impl Net for Distant {
         self.0.random()
     }
 
-    fn spawn(&self, job: Job) {
+    fn spawn(&self, job: BoxedTask) {
         self.0.spawn(job);
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv_client::{Bytes, Cluster, ClusterOptions, Job, Net, NextStep, Pair, Result, Span, Txn};
+use nokv_client::{BoxedTask, Bytes, Cluster, ClusterOptions, Net, NextStep, Pair, Result, Span, Txn};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use nokv_sim::history::serializable::{Commit, PREFIX, Pairs, Step, check, key};
 use nokv_sim::simulation::{Plan, Workload, WorkloadContext};
@@ -156,7 +156,7 @@ impl Workload for Transactions {
         Arc::new(*self)
     }
 
-    fn work(&self, context: WorkloadContext) -> Job {
+    fn work(&self, context: WorkloadContext) -> BoxedTask {
         let (workload, history) = (*self, Arc::<Mutex<History>>::default());
         let client = move || Client {
             workload,

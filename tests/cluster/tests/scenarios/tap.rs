@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use nokv_client::{Cluster, Job, Net, Unreachable};
+use nokv_client::{BoxedTask, Cluster, Net, Unreachable};
 use nokv_proto::v1::Response;
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use nokv_sim::SimNet;
@@ -103,7 +103,7 @@ impl Net for Tap {
         self.net.random()
     }
 
-    fn spawn(&self, job: Job) {
+    fn spawn(&self, job: BoxedTask) {
         self.net.spawn(job);
     }
 }

@@ -198,7 +198,7 @@ fn scans_counters_and_the_feed_agree_under_flushes_and_faults() {
             ..WorldOptions::default()
         });
         let client = || lab.clients.client(ClusterOptions::default());
-        let work: [nokv_client::Job; 4] = [
+        let work: [nokv_client::BoxedTask; 4] = [
             Box::pin(operate(client(), Rng::new(rng.next()), 4)),
             Box::pin(write_at_random(client(), Rng::new(rng.next()), true)),
             Box::pin(write_at_random(client(), Rng::new(rng.next()), false)),

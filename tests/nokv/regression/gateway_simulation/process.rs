@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{Either, select};
 use generator::Gn;
-use nokv_client::{BlockingNet, Client, Cluster, ClusterOptions, Job, Net, Unreachable};
+use nokv_client::{BlockingNet, BoxedTask, Client, Cluster, ClusterOptions, Net, Unreachable};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response, Run};
 use nokv_sim::SimNet;
@@ -339,7 +339,7 @@ impl Net for Process {
         self.0.net.random()
     }
 
-    fn spawn(&self, job: Job) {
+    fn spawn(&self, job: BoxedTask) {
         let process = self.clone();
         self.0.net.spawn(Box::pin(async move {
             process.while_alive(job).await;

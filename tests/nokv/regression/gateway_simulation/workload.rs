@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join, join_all, join4};
 use nokv::cluster::redis::Commands;
-use nokv_client::{Bytes, Cluster, Job, Net, delete};
+use nokv_client::{BoxedTask, Bytes, Cluster, Net, delete};
 use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_sim::SimNet;
 use nokv_sim::simulation::{Failure, Plan, Report, Workload, WorkloadContext};
@@ -58,7 +58,7 @@ impl Workload for RedisWorkload {
         Arc::new(Commands)
     }
 
-    fn work(&self, context: WorkloadContext) -> Job {
+    fn work(&self, context: WorkloadContext) -> BoxedTask {
         let cluster = Cluster::new(context.net.clone(), &context.addresses, options());
         let (history, ports) = (Mutex::default(), Mutex::new(Some(BTreeMap::new())));
         Box::pin(

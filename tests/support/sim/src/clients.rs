@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures_channel::oneshot;
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
-use nokv_client::{Cluster, ClusterOptions, Job, Net, Unreachable};
+use nokv_client::{BoxedTask, Cluster, ClusterOptions, Net, Unreachable};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response};
 
@@ -46,7 +46,7 @@ struct Shared {
     /// Each with the ids of its machine and of its store.
     calls: Vec<((u64, u64), Request, oneshot::Sender<Answer>)>,
     timers: BTreeMap<(u64, u64), oneshot::Sender<()>>,
-    jobs: Vec<Job>,
+    jobs: Vec<BoxedTask>,
     count: u64,
 }
 
@@ -131,7 +131,7 @@ impl Net for SimNet {
         self.shared().rng.as_mut().map_or(0, Rng::next)
     }
 
-    fn spawn(&self, job: Job) {
+    fn spawn(&self, job: BoxedTask) {
         self.shared().jobs.push(job);
     }
 }
@@ -165,7 +165,7 @@ pub struct Clients {
     /// The simulated stores, disks and network.
     pub world: World,
     net: SimNet,
-    jobs: FuturesUnordered<Job>,
+    jobs: FuturesUnordered<BoxedTask>,
     pending: BTreeMap<Call, PendingCall>,
     /// The callers whose requests a failed link has dropped, until they time out.
     dropped: Vec<oneshot::Sender<Answer>>,

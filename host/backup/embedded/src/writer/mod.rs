@@ -90,7 +90,7 @@ impl Policy {
     }
 }
 
-enum Job<V: Vfs> {
+enum Upkeep<V: Vfs> {
     Base(Box<Upload<V>>),
     Prune(Box<Prune>),
 }
@@ -111,7 +111,7 @@ pub struct Writer<D: Vfs, V: Vfs> {
     /// The id of the last chain, of this or an earlier writer.
     last_chain: u64,
     chain: Option<Chain>,
-    job: Option<Job<V>>,
+    job: Option<Upkeep<V>>,
     steps: u64,
     clock: ClockSteps,
     /// `None` while the stored pieces are suspect.
@@ -239,7 +239,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// The bytes that are done and the total, while a base is uploaded.
     pub fn base_progress(&self) -> Option<(u64, u64)> {
-        let Some(Job::Base(upload)) = &self.job else { return None };
+        let Some(Upkeep::Base(upload)) = &self.job else { return None };
         Some((upload.done_bytes(), self.base_bytes))
     }
 
@@ -385,7 +385,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         match self.job {
             // The base interrupts the prune, which stays due. After a failed base the prune continues,
             // because the base may need the space that it frees.
-            Some(Job::Prune(_)) if is_urgent && self.base_failure.is_none() => {
+            Some(Upkeep::Prune(_)) if is_urgent && self.base_failure.is_none() => {
                 self.job = None;
                 self.pruned_ms = Some(0);
             }
@@ -475,7 +475,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         self.base_bytes = upload.base.bytes();
         self.recorded_ms = unix_ms;
         self.chain = Some(chain);
-        self.job = Some(Job::Base(Box::new(upload)));
+        self.job = Some(Upkeep::Base(Box::new(upload)));
         Ok(())
     }
 
@@ -483,7 +483,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         self.pruned_ms = Some(self.target.db.engine().wall_ms());
         let Some(retention_ms) = self.policy.retention_ms else { return };
         match Prune::new(&self.target.archive, self.clock.watch(&self.target.db), retention_ms, false) {
-            Ok(prune) => self.job = Some(Job::Prune(Box::new(prune))),
+            Ok(prune) => self.job = Some(Upkeep::Prune(Box::new(prune))),
             Err(error) => self.pruned = Err(error),
         }
     }
@@ -536,7 +536,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     fn step_job(&mut self) -> Result<()> {
         match self.job.take() {
-            Some(Job::Base(mut upload)) => match self.step_base(&mut upload) {
+            Some(Upkeep::Base(mut upload)) => match self.step_base(&mut upload) {
                 Ok(false) => {}
                 Err(error) if upload.is_lost || error.is_no_space() => {
                     // Make a prune due at once: it may free space for the next attempt.
@@ -547,12 +547,12 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
                 }
                 // Keep the upload after any other error too, so that the next step resumes it.
                 stepped => {
-                    self.job = Some(Job::Base(upload));
+                    self.job = Some(Upkeep::Base(upload));
                     stepped?;
                 }
             },
-            Some(Job::Prune(mut prune)) => match prune.step(&self.target.archive, &mut self.piece_users) {
-                Ok(true) => self.job = Some(Job::Prune(prune)),
+            Some(Upkeep::Prune(mut prune)) => match prune.step(&self.target.archive, &mut self.piece_users) {
+                Ok(true) => self.job = Some(Upkeep::Prune(prune)),
                 ended => {
                     self.oldest.advance_to(prune.first_kept());
                     // The next base replaces the damaged pieces that it shares.

@@ -22,7 +22,7 @@ use super::routing::locate::CONTROL;
 use super::routing::send::{AttemptError, protocol};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
-use crate::net::{Job, Net, within};
+use crate::net::{BoxedTask, Net, within};
 use crate::options::TSO_BATCH_MAX;
 
 /// The offset from cluster time to the wall-clock time of most nodes (wall time minus cluster time), in
@@ -134,7 +134,7 @@ impl<N: Net> Cluster<N> {
         result
     }
 
-    fn tso_job(&self) -> Job {
+    fn tso_job(&self) -> BoxedTask {
         let cluster = self.detached();
         Box::pin(async move { cluster.run_tso_batches().await })
     }

@@ -29,7 +29,7 @@ use nokv_proto::v1::{Refusal, Request, Response, response};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::net::{Job, Net, Unreachable};
+use crate::net::{BoxedTask, Net, Unreachable};
 
 mod stream;
 
@@ -236,7 +236,7 @@ impl Net for Wire {
         self.hasher.hash_one(self.rng_counter.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn spawn(&self, job: Job) {
+    fn spawn(&self, job: BoxedTask) {
         self.runtime.spawn(job);
     }
 }

@@ -2,7 +2,7 @@
 
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
-use crate::store::stages::workers::{Job, Workers};
+use crate::store::stages::workers::{StageShare, Workers};
 
 /// The least work that is worth a thread of its own, in groups and inputs. Waking a thread costs about as
 /// much.
@@ -28,8 +28,8 @@ impl Workers for WorkerPool {
         self.0.as_ref().map_or(1, |pool| pool.current_num_threads().min(load / LOAD_PER_JOB))
     }
 
-    fn run(&mut self, jobs: &mut [&mut dyn Job]) {
-        let finish = |job: &mut &mut dyn Job| while job.step() {};
+    fn run(&mut self, jobs: &mut [&mut dyn StageShare]) {
+        let finish = |job: &mut &mut dyn StageShare| while job.step() {};
         match &self.0 {
             Some(pool) => pool.in_place_scope(|scope| {
                 for job in jobs {

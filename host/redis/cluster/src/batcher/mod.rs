@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use nokv_client::{Bytes, Cluster, ClusterError, Job, Net, NextStep};
+use nokv_client::{BoxedTask, Bytes, Cluster, ClusterError, Net, NextStep};
 use nokv_db::core::formats::redis::SPACES;
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
@@ -226,7 +226,7 @@ impl<N: Net> Batcher<N> {
         })
     }
 
-    fn timer(&self, ms: u64) -> Job {
+    fn timer(&self, ms: u64) -> BoxedTask {
         let cluster = self.cluster.clone();
         Box::pin(async move { cluster.net().sleep(ms).await })
     }
@@ -236,9 +236,9 @@ impl<N: Net> Batcher<N> {
     async fn drive(self: Arc<Self>) {
         let mut requests = pin!(FuturesUnordered::new());
         let mut reap = self.timer(REAP_MS);
-        let mut pace = None::<Job>;
+        let mut pace = None::<BoxedTask>;
         let is_over =
-            |timer: &mut Job, context: &mut Context<'_>| Pin::as_mut(timer).poll(context).is_ready();
+            |timer: &mut BoxedTask, context: &mut Context<'_>| Pin::as_mut(timer).poll(context).is_ready();
         poll_fn(|context| {
             loop {
                 self.cluster.sharing_timestamps(|| {

@@ -15,11 +15,11 @@ use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 
 use super::*;
 
-type Job = Box<dyn FnMut(&Region, u64) + Send>;
+type OnRegion = Box<dyn FnMut(&Region, u64) + Send>;
 
 /// A coprocessor that runs the test's closure.
 #[derive(Default)]
-struct Closure(Mutex<Option<Job>>);
+struct Closure(Mutex<Option<OnRegion>>);
 
 impl std::fmt::Debug for Closure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

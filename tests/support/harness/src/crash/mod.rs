@@ -99,7 +99,7 @@ fn image(fs: &MemFs, kind: Kind, mode: CrashMode, seed: u64) -> MemFs {
 }
 
 /// An image to check.
-struct Job {
+struct ImageCheck {
     fs: MemFs,
     kind: Kind,
     mark: Mark,
@@ -128,7 +128,7 @@ impl Checker<'_> {
         })
     }
 
-    fn check(&self, job: &Job, depth: usize) -> Option<Recovered> {
+    fn check(&self, job: &ImageCheck, depth: usize) -> Option<Recovered> {
         let before = job.fs.kill_clone();
         let question = Question {
             options: &self.workload.options,
@@ -158,7 +158,7 @@ impl Checker<'_> {
         }
     }
 
-    fn fail(&self, job: &Job, error: &str) {
+    fn fail(&self, job: &ImageCheck, error: &str) {
         let count = self.failed.fetch_add(1, Ordering::Relaxed);
         if count < FAILURES_MAX {
             let name = self.workload.name;
@@ -172,7 +172,7 @@ impl Checker<'_> {
     }
 
     /// Crashes during the recovery of `before`.
-    fn deeper(&self, job: &Job, before: &MemFs, found: Recovered, depth: usize) {
+    fn deeper(&self, job: &ImageCheck, before: &MemFs, found: Recovered, depth: usize) {
         let open = |fs: &MemFs| {
             open_engine((self.workload.port)(fs.clone()), DIR, self.workload.options.clone(), environment())
                 .map(drop)
@@ -208,7 +208,7 @@ impl Checker<'_> {
                         // Within one recovery nothing is acknowledged.
                         mark.acknowledged = mark.synced;
                     }
-                    let job = Job {
+                    let job = ImageCheck {
                         fs: image(&fs, kind, mode, seed),
                         kind,
                         mark,
@@ -234,7 +234,7 @@ impl Checker<'_> {
         }
     }
 
-    fn drain(&self, jobs: &Mutex<Receiver<Job>>) {
+    fn drain(&self, jobs: &Mutex<Receiver<ImageCheck>>) {
         loop {
             let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
             let Ok(job) = job else { return };
@@ -278,7 +278,7 @@ pub fn run(workload: &Workload, scale: Scale) -> u64 {
         failures: Mutex::new(Vec::new()),
         failed: Arc::default(),
     };
-    let (send, receive) = sync_channel::<Job>(64);
+    let (send, receive) = sync_channel::<ImageCheck>(64);
     let receive = Mutex::new(receive);
     std::thread::scope(|scope| {
         for _ in 0..CHECKERS {
@@ -298,7 +298,7 @@ pub fn run(workload: &Workload, scale: Scale) -> u64 {
                         continue;
                     }
                     let seed = mix(seed, call * 16 + n as u64);
-                    let job = Job {
+                    let job = ImageCheck {
                         fs: image(&fs, kind, mode, seed),
                         kind,
                         mark: mark.clone(),

@@ -70,7 +70,7 @@ impl Done {
 }
 
 /// An image to check.
-struct Job {
+struct ImageCheck {
     image: Image,
     model: Model,
     n: u64,
@@ -90,7 +90,7 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 impl Shared {
     /// Checks an image on files of its own.
-    fn check(&self, job: &Job) -> Verdict<Resolved> {
+    fn check(&self, job: &ImageCheck) -> Verdict<Resolved> {
         let started = Instant::now();
         let temp_dir = temp_dir("nokv-real-image-");
         let dir = temp_dir.path().join("db");
@@ -103,7 +103,7 @@ impl Shared {
         result.map_err(|error| keep(&job.image, &job.model, job.n, &format!("{}: {error}", job.what)).1)
     }
 
-    fn drain(&self, jobs: &Mutex<Receiver<Job>>) {
+    fn drain(&self, jobs: &Mutex<Receiver<ImageCheck>>) {
         loop {
             let job = locked(jobs).recv();
             let Ok(job) = job else { return };
@@ -145,7 +145,7 @@ pub const fn shape(seed: u64) -> Shape {
 /// When a rule does not hold; the text says how to look at what was left.
 pub fn run(plan: Plan) -> Done {
     let shared = Shared::default();
-    let (send, receive) = sync_channel::<Job>(CHECKERS);
+    let (send, receive) = sync_channel::<ImageCheck>(CHECKERS);
     let receive = Mutex::new(receive);
     let shape = shape(plan.seed);
     let mut campaign = Campaign {
@@ -182,7 +182,7 @@ impl Campaign<'_> {
         self.temp_dir.path().join("db")
     }
 
-    fn all(&mut self, send: &SyncSender<Job>) -> Verdict<()> {
+    fn all(&mut self, send: &SyncSender<ImageCheck>) -> Verdict<()> {
         for _ in 0..self.plan.kills {
             self.one(send)?;
             self.generation += 1;
@@ -191,7 +191,7 @@ impl Campaign<'_> {
     }
 
     /// One process from start to kill.
-    fn one(&mut self, send: &SyncSender<Job>) -> Verdict<()> {
+    fn one(&mut self, send: &SyncSender<ImageCheck>) -> Verdict<()> {
         let record_path = self.temp_dir.path().join("record");
         let record = Record::create(&record_path).map_err(|e| e.to_string())?;
         let child_args = ChildArgs {
@@ -254,7 +254,7 @@ impl Campaign<'_> {
     }
 
     /// The files as they are now, with what they must hold.
-    fn image(&mut self, record: &Record, what: &str) -> Verdict<Job> {
+    fn image(&mut self, record: &Record, what: &str) -> Verdict<ImageCheck> {
         let started = Instant::now();
         self.done.steps += self.model.follow(record, &self.first).map_err(|e| format!("the record: {e}"))?;
         let image = Image::take(&self.dir()).map_err(|e| format!("taking an image: {e}"))?;
@@ -262,7 +262,12 @@ impl Campaign<'_> {
         self.done.bytes += image.bytes();
         let n = self.generation * 100_000 + self.done.images;
         self.done.taking += started.elapsed();
-        Ok(Job { image, model: self.model.clone(), n, what: format!("{what}, seed {}", self.plan.seed) })
+        Ok(ImageCheck {
+            image,
+            model: self.model.clone(),
+            n,
+            what: format!("{what}, seed {}", self.plan.seed),
+        })
     }
 
     /// Checks what the kill left: in place, or on a copy, and then the next process recovers the same files.

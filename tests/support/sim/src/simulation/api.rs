@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use nokv_client::internal::{Access, Caller, KvService};
-use nokv_client::{Job, Net};
+use nokv_client::{BoxedTask, Net};
 use nokv_proto::api::{
     CommitRequest, CommitResponse, GetRequest, GetResponse, ScanRequest, ScanResponse, WatchRequest,
 };
@@ -97,7 +97,7 @@ impl Workload for ApiWorkload {
         Arc::new(Appender)
     }
 
-    fn work(&self, context: WorkloadContext) -> Job {
+    fn work(&self, context: WorkloadContext) -> BoxedTask {
         let services = std::array::from_fn(|_| KvService::new(context.net.client(options())));
         Box::pin(async move {
             if let Err(what) = api_clients::run(Services { context: context.clone(), services }).await {

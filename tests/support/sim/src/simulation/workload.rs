@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use nokv_client::Job;
+use nokv_client::BoxedTask;
 use nokv_raftstore::group::coprocessor::Evaluator;
 
 use super::recorder::Recorder;
@@ -23,7 +23,7 @@ pub trait Workload {
 
     /// Returns the workload's main task. That task and all tasks it spawns must end within a simulated minute
     /// after [`WorkloadContext::is_over`] becomes true. They may leave only locks that a scan resolves.
-    fn work(&self, context: WorkloadContext) -> Job;
+    fn work(&self, context: WorkloadContext) -> BoxedTask;
 }
 
 /// A custom workload's interface to the simulation run.

@@ -1,6 +1,6 @@
 //! A store's worker threads, simulated by running the steps of their jobs in a random order.
 
-use nokv_raftstore::internal::{Job, Workers};
+use nokv_raftstore::internal::{StageShare, Workers};
 
 use crate::Rng;
 
@@ -30,7 +30,7 @@ impl Workers for SimWorkers {
         1 + self.rng.below(self.count) as usize
     }
 
-    fn run(&mut self, jobs: &mut [&mut dyn Job]) {
+    fn run(&mut self, jobs: &mut [&mut dyn StageShare]) {
         let mut unfinished = jobs.len();
         while unfinished > 0 {
             let next = self.rng.below(unfinished as u64) as usize;

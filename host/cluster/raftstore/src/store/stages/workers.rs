@@ -1,6 +1,6 @@
 //! Spreads one stage of the store's loop over workers.
 //!
-//! The store lends each [`Job`] a share of the groups that have work, waits for all jobs, and merges their
+//! The store lends each [`StageShare`] a share of the groups that have work, waits for all jobs, and merges their
 //! output in a fixed order. A job changes only its own groups and their rows in the engine. Whatever involves
 //! several groups (splits, merges, snapshots, heartbeats) is left to the store, as the coordinator, which
 //! runs while no job does.
@@ -12,7 +12,7 @@ use crate::store::replicas::groups::Groups;
 
 /// One worker's share of a stage.
 #[doc(hidden)]
-pub trait Job: Send {
+pub trait StageShare: Send {
     /// Does the next piece of the work. Returns false if nothing is left.
     fn step(&mut self) -> bool;
 }
@@ -25,7 +25,7 @@ pub trait Workers {
     fn jobs_for(&mut self, load: usize) -> usize;
 
     /// Runs all jobs to their ends, on any threads and with their steps in any order.
-    fn run(&mut self, jobs: &mut [&mut dyn Job]);
+    fn run(&mut self, jobs: &mut [&mut dyn StageShare]);
 }
 
 /// The calling thread as the only worker.
@@ -36,7 +36,7 @@ impl Workers for Inline {
         1
     }
 
-    fn run(&mut self, jobs: &mut [&mut dyn Job]) {
+    fn run(&mut self, jobs: &mut [&mut dyn StageShare]) {
         for job in jobs {
             while job.step() {}
         }
@@ -62,7 +62,7 @@ struct Share<'a, S: Stage> {
     output: S::Output,
 }
 
-impl<S: Stage> Job for Share<'_, S> {
+impl<S: Stage> StageShare for Share<'_, S> {
     fn step(&mut self) -> bool {
         match self.done {
             Ok(done) if done < self.groups.len() => {
@@ -115,7 +115,7 @@ pub(in crate::store) fn run_stage<S: Stage>(
     }
     groups.spare = lent;
 
-    workers.run(&mut shares.iter_mut().map(|share| share as &mut dyn Job).collect::<Vec<_>>());
+    workers.run(&mut shares.iter_mut().map(|share| share as &mut dyn StageShare).collect::<Vec<_>>());
 
     // Return the groups to the store before a job's error is reported.
     for group in shares.iter_mut().flat_map(|share| share.groups.drain(..)) {

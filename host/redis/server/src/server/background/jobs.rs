@@ -22,7 +22,7 @@ fn spawn(task: Task) -> Answer<()> {
     thread.map(drop).map_err(|error| Fail::text(format!("ERR no thread for this command: {error}")))
 }
 
-struct Job {
+struct RunningCommand {
     client: u64,
     end: Receiver<End>,
 }
@@ -30,7 +30,7 @@ struct Job {
 /// The running background jobs.
 #[derive(Default)]
 pub struct Jobs {
-    running: Vec<Job>,
+    running: Vec<RunningCommand>,
     /// Signalled when a job or another background thread finishes.
     pub done: Arc<Notify>,
 }
@@ -51,7 +51,7 @@ impl Call<'_> {
         spawn(Box::new(run))?;
         let reply = self.wait(0.0, Reply::Nil);
         let client = self.client.borrow().id;
-        self.state.jobs.running.push(Job { client, end });
+        self.state.jobs.running.push(RunningCommand { client, end });
         Ok(reply)
     }
 }

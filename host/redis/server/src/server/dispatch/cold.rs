@@ -2,8 +2,8 @@
 //! the connection thread once its blocks are loaded.
 //!
 //! ```text
-//! trial run runs the request's parts and the requests behind it, and discards all but their misses
-//! load      one worker reads the missed blocks of all clients together
+//! trial run  runs the request's parts and the requests behind it, and discards all but their misses
+//! load       one worker reads the missed blocks of all clients together
 //! ```
 //! A trial run is only a hint. It commits nothing and changes no reply.
 

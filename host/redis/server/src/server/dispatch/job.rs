@@ -27,7 +27,7 @@ thread_local! {
 }
 
 /// A batch of units, with everything that a worker needs to run them.
-pub struct Job {
+pub struct WorkerBatch {
     pub units: Vec<Pending>,
     pub attempt: Attempt,
     budget: Budget,
@@ -49,11 +49,11 @@ impl Server {
         keys: &mut Keyspace,
         units: Vec<Pending>,
         control: Arc<ScriptControl>,
-    ) -> Job {
+    ) -> WorkerBatch {
         let attempt = Attempt::begin_in_fork(&mut self.state, keys, client, Pace::Streaming);
         let meter = self.state.meter(&mut client.borrow_mut());
         let own = client.borrow();
-        Job {
+        WorkerBatch {
             attempt,
             caller: self.caller(client, &units),
             table: self.state.table,
@@ -69,7 +69,7 @@ impl Server {
     }
 }
 
-impl Job {
+impl WorkerBatch {
     pub fn run(mut self, mut keys: Keyspace) -> Ran {
         let responses = self.execute(&mut keys, None);
         Ran { keys, units: self.units, attempt: self.attempt, responses }

@@ -41,7 +41,7 @@ use crate::resp::reply::Reply;
 
 pub(super) use self::cold::Loader;
 pub use self::inline::{Mode, Outcome};
-pub(crate) use self::job::{Job, execute_all};
+pub(crate) use self::job::{WorkerBatch, execute_all};
 pub use self::owners::Ticket;
 pub use self::scheduler::{Flight, Scheduler, Task, Work};
 pub(super) use self::scheduler::{WORKER_STACK_BYTES, after_ready_tasks, attach};

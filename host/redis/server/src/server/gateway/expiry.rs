@@ -6,7 +6,7 @@
 //! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders
 //!    could not, such as large collections.
 //! 3. The work is paced, so that clients keep most of their speed. Deletions of the [backlog](super::backlog)
-//!    are made without a pause, and with as many requests in flight as the debt needs. So the time of a sync
+//!    are made without a pause, and with as many requests in flight as the backlog needs. So the time of a sync
 //!    does not limit their rate.
 //! 4. Neither a transaction nor a step waits long for one region: see [`super::late_regions`].
 
@@ -29,7 +29,7 @@ use crate::store::backend::{Backend, Table};
 /// The index entries of one scan, and the keys that are deleted between two pauses, while there is no backlog.
 const SCAN_KEYS: usize = 2048;
 const STEP_KEYS: usize = 256;
-/// Both grow to this many times the debt, so that deletion gains on the writers, up to `STEP_KEYS_MAX`.
+/// Both grow to this many times the backlog, so that deletion gains on the writers, up to `STEP_KEYS_MAX`.
 const CATCH_UP_FACTOR: usize = 4;
 const STEP_KEYS_MAX: usize = 16_384;
 /// A scan ends early after this many bytes of keys.
@@ -125,7 +125,7 @@ impl Task {
                 Some(Err(fail)) => {
                     self.server().warn_of_cleanup(&fail);
                     self.router.sleep(RETRY_MS).await;
-                    // A cleanup that is behind keeps its debt.
+                    // A cleanup that is behind keeps its backlog.
                     if self.backlog.lag_ms().is_none() || self.backlog.is_cleaned_elsewhere() {
                         return;
                     }
@@ -159,7 +159,7 @@ impl Task {
     }
 
     /// Records a step that began at `began_ms` and deleted `deleted` keys that expired at `due_ms`. Then
-    /// pauses, unless the lag or the debt is too large.
+    /// pauses, unless the lag or the backlog is too large.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
         let lag_ms = self.expiry_lag_ms(due_ms);
         let deletions = self.backlog.deletions();

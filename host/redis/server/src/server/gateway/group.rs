@@ -26,7 +26,7 @@ use crate::commands::Flags;
 use crate::fail::Fail;
 use crate::planted::{self, Bug};
 use crate::server::attempt::Response;
-use crate::server::dispatch::{Job, Ticket};
+use crate::server::dispatch::{Ticket, WorkerBatch};
 use crate::server::pending::Pending;
 use crate::store::backend::CommitError;
 use crate::store::keyspace::Keyspace;
@@ -54,7 +54,7 @@ type Responses = Vec<Option<Vec<Response>>>;
 fn execute(
     transaction: &dyn Transaction,
     keys: &mut Keyspace,
-    jobs: &mut [Job],
+    jobs: &mut [WorkerBatch],
     is_mixed: bool,
 ) -> Result<Responses, Error> {
     let mut all: Responses = jobs.iter().map(|_| Some(Vec::new())).collect();
@@ -268,7 +268,7 @@ impl Task {
         group: &mut Vec<Waiter>,
         fork: &mut Keyspace,
         gathered: &Gathered,
-        mut jobs: Vec<Job>,
+        mut jobs: Vec<WorkerBatch>,
         outcome: Option<(Responses, Result<u64, CommitError>)>,
     ) {
         let server = &mut *self.server();

@@ -33,7 +33,7 @@ use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
 use crate::server::attempt::{Ran, Response};
 use crate::server::clients::client::ClientRef;
-use crate::server::dispatch::{CONTENDED, Job};
+use crate::server::dispatch::{CONTENDED, WorkerBatch};
 use crate::server::pending::{Pending, declared_keys};
 use crate::server::state::Server;
 use crate::store::backend::CommitError;
@@ -439,11 +439,11 @@ impl Task {
 
 /// Returns whether a job calls a function. A function can keep what it reads in variables of its library,
 /// which outlive the call. So it must never see a speculative guess.
-pub(super) fn calls_function(job: &Job) -> bool {
+pub(super) fn calls_function(job: &WorkerBatch) -> bool {
     job.units.iter().flat_map(Pending::code).any(|code| code.sha1.is_none())
 }
 
-fn run_on_worker(transaction: &dyn Transaction, mut job: Job, mut keys: Keyspace) -> Ran {
+fn run_on_worker(transaction: &dyn Transaction, mut job: WorkerBatch, mut keys: Keyspace) -> Ran {
     let mut responses = Ok(Vec::new());
     let speculated = transaction.speculate(&mut || {
         if calls_function(&job) {

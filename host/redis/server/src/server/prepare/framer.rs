@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Input, Job, View};
+use super::{Input, Preparation, View};
 use crate::commands::Table;
 use crate::resp::request::{Limits, Parser};
 use crate::server::parsed::Requests;
@@ -33,7 +33,7 @@ impl Framer {
         view: Option<Arc<View>>,
         table: &'static Table,
         credit: &Arc<Credit>,
-    ) -> Job {
+    ) -> Preparation {
         let known = self.tail.len();
         let start = self.position - known as u64;
         self.position += new.len() as u64;
@@ -69,6 +69,6 @@ impl Framer {
             input.batch.start = start;
             input.batch.requests = requests;
         }
-        Job::new(input, view)
+        Preparation::new(input, view)
     }
 }

@@ -23,7 +23,7 @@ pub(super) use self::credit::{Charge, Credit};
 pub(super) use self::framer::Framer;
 pub(super) use self::lookahead::Lookahead;
 pub use self::parts::Parts;
-pub(super) use self::preparer::{Job, Preparer, Progress};
+pub(super) use self::preparer::{Preparation, Preparer, Progress};
 use crate::acl::User;
 use crate::store::keyspace::Footprint;
 

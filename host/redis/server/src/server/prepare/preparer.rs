@@ -38,7 +38,7 @@ const COMPRESSED_BYTES_MIN: usize = 1 << 10;
 const FRAME_BYTES: usize = 16;
 
 /// The preparation of one piece of input.
-pub(in crate::server) struct Job {
+pub(in crate::server) struct Preparation {
     input: Input,
     view: Option<Arc<View>>,
     /// The indexes of the requests that have not been attempted yet.
@@ -61,7 +61,7 @@ pub(in crate::server) enum Progress {
     Load,
 }
 
-impl Job {
+impl Preparation {
     pub(super) fn new(input: Input, view: Option<Arc<View>>) -> Self {
         let (loaded, missed, fetch) = Default::default();
         Self { fresh: 0..input.batch.requests.list.len(), input, view, loaded, missed, loads: 0, fetch }
@@ -121,7 +121,12 @@ impl Preparer {
     }
 
     /// Prepares some of the job's requests.
-    pub(in crate::server) fn step(&mut self, job: &mut Job, now_ms: u64, credit: &Arc<Credit>) -> Progress {
+    pub(in crate::server) fn step(
+        &mut self,
+        job: &mut Preparation,
+        now_ms: u64,
+        credit: &Arc<Credit>,
+    ) -> Progress {
         let Some(view) = job.view.take() else { return Progress::Done };
         if credit.room() < ROOM_BYTES_MIN {
             return Progress::Done;
@@ -140,7 +145,7 @@ impl Preparer {
         progress
     }
 
-    fn run(&mut self, job: &mut Job, view: &Arc<View>, credit: &Arc<Credit>) -> Progress {
+    fn run(&mut self, job: &mut Preparation, view: &Arc<View>, credit: &Arc<Credit>) -> Progress {
         let mut prefetched = 0;
         for _ in 0..STEP_REQUESTS {
             let Some(at) = job.fresh.next().or_else(|| job.loaded.pop_front()) else {

@@ -227,7 +227,7 @@ impl Frontend {
         self.link_peers(state, listed);
     }
 
-    /// Recovers from lost messages: asks for missing counts, resends its own, and probes peers that owe
+    /// Recovers from lost messages: asks for missing counts, resends its own, and probes peers with missing
     /// answers.
     pub(super) fn repair_peers(&self, state: &State) {
         let mut peers = self.peers.borrow_mut();

@@ -18,7 +18,7 @@ use super::pipe::End;
 use super::{Credit, Demand, SharedPipe, Stream};
 use crate::server::clock::now_ms;
 use crate::server::dispatch::Loader;
-use crate::server::prepare::{Framer, Input, Job, Preparer, Progress};
+use crate::server::prepare::{Framer, Input, Preparation, Preparer, Progress};
 use crate::server::request::ALLOWANCE_BYTES_MAX;
 
 /// The most block loads that one I/O thread runs at once.
@@ -129,7 +129,7 @@ impl Pump {
     }
 
     /// Runs `job` step by step, loading the blocks that it misses, for about `HOLD_MAX` at most.
-    async fn prepare(&self, preparer: &RefCell<Preparer>, job: &mut Job) {
+    async fn prepare(&self, preparer: &RefCell<Preparer>, job: &mut Preparation) {
         let mut deadline = None;
         loop {
             let progress = preparer.borrow_mut().step(job, now_ms(), &self.credit);
