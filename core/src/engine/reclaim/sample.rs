@@ -173,8 +173,11 @@ impl<V: Vfs> Sampler<'_, V> {
     }
 }
 
-/// Samples one table. Unless it `counts_overwrites`, a put is looked up only if an entry of `entry_bytes_max`
-/// would be much larger.
+/// Estimates the garbage of one table from a sample of its blocks.
+///
+/// The level targets usually bound what is overwritten, so a put then counts only if it hides a much larger
+/// entry, and none is larger than `entry_bytes_max`. If the survey `counts_overwrites`, all that a put hides
+/// is garbage, in this table and in those below it.
 pub(super) fn survey<V: Vfs>(
     tables: &Tables<V>,
     source: &TableSource<'_, V>,
@@ -203,12 +206,10 @@ pub(super) fn survey<V: Vfs>(
             let bytes = entry_bytes(table, key, &entry);
             let write = || SampledWrite { bytes, ..SampledWrite::new(key, &entry, weight) };
             let identity = (key_hash(key), entry.version);
-            // Only a snapshot has kept it, unless its expiry may yet hide a lower version.
-            if previous.replace(identity) == Some(identity)
-                && counts_overwrites
-                && entry.kind.has_value()
-                && (entry.expires_at == 0 || version_min == Some(entry.version))
-            {
+            let is_overwritten_here = previous.replace(identity) == Some(identity) && entry.kind.has_value();
+            // Once an entry has expired it hides the key's lower versions, so a compaction must keep it.
+            let may_hide_later = entry.expires_at != 0 && version_min != Some(entry.version);
+            if counts_overwrites && is_overwritten_here && !may_hide_later {
                 dropped = dropped.saturating_add(bytes.saturating_mul(weight));
                 return;
             }
@@ -221,12 +222,14 @@ pub(super) fn survey<V: Vfs>(
             if entry.expires_at != 0 {
                 expiries.push((entry.expires_at, bytes.saturating_mul(weight)));
             }
-            if entry.version == Version::MAX && (counts_overwrites || shrinkage(entry_bytes_max, bytes) > 0) {
+            let may_hide_garbage = counts_overwrites || shrinkage(entry_bytes_max, bytes) > 0;
+            if entry.version == Version::MAX && may_hide_garbage {
                 puts.push(write());
             }
         })?;
     }
 
+    // Look up a sample of the deletes and the puts in the tables below, to see what they hide.
     let props = &table.meta().props;
     let has_values = tables.tables().any(|table| table.value_bytes() > 0);
     let is_small = props.entries() <= LOOKUPS_WITH_VALUE_LOG as u64;

@@ -256,20 +256,29 @@ impl Plan {
             let chain = bases[0].chain;
             let changes = self.changes.iter().filter(|file| file.chain == chain).copied().collect();
             let alone = Self { bases: bases.to_vec(), changes };
-            let mut periods = alone.periods();
-            let lone = alone.base_times().filter(|at| !periods.iter().any(|period| period.contains(at)));
-            periods.extend(Vec::from_iter(lone.map(|at| at..=at)));
-
-            for (from, to) in periods.into_iter().map(RangeInclusive::into_inner) {
-                let later = self.bases.iter().filter(|base| base.chain > chain);
-                let shared = later
-                    .filter(|base| base.at.saturating_add(OVERLAP_MAX) < to && self.end_from(base) >= from)
-                    .map(|base| (base.at.max(from), self.end_from(base).min(to)))
-                    .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-                repeated.extend(shared.map(|(from, to)| (chain, from..=to)));
+            for times in alone.periods_and_lone_bases() {
+                repeated.extend(self.shared_with_later(chain, &times).map(|shared| (chain, shared)));
             }
         }
         repeated
+    }
+
+    /// The periods, and then the time of each base that lies in none.
+    fn periods_and_lone_bases(&self) -> Vec<RangeInclusive<u64>> {
+        let periods = self.periods();
+        let lone = self.base_times().filter(|at| !periods.iter().any(|period| period.contains(at)));
+        periods.iter().cloned().chain(lone.map(|at| at..=at)).collect()
+    }
+
+    /// The part of `times` from the first to the last moment that a chain after `chain` has too.
+    fn shared_with_later(&self, chain: u64, times: &RangeInclusive<u64>) -> Option<RangeInclusive<u64>> {
+        let overlaps = |base: &&Base| {
+            let starts_before_end = base.at.saturating_add(OVERLAP_MAX) < *times.end();
+            base.chain > chain && starts_before_end && self.end_from(base) >= *times.start()
+        };
+        let first = self.bases.iter().filter(overlaps).map(|base| base.at).min()?;
+        let last = self.bases.iter().filter(overlaps).map(|base| self.end_from(base)).max()?;
+        Some(first.max(*times.start())..=last.min(*times.end()))
     }
 
     /// The last moment that was stored. After damage it may have no route.
@@ -279,19 +288,24 @@ impl Plan {
 
     /// The change files whose predecessor is lost, although a base needs it.
     pub fn after_losses(&self) -> impl Iterator<Item = usize> {
-        (0..self.changes.len()).filter(|&index| {
-            let file = &self.changes[index];
-            let previous = self.changes[..index].last().filter(|previous| previous.chain == file.chain);
-            if file.is_first || previous.is_some_and(|previous| file.follows(previous)) {
-                return false;
-            }
-            let bases = || self.bases.iter().filter(|base| base.chain == file.chain);
-            // A base without changes of its own may have outlived those that an operator deleted.
-            let starts_at_base =
-                previous.is_none() && bases().any(|base| base.first_changes == Some(file.number));
-            bases().any(|base| {
-                base.first_changes.map_or(!starts_at_base && base.at < file.from, |first| first < file.number)
-            })
+        (0..self.changes.len()).filter(|&index| self.follows_loss(index))
+    }
+
+    fn follows_loss(&self, index: usize) -> bool {
+        let file = &self.changes[index];
+        let previous = self.changes[..index].last().filter(|previous| previous.chain == file.chain);
+        if file.is_first || previous.is_some_and(|previous| file.follows(previous)) {
+            return false;
+        }
+
+        // A file is missing before this one. If a base begins with this one and no earlier file is left, an
+        // operator has deleted the old changes on purpose.
+        let bases = || self.bases.iter().filter(|base| base.chain == file.chain);
+        let was_pruned = previous.is_none() && bases().any(|base| base.first_changes == Some(file.number));
+        bases().any(|base| match base.first_changes {
+            Some(first) => first < file.number,
+            // This base does not say which files it needs, so its time decides.
+            None => !was_pruned && base.at < file.from,
         })
     }
 

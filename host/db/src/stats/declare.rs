@@ -114,6 +114,7 @@ macro_rules! statistics {
         impl $crate::stats::Statistics for $name {
             const STATISTICS: &'static [Statistic] = &[$({
                 let name = [$($json,)? stringify!($field)][0];
+                // The array has the declared statistic first, if there is one, and otherwise only the default.
                 let statistic = [$($statistic,)? Statistic::GROUP][0].named(name, concat!($($doc, "\n"),+));
                 if statistic.parts.is_empty() { statistic.of(<$ty as $crate::stats::Statistics>::STATISTICS) } else { statistic }
             }),*];

@@ -14,6 +14,9 @@ use super::{
 };
 use crate::Db;
 
+/// The published time until a stall that is not in sight. The metrics have no way to say "never".
+const NOT_EXPECTED: f64 = 0.0;
+
 /// The estimated memory of one open file handle.
 const OPEN_FILE_BYTES: u64 = 1 << 10;
 
@@ -82,11 +85,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let rates = self.inner.stats.loads.lock().rates(now);
 
         let sealed_max = options.sealed_memtables_max as u64;
-        let sooner = |level0_mark: u64, sealed_mark: u64| {
+        // `None` if, at the current rates, neither count will reach its mark.
+        let seconds_until_either = |level0_mark: u64, sealed_mark: u64| {
             let by_tables = seconds_until(now.level0_tables, level0_mark, rates.level0_tables);
             let by_memtables = seconds_until(now.sealed, sealed_mark, rates.sealed);
-            let in_sight = [by_tables, by_memtables].into_iter().flatten();
-            in_sight.fold(None, |a: Option<f64>, b| Some(a.map_or(b, |a| a.min(b)))).unwrap_or(0.0)
+            by_tables.into_iter().chain(by_memtables).reduce(f64::min)
         };
 
         StallSnapshot {
@@ -97,8 +100,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             level0_tables: now.level0_tables,
             level0_slowdown_tables: slow,
             level0_stop_tables: stop,
-            seconds_to_slowdown: sooner(slow + 1, 2),
-            seconds_to_stop: sooner(stop, sealed_max),
+            seconds_to_slowdown: seconds_until_either(slow + 1, 2).unwrap_or(NOT_EXPECTED),
+            seconds_to_stop: seconds_until_either(stop, sealed_max).unwrap_or(NOT_EXPECTED),
         }
     }
 

@@ -41,25 +41,36 @@ impl Reading {
     fn look_ahead_with(&self, plan: &Plan, extra_bytes: u64) -> LookAhead {
         let record = self.capacity.record;
         let proven_bytes = record.proven_bytes.saturating_sub(self.occupied_bytes);
-        // The reserve file must keep up with the memtables.
-        let budget_bytes_max = plan.reserve_file_bytes / 4;
+
+        // There is nothing to probe for if writers wait already, or if a probe has found the disk's limit.
         if plan.spare_bytes == 0 {
             return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: plan.wal_segment_bytes / 4 };
         }
         if record.limit_bytes.is_some() {
-            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max };
+            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max(plan) };
         }
 
-        // A report that shows no room for a second copy limits the plan already, and a probe would set off
-        // alerts.
+        // A probe takes only a part of what the disk reports as free beyond a second copy of the data. If
+        // there is no such room, the report limits the plan already, and a probe would set off alerts.
         let needed_bytes_max = plan.spare_bytes.saturating_sub(plan.stored_bytes) / 3;
         let needed_bytes = plan.look_ahead_bytes.saturating_add(extra_bytes).min(needed_bytes_max);
-        let budget_bytes = (proven_bytes.saturating_sub(needed_bytes) / NEEDED_PER_WRITTEN_BYTE)
-            .min(budget_bytes_max)
-            .max(plan.look_ahead_bytes / BUDGET_SHARE_MIN)
-            .max(PROBED_BYTES_MIN.min(budget_bytes_max));
-        LookAhead { needed_bytes, proven_bytes, budget_bytes }
+        let surplus_bytes = proven_bytes.saturating_sub(needed_bytes);
+        LookAhead { needed_bytes, proven_bytes, budget_bytes: budget_bytes(plan, surplus_bytes) }
     }
+}
+
+/// What writers may add until the next look, if `surplus_bytes` more than needed are known to be free.
+fn budget_bytes(plan: &Plan, surplus_bytes: u64) -> u64 {
+    let until_surplus_is_used = surplus_bytes / NEEDED_PER_WRITTEN_BYTE;
+    // More frequent looks would cost more than they can find.
+    let bytes_min =
+        (plan.look_ahead_bytes / BUDGET_SHARE_MIN).max(PROBED_BYTES_MIN.min(budget_bytes_max(plan)));
+    until_surplus_is_used.min(budget_bytes_max(plan)).max(bytes_min)
+}
+
+/// The reserve file grows only at a look, and must keep up with the memtables.
+const fn budget_bytes_max(plan: &Plan) -> u64 {
+    plan.reserve_file_bytes / 4
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {

@@ -10,6 +10,7 @@
 //! routing/           finds a key's region and leader, sends one attempt and classifies its result
 //! tso                batches timestamp requests
 //! feed/              the change feed
+//! notices            what a client tells the control region about its own work
 //! families           the names of column families
 //! service/           the gRPC API for applications, without its transport
 //! fence              what requests say about restores and masters; reads the rows that record those
@@ -38,6 +39,7 @@ mod families;
 mod feed;
 mod fence;
 pub(crate) mod gateway;
+mod notices;
 mod reads;
 pub(crate) mod routing;
 pub(crate) mod service;

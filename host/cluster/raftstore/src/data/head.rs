@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nokv_db::core::engine::ReadMode;
-use nokv_db::core::formats::{KeyRef, Kind};
+use nokv_db::core::formats::{KeyRef, Kind, redis};
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{CfId, Db, Entry, MemIndex, Result, Version, Vfs};
 use nokv_proto::v1::Value;
@@ -21,11 +21,14 @@ pub(crate) fn value_head<V: Vfs, I: MemIndex>(
     let key = KeyRef::new(CfId::DEFAULT, key);
     let mode = || budget.map_or(ReadMode::Latest, ReadMode::NonBlocking);
     let mut found = engine.get_unread_in(mode(), key, Version::MAX)?;
+
+    // A value in the value log is not read yet. The meta byte names its Redis type, and only of a plain string
+    // is the head enough.
     if let Some(hit) = found.as_ref().filter(|hit| hit.kind == Kind::Pointer) {
-        if hit.meta == 0
+        if hit.meta == redis::Kind::String as u8
             && let Some((head, unread)) =
                 engine.pointer_head(key, &hit.value, VERSION_HEAD_BYTES, budget.map(Arc::as_ref))
-            && let Ok(value) = value_of(&head, hit.version.0, 0)
+            && let Ok(value) = value_of(&head, hit.version.0, hit.meta)
             && !value.deleted
         {
             return Ok(Some((value, unread)));

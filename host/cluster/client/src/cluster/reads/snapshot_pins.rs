@@ -14,8 +14,6 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::cluster::routing::locate::CONTROL;
-use crate::cluster::routing::send::TxnRefusal;
-use crate::error::Result;
 use crate::net::Net;
 
 /// Interval in milliseconds at which the background task checks whether the oldest snapshot pin must be
@@ -87,8 +85,8 @@ impl<N: Net> Cluster<N> {
                 continue;
             }
 
-            let hold = Command::Hold(v1::Hold { at, ..v1::Hold::default() });
-            let answer = self.send(&CONTROL, &hold, &mut self.backoff()).await;
+            let pin = Command::Hold(v1::Hold { at, ..v1::Hold::default() });
+            let answer = self.send(&CONTROL, &pin, &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
                 // If the control region rejected the reported snapshot pin as too old, report the next oldest
                 // pin at once.
@@ -98,24 +96,5 @@ impl<N: Net> Cluster<N> {
                 lowest = held.lowest;
             }
         }
-    }
-}
-
-#[doc(hidden)]
-impl<N: Net> Cluster<N> {
-    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to
-    /// timestamp `at`. The cluster warns once `at` is older than `lag_ms_max`.
-    ///
-    /// # Errors
-    /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
-    pub async fn report_follower(&self, follower: u64, at: u64, lag_ms_max: u64) -> Result<()> {
-        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max, ..v1::Hold::default() });
-        self.send(&CONTROL, &report, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
-    }
-
-    /// Tells the audit log what this client is about to do. Nodes of earlier releases ignore it.
-    pub async fn declare(&self, purpose: v1::Purpose) -> Result<()> {
-        let hold = Command::Hold(v1::Hold { purpose: purpose.into(), ..v1::Hold::default() });
-        self.send(&CONTROL, &hold, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
     }
 }

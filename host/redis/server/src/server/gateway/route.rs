@@ -32,7 +32,7 @@ use crate::scripts::run::Source;
 use crate::server::attempt::Response;
 use crate::server::clients::client::ClientRef;
 use crate::server::dispatch::Mode;
-use crate::server::gateway::shared::renew;
+use crate::server::gateway::shared::{describe_again, renew};
 use crate::server::pending::{Pending, declared_keys};
 use crate::server::state::{Server, State};
 
@@ -195,7 +195,7 @@ impl Task {
                 admitted = Box::pin(self.admit_growth(&mut units, &mut is_full)).await;
             }
             let route = match admitted {
-                Ok(admitted) => self.route(&mut self.server(), client, &units[..admitted], next),
+                Ok(admitted) => self.route(&self.server(), client, &units[..admitted], next),
                 Err(fail) => {
                     self.server().reject(client, &units.remove(0), fail);
                     continue;
@@ -236,7 +236,7 @@ impl Task {
         self.host.until_attempt_reserved(client).await
     }
 
-    /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`]
+    /// Brings units up to date with the shared state and the script cache. Returns false as [`renew`]
     /// does.
     async fn prepare(&self, client: &ClientRef, units: &mut Vec<Pending>, deadline_ms: u64) -> Answer<bool> {
         self.catch_up(deadline_ms).await?;
@@ -244,8 +244,8 @@ impl Task {
             return Ok(false);
         }
         if units[0].needs_server && Box::pin(self.fetch_scripts(&units[0], deadline_ms)).await? {
-            // No version is this high, so the unit is described again, with its scripts.
-            units[0].version = u64::MAX;
+            // The route of a script depends on its text, which has only now arrived.
+            describe_again(&mut self.server(), client, &mut units[0]);
             return Ok(renew(&mut self.server(), client, units));
         }
         Ok(!self.note_scripts(units).await || renew(&mut self.server(), client, units))
@@ -342,57 +342,65 @@ impl Frontend {
     }
 
     /// The route of the first unit, and how many units take it together.
-    fn route(&self, server: &mut Server, client: &ClientRef, units: &[Pending], next: Next) -> Route {
-        // The units before the first that tracking concerns are routed like those of any client.
+    fn route(&self, server: &Server, client: &ClientRef, units: &[Pending], next: Next) -> Route {
+        // Only a transaction tells the client's cache what was read. Reads and writes do not share one,
+        // because the invalidation for a write must not overtake the reply of an earlier read.
         let untracked = untracked(server, client, units);
         if untracked == 0 {
-            // The invalidation for a write must not overtake the reply of an earlier read.
             let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
-            let shared =
-                if client.borrow().routing.may_share() { shareable(server, &units[..alike]) } else { 0 };
-            return Route::Transaction { reason: Reason::Tracking, count: shared.max(1) };
+            let count = shareable(server, client, &units[..alike]).max(1);
+            return Route::Transaction { reason: Reason::Tracking, count };
         }
-
         let units = &units[..untracked];
-        let first = self.region_of(server, &units[0]).and_then(|region| {
-            let is_declined = next != Next::Any || self.detours.borrow_mut().skips(&units[0], region);
-            if is_declined { Err(Reason::Declined) } else { Ok(region) }
-        });
-        let run = first.map_or(0, |region| self.run_length(server, units, region));
 
+        // Clients that contend for keys share their commits.
+        let leader = self.leader_of(server, &units[0], next);
+        if (leader.is_err() && units[0].is_compound()) || self.joins_group(server, client, units) {
+            let reason = leader.err().unwrap_or(Reason::Contention);
+            return Route::Transaction { reason, count: related(server, client, units) };
+        }
+
+        // A unit that no leader takes is a transaction, which the next commands of a pipeline may share.
+        let region = match leader {
+            Ok(region) => region,
+            Err(reason) if next == Next::Transaction => return Route::Transaction { reason, count: 1 },
+            Err(reason) => {
+                return Route::Transaction { reason, count: shareable(server, client, units).max(1) };
+            }
+        };
+
+        // The leader takes all that follows in its region, unless the pipeline soon goes on elsewhere.
+        let in_region = self.run_length(server, units, region);
+        let shared = if in_region < RUN_MIN { shareable(server, client, units) } else { 0 };
+        if shared > in_region && self.is_transaction_faster(server, &units[..shared], in_region) {
+            return Route::Transaction { reason: Reason::Regions, count: shared };
+        }
+        Route::Leader { region, count: in_region }
+    }
+
+    /// The region to whose leader a unit is sent, or why it is sent to none.
+    fn leader_of(&self, server: &Server, unit: &Pending, next: Next) -> Result<u64, Reason> {
+        let region = self.region_of(server, unit)?;
+        let is_declined = next == Next::Transaction || self.detours.borrow_mut().skips(unit, region);
+        if is_declined { Err(Reason::Declined) } else { Ok(region) }
+    }
+
+    /// Returns whether the first unit writes keys for which other clients are sharing commits.
+    fn joins_group(&self, server: &Server, client: &ClientRef, units: &[Pending]) -> bool {
         let keys = || declared_keys(&units[..1], &server.keys);
-        let joins = || {
-            units[0].writes()
-                && (units[0].is_compound() || units.len() == 1)
-                && self.contention.borrow_mut().has_groups(keys, || self.router.now_ms())
-                && may_join(client, &units[0])
-        };
-        if (first.is_err() && units[0].is_compound()) || joins() {
-            return Route::Transaction {
-                reason: first.err().unwrap_or(Reason::Contention),
-                count: related(server, client, units),
-            };
-        }
+        units[0].writes()
+            && (units[0].is_compound() || units.len() == 1)
+            && self.contention.borrow_mut().has_groups(keys, || self.router.now_ms())
+            && may_join(client, &units[0])
+    }
 
-        let shared =
-            if client.borrow().routing.may_share() && run < RUN_MIN { shareable(server, units) } else { 0 };
-        // Two batches for leaders take four round trips, and a transaction that writes takes five.
-        let jumps = |rest: &[Pending]| match self.region_of(server, &rest[0]) {
-            Ok(second) => {
-                !units[..shared].iter().any(Pending::writes)
-                    || self.run_length(server, rest, second) < rest.len()
-            }
-            Err(_) => true,
-        };
-
-        let reason = first.err().unwrap_or(Reason::Regions);
-        match first {
-            Ok(region) if shared <= run || !jumps(&units[run..shared]) => {
-                Route::Leader { region, count: run }
-            }
-            _ if next == Next::Transaction => Route::Transaction { reason, count: 1 },
-            _ => Route::Transaction { reason, count: shared.max(1) },
-        }
+    /// Returns whether one transaction runs `units` in fewer round trips than their leaders, of which the first
+    /// would take `in_first` units. Each leader takes two, and a transaction two, or five if it writes.
+    fn is_transaction_faster(&self, server: &Server, units: &[Pending], in_first: usize) -> bool {
+        let rest = &units[in_first..];
+        let Ok(second) = self.region_of(server, &rest[0]) else { return true };
+        let needs_third_leader = || self.run_length(server, rest, second) < rest.len();
+        !units.iter().any(Pending::writes) || needs_third_leader()
     }
 
     /// The region whose leader can run a unit, as far as this gateway knows.
@@ -440,16 +448,16 @@ impl Frontend {
         let weight_of = |unit: &Pending| if unit.is_compound() { COMPOUND_WEIGHT } else { 1 };
         let mut bytes = units[0].size();
         let mut weight = weight_of(&units[0]);
-        let follows = units.windows(2).take_while(|pair| {
-            bytes += pair[1].size();
-            weight += weight_of(&pair[1]);
+        let follows = units.array_windows().take_while(|[previous, unit]| {
+            bytes += unit.size();
+            weight += weight_of(unit);
             // A batch that begins with a read takes no write, so that its replies are not stored.
-            (units[0].writes() || !pair[1].writes())
+            (units[0].writes() || !unit.writes())
                 && weight <= BATCH_MAX
                 && bytes <= BATCH_BYTES_MAX
-                && !wakes_clients(server, &pair[0])
-                && !pair[1].entry.command.flags.has(Flags::KEYLESS)
-                && self.region_of(server, &pair[1]).is_ok_and(|other| other == region)
+                && !wakes_clients(server, previous)
+                && !unit.entry.command.flags.has(Flags::KEYLESS)
+                && self.region_of(server, unit).is_ok_and(|other| other == region)
         });
         1 + follows.count()
     }
@@ -530,18 +538,22 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
         return 1;
     }
     let mut bytes = units[0].bytes;
-    let follows = units.windows(2).take(SHARED_MAX - 1).take_while(|pair| {
-        bytes += pair[1].bytes;
-        is_plain(&pair[1])
+    let follows = units.array_windows().take(SHARED_MAX - 1).take_while(|[previous, unit]| {
+        bytes += unit.bytes;
+        is_plain(unit)
             && bytes <= BATCH_BYTES_MAX
-            && !wakes_clients(server, &pair[0])
-            && units[0].keys.iter().take(KEYS_MAX).any(|key| pair[1].keys.contains(key))
+            && !wakes_clients(server, previous)
+            && units[0].keys.iter().take(KEYS_MAX).any(|key| unit.keys.contains(key))
     });
     1 + follows.count()
 }
 
 /// How many units may share one transaction.
-fn shareable(server: &Server, units: &[Pending]) -> usize {
+fn shareable(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
+    if !client.borrow().routing.may_share() {
+        return 0;
+    }
+
     let mut bytes = 0;
     let mut follows_wake = false;
     let mut flags = Flags(0);

@@ -39,7 +39,7 @@ use crate::fail::{Answer, Fail};
 use crate::scripts::libraries::stored_texts;
 use crate::server::clients::client::ClientRef;
 use crate::server::gateway::inbound::role::apply_role;
-use crate::server::pending::Pending;
+use crate::server::pending::{Deferral, Pending};
 use crate::server::state::{Server, State};
 use crate::store::backend::{CommitError, Table, Unchanged};
 use crate::store::keyspace::Keyspace;
@@ -392,6 +392,14 @@ impl Frontend {
     }
 }
 
+/// Works out anew what a unit needs, from the current users, settings and scripts.
+pub(super) fn describe_again(server: &mut Server, client: &ClientRef, unit: &mut Pending) {
+    let args = std::mem::take(&mut unit.unit.args);
+    let multi = unit.unit.multi.take();
+    let renewed = server.defer(client, unit.entry, (&borrowed(&args), multi), Deferral::Slow);
+    unit.renew(renewed);
+}
+
 /// Admits the units of a client again if the shared state has changed since. Returns false if the first one
 /// was refused, which gives it its reply, or if the change has disconnected the client.
 pub(super) fn renew(server: &mut Server, client: &ClientRef, units: &mut Vec<Pending>) -> bool {
@@ -400,15 +408,7 @@ pub(super) fn renew(server: &mut Server, client: &ClientRef, units: &mut Vec<Pen
     }
     let version = server.state.remote_status.version;
     for unit in units.iter_mut().filter(|unit| unit.version != version) {
-        let args = std::mem::take(&mut unit.unit.args);
-        let multi = unit.unit.multi.take();
-        let renewed = server.defer(
-            client,
-            unit.entry,
-            (&borrowed(&args), multi),
-            crate::server::pending::Deferral::Slow,
-        );
-        unit.renew(renewed);
+        describe_again(server, client, unit);
     }
     let Err(fail) = server.readmit(client, &units[0]) else { return true };
     server.fail(client, &units.remove(0), fail);
