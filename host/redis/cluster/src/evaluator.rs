@@ -111,11 +111,10 @@ fn run_batches(
     let mut number = start.checked_add(2)?;
     let mut code = units::read_code(program.code)?;
     let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
-    let mut spare = Vec::new();
     runner.begin_request();
 
     for batch in program.batches {
-        let (mut batch, count) = units::read_batch(batch, spare)?;
+        let (mut batch, count) = units::read_batch(batch)?;
         batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;
         number = numbers.end;
@@ -132,7 +131,6 @@ fn run_batches(
 
         units::append_report(&mut reports, report, &batch.caller, lock);
         code = batch.caller.code;
-        spare = batch.units;
     }
 
     let (rows, index_entries) = region.finish()?;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use bytes::Bytes;
 use nokv_core::formats::redis::SPACES;
 
 use crate::commands::Settings;
@@ -14,7 +15,14 @@ use crate::store::backend::Unchanged;
 use crate::store::effects::{Class, Listeners};
 
 /// A command with its arguments.
-pub type Args = Vec<Vec<u8>>;
+pub type Args = Vec<Bytes>;
+/// The rules of a user, as `ACL SETUSER` takes them.
+pub type Rules = Vec<Vec<u8>>;
+
+/// Copies borrowed arguments.
+pub fn owned(args: &[&[u8]]) -> Args {
+    args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()
+}
 
 /// A key with its key space.
 pub type SpaceKey = (u8, Vec<u8>);
@@ -97,7 +105,7 @@ pub struct Caller {
     /// The classes of keyspace events to report.
     pub events: Class,
     /// The name and ACL rules of the user; `None` if the user is allowed everything that the units could do.
-    pub user: Option<Args>,
+    pub user: Option<Rules>,
     /// The scripts and libraries that the units call.
     pub code: Vec<Code>,
     /// The subscribers.

@@ -12,7 +12,7 @@ use std::time::Instant;
 use nokv_core::Error;
 use nokv_core::formats::redis::Kind;
 use nokv_redis_data::commands::{self as data, Session, Wait};
-use nokv_redis_data::unit::{Args, Multi};
+use nokv_redis_data::unit::Multi;
 
 use crate::catalog::{Catalog, Spec};
 use crate::changes;
@@ -80,8 +80,8 @@ impl<'a> Deref for Borrowed<'a> {
 
 /// Borrows the arguments of a command.
 #[inline]
-pub fn borrowed(args: &Args) -> Borrowed<'_> {
-    Borrowed::new(args.iter().map(Vec::as_slice))
+pub fn borrowed(args: &[impl AsRef<[u8]>]) -> Borrowed<'_> {
+    Borrowed::new(args.iter().map(AsRef::as_ref))
 }
 
 /// A unit with borrowed arguments.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use nokv_redis_data::unit::{Args, Calls};
+use nokv_redis_data::unit::{Args, Calls, owned};
 
 use crate::catalog::Spec;
 
@@ -92,8 +92,7 @@ impl Journal {
     }
 
     fn copy(&mut self, args: &[&[u8]]) -> Option<Args> {
-        self.has_room(args.iter().map(|arg| ITEM_BYTES + arg.len()).sum())
-            .then(|| args.iter().map(|arg| arg.to_vec()).collect())
+        self.has_room(args.iter().map(|arg| ITEM_BYTES + arg.len()).sum()).then(|| owned(args))
     }
 
     /// Records the start of a nested command.

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use nokv_redis_data::unit::{Args, Caller};
+use nokv_redis_data::unit::{Caller, Rules};
 
 use crate::executor::WOULD_BLOCK;
 use crate::fail::Answer;
@@ -18,7 +18,7 @@ pub struct Runtime {
     pub cache: ScriptCache,
     pub libraries: Libraries,
     parse_user: ParseUser,
-    users: Vec<(Args, Rc<dyn Permissions>)>,
+    users: Vec<(Rules, Rc<dyn Permissions>)>,
 }
 
 impl Runtime {
@@ -45,7 +45,7 @@ impl Runtime {
         }
     }
 
-    fn user(&mut self, rules: &Args) -> Option<Rc<dyn Permissions>> {
+    fn user(&mut self, rules: &Rules) -> Option<Rc<dyn Permissions>> {
         if let Some((_, user)) = self.users.iter().find(|(known, _)| known == rules) {
             return Some(user.clone());
         }

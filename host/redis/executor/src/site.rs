@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nokv_redis_data::commands::{Host, Session};
 use nokv_redis_data::cursors::Cursors;
-use nokv_redis_data::unit::{Args, Caller};
+use nokv_redis_data::unit::{Caller, Rules};
 use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Spec};
@@ -87,7 +87,7 @@ pub trait Permissions {
 }
 
 /// Parses [`Caller::user`]. Returns `None` if a rule is invalid.
-pub type ParseUser = fn(&Args) -> Option<Rc<dyn Permissions>>;
+pub type ParseUser = fn(&Rules) -> Option<Rc<dyn Permissions>>;
 
 /// The substitute for the server's state on a worker or region leader.
 pub struct Detached<'d> {

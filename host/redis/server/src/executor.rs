@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nokv_redis_data::commands::Session;
-use nokv_redis_data::unit::{Args, Multi};
+use nokv_redis_data::unit::{Multi, Rules};
 use nokv_redis_executor::catalog::Spec;
 use nokv_redis_executor::executor;
 pub use nokv_redis_executor::executor::{Borrowed, Executor, WOULD_BLOCK, borrowed, would_block};
@@ -65,7 +65,7 @@ pub fn leader_runner() -> Runner {
 }
 
 /// Builds a user from its name and its rules.
-pub(crate) fn parse_user(rules: &Args) -> Option<Rc<dyn Permissions>> {
+pub(crate) fn parse_user(rules: &Rules) -> Option<Rc<dyn Permissions>> {
     let (name, rest) = rules.split_first()?;
     let mut user = User::nothing(std::str::from_utf8(name).ok()?);
     rest.iter().try_for_each(|rule| user.apply(rule)).ok()?;

@@ -25,7 +25,8 @@ fn append(letter: &str) -> UnitBatch<Cow<'static, Unit>> {
         code: Vec::new(),
         audience: Audience::default(),
     };
-    let unit = Unit { args: ["APPEND", "log", letter].map(Vec::from).into(), ..Unit::default() };
+    let unit =
+        Unit { args: ["APPEND", "log", letter].map(|arg| Vec::from(arg).into()).into(), ..Unit::default() };
     UnitBatch {
         caller,
         units: vec![Cow::Owned(unit)],

@@ -90,8 +90,10 @@ impl Bench {
 
     /// Runs commands in one request. Also returns whether the first command that is not done was postponed.
     fn batch(&mut self, writes: bool, commands: &[String]) -> (UnitReport, bool) {
-        let unit =
-            |command: &String| Unit { args: command.split(' ').map(Vec::from).collect(), ..Unit::default() };
+        let unit = |command: &String| Unit {
+            args: command.split(' ').map(|arg| Vec::from(arg).into()).collect(),
+            ..Unit::default()
+        };
         let caller = Caller {
             db: 0,
             spaces: std::array::from_fn(|space| space as u8),

@@ -97,10 +97,11 @@ mod tests {
                 commands: vec![RedisArgs { args: vec![bytes.clone(); 2] }; 2],
                 watches: vec![watch_of(&watched)],
             };
-            let command = RedisCommand { args: vec![bytes.clone()], multi: Some(multi), ready: Some(bytes) };
+            let command =
+                RedisCommand { args: vec![bytes.clone()], multi: Some(multi), ready: Some(bytes.clone()) };
             let multi =
-                Multi { commands: vec![vec![arg.clone(); 2]; 2], watches: vec![watched], is_broken: false };
-            let unit = Unit { args: vec![arg.clone()], multi: Some(multi), ready: Some(arg) };
+                Multi { commands: vec![vec![bytes.clone(); 2]; 2], watches: vec![watched], is_broken: false };
+            let unit = Unit { args: vec![bytes], multi: Some(multi), ready: Some(arg) };
             let mut out = Vec::new();
             write_unit(&mut out, &unit);
             assert_eq!(out, RedisBatch { commands: vec![command], ..RedisBatch::default() }.encode_to_vec());

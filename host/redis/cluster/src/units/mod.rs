@@ -100,9 +100,9 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
     out
 }
 
-/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. Reuses the
-/// buffers of `units`, which an earlier batch has left.
-pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(UnitBatch, u64)> {
+/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. The arguments
+/// share the buffer of the request.
+pub(crate) fn read_batch(batch: RedisBatch) -> Option<(UnitBatch, u64)> {
     let db = space(batch.db)?;
     let mut spaces = unswapped();
     spaces.swap(db.into(), space(batch.space)?.into());
@@ -121,10 +121,7 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
         caller.channels.into_iter().map(|of| (listeners(of.sharded), of.name.into(), size(of.count)));
     let patterns = caller.patterns.into_iter().map(|of| (of.name.into(), size(of.count)));
 
-    units.resize_with(batch.commands.len(), Unit::default);
-    for (command, unit) in batch.commands.into_iter().zip(&mut units) {
-        read_unit(command, unit)?;
-    }
+    let units = batch.commands.into_iter().map(read_unit).collect::<Option<_>>()?;
 
     let units = UnitBatch {
         caller: Caller {
@@ -154,7 +151,7 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
     Some((units, caller.numbers.into()))
 }
 
-fn read_unit(RedisCommand { args, multi, ready }: RedisCommand, unit: &mut Unit) -> Option<()> {
+fn read_unit(RedisCommand { args, multi, ready }: RedisCommand) -> Option<Unit> {
     let read_watch = |watch: RedisWatch| {
         let condition =
             Unchanged { table: Table::Keys(space(watch.space)?), key: watch.key.into(), since: watch.since };
@@ -162,20 +159,13 @@ fn read_unit(RedisCommand { args, multi, ready }: RedisCommand, unit: &mut Unit)
     };
     let multi = match multi {
         Some(RedisMulti { commands, watches }) => Some(Multi {
-            commands: commands.into_iter().map(|command| each(command.args)).collect(),
+            commands: commands.into_iter().map(|command| command.args).collect(),
             watches: watches.into_iter().map(read_watch).collect::<Option<_>>()?,
             is_broken: false,
         }),
         None => None,
     };
-    unit.args.resize_with(args.len(), Vec::new);
-    for (arg, buffer) in args.iter().zip(&mut unit.args) {
-        buffer.clear();
-        buffer.extend_from_slice(arg);
-    }
-    unit.multi = multi;
-    unit.ready = ready.map(Vec::from);
-    Some(())
+    Some(Unit { args, multi, ready: ready.map(Vec::from) })
 }
 
 /// Encodes a report as the next element of `RedisReports.reports`. The replies are copied straight to `out`.

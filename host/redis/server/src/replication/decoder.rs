@@ -8,7 +8,6 @@
 use std::borrow::Cow;
 
 use nokv_redis_data::envelope;
-use nokv_redis_data::unit::Args;
 
 use super::equivalents::translate;
 use super::times::absolute;
@@ -37,7 +36,7 @@ pub struct Command<'a> {
     pub wants_ack: bool,
     args: Vec<&'a [u8]>,
     /// Replaces `args` if they have a relative TTL.
-    timed: Option<Args>,
+    timed: Option<Vec<Vec<u8>>>,
 }
 
 impl Command<'_> {

@@ -1,7 +1,7 @@
 //! A unit that has left the inline route: it owns its arguments, and knows what it needs.
 
 use nokv_redis_data::cursors;
-use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
+use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit, owned};
 use nokv_redis_executor::catalog::Needs;
 
 use crate::commands::{Entry, Flags, Keys};
@@ -9,8 +9,7 @@ use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::server::clients::client::ClientRef;
 use crate::server::remote::Topic;
-use crate::server::state::Server;
-use crate::server::state::State;
+use crate::server::state::{Server, State};
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
 
@@ -186,7 +185,7 @@ impl Server {
     ) -> Pending {
         let mut pending = Pending {
             entry,
-            unit: Unit { args: args.iter().map(|arg| arg.to_vec()).collect(), multi: None, ready: None },
+            unit: Unit { args: owned(args), multi: None, ready: None },
             flags: Flags(0),
             keys: Vec::new(),
             db: client.borrow().db,

@@ -4,6 +4,7 @@
 //! sends the command again.
 
 use nokv_core::formats::redis::SPACES;
+use nokv_redis_data::unit::Bytes;
 
 use super::Master;
 use crate::fail::Answer;
@@ -19,9 +20,8 @@ impl Master {
         let (selected, queued) = {
             let client = self.client.borrow();
             let args = client.queue.iter().flat_map(|queue| &queue.commands).flat_map(|args| args.iter());
-            let is_key =
-                |arg: &&Vec<u8>| crate::commands::args::check_name(arg).is_ok() && slots.contains(arg);
-            (self.db_after(), Vec::from_iter(args.filter(is_key).cloned()))
+            let is_key = |arg: &&Bytes| crate::commands::args::check_name(arg).is_ok() && slots.contains(arg);
+            (self.db_after(), Vec::from_iter(args.filter(is_key).map(|key| key.to_vec())))
         };
 
         let backend = server.keys.txn().backend().clone();

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nokv_core::read::fetch::Fetch;
-use nokv_redis_data::unit::Multi;
+use nokv_redis_data::unit::{Args, Multi};
 use tokio::sync::Notify;
 
 use super::parts::{Input, Link, Output, Profile, Replication, Subscribed};
@@ -58,7 +58,7 @@ pub enum ReplyMode {
 #[derive(Debug, Default)]
 pub struct Queue {
     /// The arguments of each command.
-    pub commands: Vec<Vec<Vec<u8>>>,
+    pub commands: Vec<Args>,
     /// A command could not be queued, so `EXEC` aborts.
     pub is_broken: bool,
     /// Approximate total size in bytes.

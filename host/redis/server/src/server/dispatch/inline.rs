@@ -95,7 +95,7 @@ impl Server {
         // cache.
         let is_tentative =
             self.state.is_portable(request) || flags.has(Flags::READ) || entry.command.name == "watch";
-        let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
+        let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(|arg| &arg[..]));
         if is_tentative && is_large(args.iter().copied().chain(queued)) {
             return Err(Deferral::Slow);
         }
@@ -318,7 +318,7 @@ impl State {
         let is_portable = |entry| self.table.data(entry).is_some() || entry.command.flags.has(Flags::SCRIPT);
         let Some(multi) = request.multi else { return is_portable(request.entry) };
         multi.commands.iter().all(|args| {
-            let name = [0, 1].map(|at| args.get(at).map_or(&[][..], Vec::as_slice));
+            let name = [0, 1].map(|at| args.get(at).map_or(&[][..], |arg| arg));
             self.table.named(&name).is_some_and(is_portable)
         })
     }

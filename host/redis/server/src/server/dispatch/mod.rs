@@ -25,7 +25,7 @@
 //! 3. Without a scheduler, as under [`Server::request`], every unit runs inline and blocks.
 
 use nokv_core::read::fetch::{Fetch, Missed};
-use nokv_redis_data::unit::Multi;
+use nokv_redis_data::unit::{Multi, owned};
 
 use super::access::{is_http_request, is_of_multi};
 use super::clients::client::{ClientRef, Queue, ReplyMode, take_multi};
@@ -201,7 +201,7 @@ impl Server {
             && !is_of_multi(entry.command)
         {
             queue.bytes += args.iter().map(|arg| arg.len() + ARG_OVERHEAD).sum::<usize>();
-            queue.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
+            queue.commands.push(owned(args));
             return Ok(Admitted::Answered(Reply::Status("QUEUED".into())));
         }
         Ok(Admitted::Run(entry, room))

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use nokv_redis_data::unit::{Audience, Caller, SpaceKey, Unit};
+use nokv_redis_data::unit::{Audience, Caller, SpaceKey, Unit, owned};
 use nokv_redis_executor::batch::{Stop, UnitBatch, UnitReport};
 use tokio::sync::oneshot;
 
@@ -107,7 +107,7 @@ impl Task {
         else {
             return true;
         };
-        let args = [&b"TYPE"[..], &key.name].map(<[u8]>::to_vec).into();
+        let args = owned(&[b"TYPE", &key.name]);
         batch.units = vec![Cow::Owned(Unit { args, ..Unit::default() })];
         batch.writes = false;
         let sent_ms = self.router.now_ms();
@@ -220,10 +220,8 @@ fn expiry_batch<'k>(
 
     // Accessing an expired key deletes it. On a live key this write does nothing, because 0 is never
     // greater than its expiry time.
-    let unit = |key: &Vec<u8>| Unit {
-        args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
-        ..Unit::default()
-    };
+    let unit =
+        |key: &Vec<u8>| Unit { args: owned(&[b"PEXPIREAT", key, b"0", b"XX", b"GT"]), ..Unit::default() };
 
     let batch = UnitBatch {
         caller,

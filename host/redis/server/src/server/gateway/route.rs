@@ -337,7 +337,7 @@ impl Frontend {
     /// yet.
     fn is_keyless_script(&self, unit: &Pending) -> bool {
         unit.entry.command.flags.has(Flags::SCRIPT)
-            && unit.unit.args[2] == b"0"
+            && unit.unit.args[2] == "0"
             && !self.is_self_contained(unit.entry, &borrowed(&unit.unit.args))
     }
 

@@ -11,7 +11,6 @@
 //! | `named RUN_ID` | none; a Sentinel has named that server as the master |
 
 use nokv_redis_data::cursors;
-use nokv_redis_data::unit::Args;
 
 use crate::commands::{Call, Entry, clients, info};
 use crate::server::state::State;
@@ -54,7 +53,7 @@ impl State {
 impl Call<'_> {
     /// What the peers have answered to a query of this client's unit.
     pub(crate) fn peer_answers(&self, query: &[&[u8]]) -> Vec<String> {
-        let query: Args = query.iter().map(|arg| arg.to_vec()).collect();
+        let query: Vec<Vec<u8>> = query.iter().map(|arg| arg.to_vec()).collect();
         self.client.borrow().routing.peer_answers.get(&query).cloned().unwrap_or_default()
     }
 

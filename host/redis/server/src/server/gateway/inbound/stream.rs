@@ -11,7 +11,7 @@ use std::sync::Arc;
 use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
 use nokv_redis_data::commands::Settings;
-use nokv_redis_data::unit::Args;
+use nokv_redis_data::unit::{Args, owned};
 
 use super::retry::Retry;
 use super::rows::{Rows, announce_position, committed, settle_position};
@@ -78,7 +78,7 @@ impl Batches {
                 Some(name) if is(name, "multi") => self.in_multi = true,
                 Some(name) if is(name, "exec") => self.in_multi = false,
                 Some(name) if !is(name, "ping") => {
-                    self.open.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
+                    self.open.commands.push(owned(&args));
                 }
                 _ => {}
             }
@@ -242,7 +242,7 @@ impl<'c> Runner<'c> {
         attempt.session.settings = self.context.settings;
         attempt.run(&mut self.state, keys, &self.client, |executor| {
             let mut missed = None;
-            for args in commands.map(borrowed) {
+            for args in commands.map(|args| borrowed(args)) {
                 let result = table.resolve(&args).and_then(|entry| {
                     if is_trial && table.data(entry).is_none() {
                         Err(crate::executor::WOULD_BLOCK)
@@ -275,7 +275,7 @@ mod tests {
     fn stream(lines: &[&str]) -> Vec<u8> {
         let mut bytes = Vec::new();
         lines.iter().for_each(|line| {
-            push_command(&mut bytes, &line.split_whitespace().map(Vec::from).collect::<Args>())
+            push_command(&mut bytes, &line.split_whitespace().map(Vec::from).collect::<Vec<_>>())
         });
         bytes
     }

@@ -10,8 +10,6 @@
 //! ```
 //! Tags are hexadecimal, numbers big-endian. Bodies 01 to 03 are requests, which each sender numbers from 1.
 
-use nokv_redis_data::unit::Args;
-
 use crate::server::gateway::signals::{numbers, take_number};
 use crate::server::remote::{Subscription, Topic};
 
@@ -28,7 +26,7 @@ pub(super) struct Message {
 pub(super) enum Body {
     Counts(Vec<(Subscription, u32)>),
     Complete { since: u64 },
-    Query { acts: bool, words: Args },
+    Query { acts: bool, words: Vec<Vec<u8>> },
     Answer { to: u64, text: String },
     Resend { to: u64 },
 }

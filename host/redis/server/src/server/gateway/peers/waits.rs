@@ -1,7 +1,5 @@
 //! The steps that wait for the answers of other gateways.
 
-use nokv_redis_data::unit::Args;
-
 use super::PEER_WAIT_MS;
 use crate::executor::borrowed;
 use crate::server::clients::client::ClientRef;
@@ -75,7 +73,7 @@ impl Task {
             let args = borrowed(args);
             let Ok(entry) = table.resolve(&args) else { continue };
             let Some(query) = peer_query(entry, &args) else { continue };
-            let words: Args = query.iter().map(|word| word.to_vec()).collect();
+            let words: Vec<Vec<u8>> = query.iter().map(|word| word.to_vec()).collect();
             let is_new = {
                 let known = &client.borrow().routing.peer_answers;
                 known.len() < QUERIES_MAX && !known.contains_key(&words)
