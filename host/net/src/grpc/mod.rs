@@ -9,7 +9,6 @@
 //! headers         the method, content type and deadline of a request
 //! call, inbound   one gRPC call and its request messages
 //! rights          permissions on key ranges
-//! reloaded        reloads files when they change
 //! tls             TLS handshakes
 //! outgoing        ends a connection to a store whose certificate is revoked
 //! ```

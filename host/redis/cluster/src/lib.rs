@@ -13,12 +13,11 @@
 //!   batcher      queues units per region, and sends them to the leaders
 //!   loader       moves data in: fenced commits
 //!   view         one snapshot for a dump
-//! evaluator      runs them there; `region` is its backend
+//! evaluator      runs units at a leader; `region` is its backend
 //! units          the wire format of units and their reports
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
 //! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
 //! field_expiry   when hashes with field expiries may be stored
-//! packing        when small collections may be stored in one row
 //! admission      the limits and version rules for promotion, restore and import
 //! overwrite      plain writes to keys that may hold Redis data
 //! events         the message bus between gateways; `messages` is its wire format

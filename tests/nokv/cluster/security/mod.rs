@@ -22,6 +22,7 @@ mod formats;
 mod gateway;
 mod health;
 mod issuing;
+mod restricted_gateway;
 mod revocation;
 mod rights;
 

@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod figures;
+mod headers;
 mod links;
 mod parity;
 mod redis_server;

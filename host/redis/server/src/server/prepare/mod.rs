@@ -2,10 +2,11 @@
 //! and for a write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
-//! framer    parses the requests in a connection's input
-//! preparer  runs them, and changes nothing
-//! hints     keeps the results until the connection reaches their requests
-//! adopt     validates a result, and uses it in place of the command's handler
+//! framer     parses the requests in a connection's input
+//! preparer   runs them, and changes nothing
+//! lookahead  keeps the results until the connection reaches their requests
+//! credit     bounds the memory that is in no client's account
+//! adopt      validates a result, and uses it in place of the command's handler
 //! ```
 //! 1. A result is a hint. Dropping it is always right.
 //! 2. A result belongs to a position in the input. If the framer errs, no request begins there.

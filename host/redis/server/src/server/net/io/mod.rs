@@ -6,7 +6,6 @@
 //! pipe      the only state that the two ends share
 //! pump      the other end: socket calls, TLS and preparation
 //! doorbell  wakes the tasks of another thread, once for all that were ready together
-//! credit    bounds the memory that is in no client's account
 //! ```
 //! 1. A socket is read only when its connection asks for input, so every limit on input still holds a client
 //!    back.
