@@ -24,4 +24,4 @@ pub const SERVER_SUBDIR: &str = "nokv";
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub use crate::kept_copies::{EMBEDDED_DIR, PROMOTION_DIR, dumps, kept_copies, remaining_copies};
 #[cfg(feature = "process")]
-pub use crate::process::{conditions, system, units};
+pub use crate::process::{cache_loan::CacheLoan, conditions, system, units};

@@ -4,7 +4,7 @@ pub use crate::audit;
 #[cfg(feature = "grpc")]
 pub use crate::grpc::listen::{Connections, LocalConnection};
 #[cfg(feature = "grpc")]
-pub use crate::grpc::quota::{StoreLimits, UNAUTHENTICATED_MIN};
+pub use crate::grpc::quota::{REQUEST_COPIES, StoreLimits, UNAUTHENTICATED_MIN};
 pub use crate::listener::ShutdownOnDrop;
 #[cfg(feature = "tls")]
 pub use crate::pem::crl::RevocationList;

@@ -49,7 +49,7 @@ impl Listener {
         Ok(Self {
             config,
             request_bytes,
-            lends: shares.lends,
+            lends: shares.redis_lends(),
             host: None,
             address,
             is_encrypted,

@@ -16,6 +16,8 @@ const UNAUTHENTICATED: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftMemory {
     unit: usize,
+    /// Whether the caches may borrow the memory that clients leave idle.
+    pub lends: bool,
 }
 
 impl Default for RaftMemory {
@@ -26,13 +28,13 @@ impl Default for RaftMemory {
 
 impl RaftMemory {
     /// The smallest limits with which a store works.
-    pub const MIN: Self = Self { unit: MIB };
+    pub const MIN: Self = Self { unit: MIB, lends: false };
     /// The default limits. Larger ones gain nothing.
-    pub const MAX: Self = Self { unit: 32 * MIB };
+    pub const MAX: Self = Self { unit: 32 * MIB, lends: false };
 
     /// Returns the largest limits whose [`Self::total`] is at most `bytes`, or [`Self::MIN`].
     pub fn within(bytes: usize) -> Self {
-        let all = (1..=Self::MAX.unit / MIB).map(|mib| Self { unit: mib * MIB });
+        let all = (1..=Self::MAX.unit / MIB).map(|mib| Self { unit: mib * MIB, lends: false });
         all.rev().find(|memory| memory.total() <= bytes).unwrap_or(Self::MIN)
     }
 

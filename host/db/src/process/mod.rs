@@ -1,5 +1,6 @@
-//! What the servers and the command line report about their process.
+//! The process of a server or a command: its health, its resources, and how they are shown.
 
+pub mod cache_loan;
 pub mod conditions;
 pub mod system;
 pub mod units;

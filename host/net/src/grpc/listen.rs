@@ -10,13 +10,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_db::core::table::TableShared;
+use nokv_db::internal::CacheLoan;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::authenticator::Peer;
 use super::connection::Server;
-use super::quota::{Class, ConnectionQuota, Slot, StoreLimits};
+use super::quota::{Class, ConnectionQuota, REQUEST_COPIES, Slot, StoreLimits};
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
 use crate::audit::{Actor, Port};
 use crate::listener::ShutdownOnDrop;
@@ -24,6 +26,8 @@ use crate::listener::ShutdownOnDrop;
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed `accept`, for example when the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
+/// How often the loan to the caches may grow by a step.
+const LOAN_INTERVAL: Duration = Duration::from_millis(500);
 /// The first byte of a TLS handshake.
 const TLS_HELLO: u8 = 0x16;
 
@@ -57,6 +61,16 @@ impl Connections {
     /// Creates the quota for clients and for other stores.
     pub fn new(limits: ConnectionLimits, stores: StoreLimits) -> Self {
         Self { limits, quota: ConnectionQuota::new(limits, stores) }
+    }
+
+    /// Lends the memory that clients leave idle to `caches`. The loan grows while this runs.
+    pub async fn lend_to(self, caches: Arc<TableShared>) {
+        let client_memory = REQUEST_COPIES.saturating_mul(self.limits.client_bytes);
+        let loan = self.quota.loan.get_or_init(|| CacheLoan::new(caches, client_memory));
+        loop {
+            loan.tick(self.quota.client_memory());
+            tokio::time::sleep(LOAN_INTERVAL).await;
+        }
     }
 
     /// Admits a client of this process.

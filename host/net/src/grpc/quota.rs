@@ -11,13 +11,16 @@
 //! 5. Charging memory takes no lock below the limit, because every thread does it for every request.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use nokv_db::internal::CacheLoan;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+/// A request is held twice: as it arrived, and decoded. It is charged once.
+pub const REQUEST_COPIES: usize = 2;
 /// Slots reserved for connections that have not authenticated yet.
 pub const UNAUTHENTICATED_MIN: usize = 256;
 /// Memory for the calls of those connections to public services.
@@ -119,6 +122,8 @@ pub(super) struct ConnectionQuota {
     /// The number of evicted connections that have not freed their resources yet.
     closing: AtomicUsize,
     since: Instant,
+    /// What the engine's caches have borrowed of the clients' memory.
+    pub loan: OnceLock<CacheLoan>,
 }
 
 /// Returns the connection limit of each class. If file descriptors are short, the limits shrink
@@ -146,6 +151,7 @@ impl ConnectionQuota {
             table: Mutex::default(),
             closing: AtomicUsize::new(0),
             since: Instant::now(),
+            loan: OnceLock::new(),
         })
     }
 
@@ -171,6 +177,11 @@ impl ConnectionQuota {
 
     fn bytes(&self, class: Class) -> usize {
         usize::try_from(self.bytes[class as usize].load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// The memory that the clients use, with both forms of each request.
+    pub fn client_memory(&self) -> usize {
+        REQUEST_COPIES * self.bytes(Class::Client)
     }
 
     /// Moves a connection and its bytes to another class, or with `None` out of the quota.
@@ -339,6 +350,10 @@ impl MemoryCharge {
             return;
         };
         quota.bytes[class as usize].fetch_add(change, Ordering::Relaxed);
+        if let Some(loan) = quota.loan.get() {
+            loan.recall(quota.client_memory());
+        }
+
         let is_exceeded = || quota.bytes(class) > quota.bytes_max[class as usize];
         if change > 0 && is_exceeded() {
             let mut table = quota.table.lock();
@@ -356,6 +371,23 @@ impl Drop for MemoryCharge {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_burst_of_requests_takes_its_memory_back_from_the_caches_at_once() {
+        let limits = ConnectionLimits { clients: 8, client_bytes: 16 << 20, files: 0 };
+        let quota = ConnectionQuota::new(limits, StoreLimits::default());
+        let caches = Arc::new(nokv_db::core::table::TableShared::new(1 << 20, 1));
+        let loan = quota.loan.get_or_init(|| CacheLoan::new(caches.clone(), REQUEST_COPIES * (16 << 20)));
+        (0..100).for_each(|_| loan.tick(0));
+
+        let (slot, _closed) = quota.take();
+        slot.0.promote(Class::Client);
+        let mut charge = slot.0.charge(0);
+        for (charged_mib, lent_mib) in [(0, 16), (1, 12), (3, 4), (4, 0)] {
+            charge.set(charged_mib << 20);
+            assert_eq!(caches.loans().1 >> 20, lent_mib);
+        }
+    }
 
     #[test]
     fn totals_stay_exact_while_connections_change_class_and_close() {

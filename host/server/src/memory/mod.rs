@@ -6,7 +6,8 @@
 //!    the rest each, because caches always fill up and buffers rarely do.
 //! 2. What is left after all defaults goes to the engine's caches.
 //! 3. A part that the user has sized keeps that size, and the others share the rest.
-//! 4. Idle client buffers of a Redis server are lent to the caches, unless the user has sized one of them.
+//! 4. The idle client buffers of a standalone server or a node are lent to the caches, unless the user has
+//!    sized one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -122,11 +123,7 @@ pub struct Parts {
 pub struct Shares {
     parts: Parts,
     bytes: BTreeMap<Part, u64>,
-    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there are no requests to limit"))]
     budget: Budget,
-    /// Whether the caches may borrow from the Redis clients.
-    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there is no lender"))]
-    pub lends: bool,
 }
 
 fn sum(sizes: impl Iterator<Item = u64>) -> u64 {
@@ -266,20 +263,27 @@ impl Parts {
 
         heap::keep_within(total);
 
-        let is_fixed = |part| self.ranges.get(&part).is_none_or(|range| range.min == range.default);
-        #[cfg(feature = "redis")]
-        let lender = Some(Part::RedisClients);
-        #[cfg(not(feature = "redis"))]
-        let lender = None;
-        let lends = !matches!(budget, Budget::Machine(_))
-            && ![Part::BlockCache, Part::BloomCache].into_iter().chain(lender).any(is_fixed);
-        Ok(Shares { parts: self, bytes, budget, lends })
+        Ok(Shares { parts: self, bytes, budget })
     }
 }
 
 impl Shares {
     fn of(&self, part: Part) -> usize {
         usize::try_from(self.bytes.get(&part).copied().unwrap_or(0)).unwrap_or(usize::MAX)
+    }
+
+    /// Returns whether the caches may borrow from `lender`. Without a limit on the process they have their
+    /// defaults already.
+    fn may_borrow_from(&self, lender: Part) -> bool {
+        let is_fixed = |part| self.parts.ranges.get(&part).is_none_or(|range| range.min == range.default);
+        !matches!(self.budget, Budget::Machine(_))
+            && ![Part::BlockCache, Part::BloomCache, lender].into_iter().any(is_fixed)
+    }
+
+    /// Returns whether the caches may borrow from the Redis clients.
+    #[cfg(feature = "redis")]
+    pub fn redis_lends(&self) -> bool {
+        self.may_borrow_from(Part::RedisClients)
     }
 
     #[cfg(feature = "redis")]

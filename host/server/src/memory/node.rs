@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use nokv_net::internal::REQUEST_COPIES;
 use nokv_node::NodeOptions;
 use nokv_node::internal::MEM_TABLE_BYTES_MIN;
 use nokv_raftstore::group::raft::RaftOptions;
@@ -17,8 +18,7 @@ const CLIENTS_MIN: usize = 64;
 impl Parts {
     /// Adds a node. `explicit` names the engine options that the user has set.
     pub fn node(self, options: &NodeOptions, explicit: BTreeSet<String>) -> Self {
-        // A request is held twice: as it arrived, and decoded.
-        let requests = |bytes: usize| (bytes as u64).saturating_mul(2);
+        let requests = |bytes: usize| (bytes as u64).saturating_mul(REQUEST_COPIES as u64);
         let connections = |count: usize| (count as u64).saturating_mul(CONNECTION_BYTES as u64);
         let bytes = options.client_bytes.map(requests);
         let count = options.max_clients.map(connections);
@@ -41,9 +41,10 @@ impl Shares {
         if given < MEM_TABLE_BYTES_MIN {
             options.database.mem_table_bytes = given;
         }
-        options.client_bytes.get_or_insert(self.of(Part::NodeClients) / 2);
+        options.client_bytes.get_or_insert(self.of(Part::NodeClients) / REQUEST_COPIES);
         options.max_clients.get_or_insert(self.of(Part::Connections) / CONNECTION_BYTES);
-        let memory = RaftMemory::within(self.of(Part::Raft));
+        let mut memory = RaftMemory::within(self.of(Part::Raft));
+        memory.lends = self.may_borrow_from(Part::NodeClients);
         options.raft.get_or_insert_with(RaftOptions::of_node).log_bytes_kept = memory.log_bytes_kept();
         memory
     }

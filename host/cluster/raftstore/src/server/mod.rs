@@ -289,6 +289,9 @@ impl Server {
 
         let stores = StoreLimits { connections: memory.store_connections(), bytes: memory.store_bytes() };
         let connections = Connections::new(bounds, stores);
+        if memory.lends {
+            network.spawn(connections.clone().lend_to(db.engine().caches().clone()));
+        }
         let calls =
             Arc::new(Calls::new(db, inputs.clone(), options.resolver, client_bytes, runtimes.readers()));
         let local = LocalCalls::new(calls.clone(), connections.clone(), advertised);

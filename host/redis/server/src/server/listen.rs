@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_db::internal::CacheLoan;
 use nokv_db::stats::BackupStatistics;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
@@ -17,7 +18,6 @@ use super::diagnostics::role_status::SharedStanding;
 use super::diagnostics::saturation::Saturation;
 use super::dispatch::WORKER_STACK_BYTES;
 use super::gateway::Router;
-use super::memory::cache_loan::CacheLoan;
 use super::memory::eviction;
 use super::net::accept::accept;
 use super::net::io::{DESCRIPTORS, Threads};

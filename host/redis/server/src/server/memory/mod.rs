@@ -1,6 +1,5 @@
 //! The memory limits: eviction for `maxmemory`, and the share of the caches.
 
-pub(super) mod cache_loan;
 pub mod eviction;
 pub mod oom;
 pub(super) mod over_limit;

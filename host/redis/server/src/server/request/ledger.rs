@@ -13,11 +13,12 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use nokv_db::internal::CacheLoan;
+
 use super::Transfer;
 use super::pool::{ALLOWANCE_BYTES_MIN, Need};
 use crate::resp::reply::Reply;
 use crate::server::clients::client::{Client, ClientRef, Close};
-use crate::server::memory::cache_loan::CacheLoan;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
@@ -104,7 +105,7 @@ impl State {
         self.clients.bytes = (self.clients.bytes + bytes).saturating_sub(client.counted);
         client.counted = bytes;
         self.charge_buffers(client);
-        if let Some(loan) = &mut self.ledger.loan {
+        if let Some(loan) = &self.ledger.loan {
             loan.recall(self.clients.bytes + self.pool.reserved());
         }
     }

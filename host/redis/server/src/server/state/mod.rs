@@ -323,7 +323,7 @@ impl State {
         }
         self.resize_pool();
         self.shed_clients();
-        if let Some(loan) = &mut self.ledger.loan {
+        if let Some(loan) = &self.ledger.loan {
             loan.tick(self.clients.bytes + self.pool.reserved());
         }
         self.end_pause_if_due();

@@ -1,42 +1,54 @@
-//! Lends the idle part of `maxmemory-clients` to the engine's caches.
+//! Lends the idle part of a server's client buffers to the engine's caches.
 //!
 //! 1. At most half is lent. The other half covers a request whose memory is not counted while it runs.
 //! 2. Clients take back twice what they use, at once. The loan grows again by one step for each tick.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nokv_core::table::TableShared;
 
 /// The loan changes in this many steps, because a change locks all of the cache.
 const STEPS: usize = 16;
 
-pub(crate) struct CacheLoan {
+/// A loan from the buffers of clients to the caches. It ends when this is dropped.
+pub struct CacheLoan {
     caches: AssertUnwindSafe<Arc<TableShared>>,
     step_bytes: usize,
-    /// The steps that are not lent.
-    kept: usize,
+    /// The steps that are not lent. It changes only under `resizing`, so the caches get the last size last.
+    kept: AtomicUsize,
+    resizing: Mutex<()>,
 }
 
 impl CacheLoan {
     /// Creates a loan with nothing lent yet. `clients_bytes` is the clients' share of the memory budget.
-    pub(in crate::server) fn new(caches: Arc<TableShared>, clients_bytes: usize) -> Self {
-        Self { caches: AssertUnwindSafe(caches), step_bytes: (clients_bytes / 2 / STEPS).max(1), kept: STEPS }
+    pub fn new(caches: Arc<TableShared>, clients_bytes: usize) -> Self {
+        Self {
+            caches: AssertUnwindSafe(caches),
+            step_bytes: (clients_bytes / 2 / STEPS).max(1),
+            kept: AtomicUsize::new(STEPS),
+            resizing: Mutex::new(()),
+        }
     }
 
     /// Shrinks the loan if the clients need more, now that they use `used` bytes.
     #[inline]
-    pub(in crate::server) fn recall(&mut self, used: usize) {
-        if self.kept < STEPS && used.saturating_mul(2) >= (self.kept + 1) * self.step_bytes {
+    pub fn recall(&self, used: usize) {
+        let kept = self.kept.load(Ordering::Relaxed);
+        if kept < STEPS && used.saturating_mul(2) >= (kept + 1) * self.step_bytes {
             self.tick(used);
         }
     }
 
     /// Resizes the loan for clients that use `used` bytes. It grows by at most one step per call. Called
     /// periodically.
-    pub(in crate::server) fn tick(&mut self, used: usize) {
-        self.kept = (used.saturating_mul(2) / self.step_bytes).clamp(self.kept.saturating_sub(1), STEPS);
-        self.caches.set_loan((STEPS - self.kept) * self.step_bytes);
+    pub fn tick(&self, used: usize) {
+        let _resizing = self.resizing.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept_min = self.kept.load(Ordering::Relaxed).saturating_sub(1);
+        let kept = (used.saturating_mul(2) / self.step_bytes).clamp(kept_min, STEPS);
+        self.kept.store(kept, Ordering::Relaxed);
+        self.caches.set_loan((STEPS - kept) * self.step_bytes);
     }
 }
 
@@ -53,7 +65,7 @@ mod tests {
     #[test]
     fn loan_grows_by_steps_to_half_and_is_recalled_at_once() {
         let caches = Arc::new(TableShared::new(1 << 20, 1));
-        let mut loan = CacheLoan::new(caches.clone(), 32 << 20);
+        let loan = CacheLoan::new(caches.clone(), 32 << 20);
         let lent_mib = || caches.loans().1 >> 20;
         loan.tick(0);
         assert_eq!(lent_mib(), 1);
