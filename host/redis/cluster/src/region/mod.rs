@@ -12,12 +12,12 @@ use std::sync::Arc;
 use nokv_client::{Bytes, Mutation, MutationKind, Value};
 use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, collection_prefix};
 use nokv_db::{Error, Result};
-use nokv_proto::attached;
 use nokv_proto::v1::RedisIndexEntry;
+use nokv_proto::{attached, spaces};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, NeedsTransaction, Obstacle};
 use nokv_redis::store::backend::{Admin, Clock, Placement};
 use nokv_redis::store::backend::{
-    Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
+    Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, READ_BYTES_MAX, Stored, Table, Unchanged,
 };
 use nokv_redis::store::changes::Changes;
 use nokv_redis::store::ranks::RankIndex;
@@ -111,6 +111,12 @@ impl Region {
         result.map_err(|NeedsTransaction| Error::Conflict)
     }
 
+    fn note_read(&self, table: Table, stored: &Stored) {
+        if field_expiry::depends_on_time(table, stored) {
+            self.state.lock().depends_on_time = true;
+        }
+    }
+
     /// The mutations of a commit.
     fn mutations(&self, changes: &Changes, rows: &mut CoprocessorRows) -> Access<Vec<Mutation>> {
         if changes.concern(Table::System) {
@@ -134,8 +140,13 @@ impl Region {
     }
 }
 
+/// Reads rows for [`Layout::writes`]: expiry rows, and Redis keys, of which it needs only the expiry.
 fn read(rows: &mut CoprocessorRows, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
-    keys.iter().map(|key| rows.get(key).map_err(|NeedsTransaction| Error::Conflict)).collect()
+    let mut read = |key: &Bytes| match spaces::key_of(key) {
+        Some(_) => Ok(rows.head(key.clone())?.map(|(head, _)| head)),
+        None => rows.get(key),
+    };
+    keys.iter().map(|key| read(key).map_err(|NeedsTransaction| Error::Conflict)).collect()
 }
 
 /// Returns `table`, or fails if a coprocessor request may not access it (rule 2).
@@ -245,14 +256,37 @@ impl Backend for Region {
             let one = |key: Bytes| rows.get_owned(key).map_err(|NeedsTransaction| Error::Conflict);
             Ok(self.layout.get(reach(table)?, key, one)?)
         })?;
-        if stored.as_ref().is_some_and(|stored| field_expiry::depends_on_time(table, stored)) {
-            self.state.lock().depends_on_time = true;
+        if let Some(stored) = &stored {
+            self.note_read(table, stored);
         }
         Ok(stored)
     }
 
+    fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
+        if !matches!(table, Table::Keys(_)) {
+            return Ok(self.get(table, key)?.map(Stored::with_len));
+        }
+        let Some((head, unread)) = self.with(|rows| rows.head(key_of(table, key)?))? else { return Ok(None) };
+        if unread == 0 {
+            let stored = self.layout.open(table, key, head, true);
+            self.note_read(table, &stored);
+            return Ok(Some(stored.with_len()));
+        }
+
+        // Only a large string may come back empty, however small the values in the value log are.
+        let len = head.value.len() as u64 + unread;
+        if len <= READ_BYTES_MAX {
+            return Ok(self.get(table, key)?.map(Stored::with_len));
+        }
+        Ok(Some((self.layout.open(table, key, Value { value: Bytes::new(), ..head }, true), len)))
+    }
+
+    fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
+        Ok(self.get_metadata(table, key)?.map(|(stored, len)| Measure { len, ..stored.measure() }))
+    }
+
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
-        Ok(self.get(table, key)?.map(|stored| stored.expires_at))
+        Ok(self.measure(table, key)?.map(|measure| measure.expires_at))
     }
 
     fn scan(

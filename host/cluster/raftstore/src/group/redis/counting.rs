@@ -138,13 +138,8 @@ impl Group {
         }
 
         for key in keys.filter(|key| spaces::key_of(key).is_some()) {
-            if let Some(proposed) = overlay.newest(key) {
-                known.extend(replaced(key, Some(proposed)));
-                continue;
-            }
             // Only the head of the value is read. The length of the rest still counts.
-            let (old, unread) = ctx.data.applied().value_head(key)?.unzip();
-            let old = old.map(|old| overlay.visible(key, old));
+            let (old, unread) = overlay.value_head(key, &*ctx.data.applied())?.unzip();
             if let Some((key, version, mut share)) = replaced(key, old.as_ref()) {
                 if share.keys > 0 {
                     share.bytes += unread.unwrap_or(0) as i64;

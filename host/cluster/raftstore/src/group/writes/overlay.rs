@@ -103,6 +103,18 @@ impl Overlay {
         }
     }
 
+    /// Like [`Overlay::value`], but with [`Applied::value_head`].
+    pub(in crate::group) fn value_head(
+        &self,
+        key: &[u8],
+        applied: &dyn Applied,
+    ) -> nokv_db::Result<Option<(Value, u64)>> {
+        match self.newest(key) {
+            Some(proposed) => Ok(Some((proposed.clone(), 0))),
+            None => Ok(applied.value_head(key)?.map(|(value, unread)| (self.visible(key, value), unread))),
+        }
+    }
+
     /// The log index of the last unapplied write to one of `keys`; 0 if there is none. A flush does not count:
     /// its lock is applied before it takes its commit timestamp.
     pub fn last_write_of(&self, keys: &[Bytes]) -> u64 {

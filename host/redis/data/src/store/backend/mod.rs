@@ -18,7 +18,7 @@ mod clock;
 mod placement;
 
 /// [`Backend::get_metadata`] returns every value up to this length.
-pub(super) const READ_BYTES_MAX: u64 = 511;
+pub const READ_BYTES_MAX: u64 = 511;
 
 /// A logical table of the Redis layer. `nokv_core::formats::redis` defines the row formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +47,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub(super) fn with_len(self) -> (Self, u64) {
+    pub fn with_len(self) -> (Self, u64) {
         let len = self.value.len() as u64;
         (self, len)
     }
@@ -206,7 +206,7 @@ pub trait Backend: Placement + Clock + Admin + Send + Sync {
 
     /// Reads an entry like [`Backend::get`], and also returns the value's length. A large string or document
     /// may come back empty. A backend that does so must accept a put that [keeps the
-    /// value](super::changes::Put::keeps_value).
+    /// value](super::changes::Put::keeps_value), unless it [is shared](Placement::is_shared).
     fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         Ok(self.get(table, key)?.map(Stored::with_len))
     }

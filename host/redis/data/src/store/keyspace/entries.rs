@@ -117,7 +117,13 @@ impl Keyspace {
             return Ok(());
         }
 
-        let found = self.unpack_oversized(slot.db, slot.key, found)?;
+        // A shared store writes the value again, so it has to be read.
+        let mut found = self.unpack_oversized(slot.db, slot.key, found)?;
+        if found.is_unread() {
+            found.value =
+                self.txn.get(Table::Keys(space), slot.key)?.ok_or(nokv_core::Error::Conflict)?.value;
+        }
+
         // Most expiries are set once. One that changes will probably change again.
         if found.kind == Kind::String && found.expires_at != 0 && is_split(found.value.len()) {
             let old = Found { value: Value::owned(Vec::new()), ..found };

@@ -94,6 +94,14 @@ struct Write {
     indexed: Option<(u64, bool)>,
 }
 
+/// How much of a value a read needs.
+#[derive(Clone, Copy)]
+enum Extent {
+    Whole,
+    /// Of a string, only its expiry and its length.
+    Head,
+}
+
 /// The state of the running unit.
 #[derive(Default)]
 struct Unit {
@@ -338,27 +346,48 @@ impl CoprocessorRows {
         Ok(self.newest_version(key)?.filter(|value| !value.deleted))
     }
 
+    /// Reads a key like [`CoprocessorRows::get_owned`], but may leave out the end of a large string. Also
+    /// returns the number of bytes that are left out.
+    ///
+    /// # Errors
+    /// As [`CoprocessorRows::get`].
+    pub fn head(&mut self, key: Bytes) -> Result<Option<(Value, u64)>, NeedsTransaction> {
+        let head = self.newest_head(key, Extent::Head)?;
+        Ok(head.filter(|(value, _)| !value.deleted))
+    }
+
     /// Reads the newest version of a key, which may be a tombstone. The request's own writes have version 0.
-    fn newest_version(&mut self, owned: Bytes) -> Result<Option<Value>, NeedsTransaction> {
-        let key = &owned[..];
-        let key_bytes = owned.len();
-        self.admit(key)?;
-        let own = self.writes.get(key).map(|write| Some(value_of(&write.mutation)));
-        let (value, row_bytes) = match own.or_else(|| self.reads.get(key).cloned()) {
-            Some(known) => (known, KNOWN_ROW_BYTES),
-            None => {
-                let value = self.overlay.value(key, &*self.applied)?;
-                if let Some(value) = &value {
-                    self.see(value);
-                }
-                let kept =
-                    value.as_ref().map(|read| Value { value: self.arena.duplicate(&read.value), ..*read });
-                self.reads.insert(owned, kept);
-                (value, ROW_BYTES)
-            }
+    fn newest_version(&mut self, key: Bytes) -> Result<Option<Value>, NeedsTransaction> {
+        Ok(self.newest_head(key, Extent::Whole)?.map(|(value, _)| value))
+    }
+
+    fn newest_head(&mut self, key: Bytes, extent: Extent) -> Result<Option<(Value, u64)>, NeedsTransaction> {
+        let key_bytes = key.len();
+        self.admit(&key)?;
+        let own = self.writes.get(&key).map(|write| Some(value_of(&write.mutation)));
+        let (head, row_bytes) = match own.or_else(|| self.reads.get(&key).cloned()) {
+            Some(known) => (known.map(|value| (value, 0)), KNOWN_ROW_BYTES),
+            None => (self.read_first(key, extent)?, ROW_BYTES),
         };
-        self.charge(row_bytes + key_bytes + value.as_ref().map_or(0, |value| value.value.len()))?;
-        Ok(value)
+        self.charge(row_bytes + key_bytes + head.as_ref().map_or(0, |(value, _)| value.value.len()))?;
+        Ok(head)
+    }
+
+    /// Reads a key that the request does not know yet, and remembers it unless a part is left out.
+    fn read_first(&mut self, key: Bytes, extent: Extent) -> Result<Option<(Value, u64)>, NeedsTransaction> {
+        let head = match extent {
+            Extent::Whole => self.overlay.value(&key, &*self.applied)?.map(|value| (value, 0)),
+            Extent::Head => self.overlay.value_head(&key, &*self.applied)?,
+        };
+        if let Some((value, _)) = &head {
+            self.see(value);
+        }
+        if head.as_ref().is_none_or(|(_, unread)| *unread == 0) {
+            let kept =
+                head.as_ref().map(|(read, _)| Value { value: self.arena.duplicate(&read.value), ..*read });
+            self.reads.insert(key, kept);
+        }
+        Ok(head)
     }
 
     /// Whether `key` is known not to have been written after the timestamp `since`, not even by this request.
@@ -366,8 +395,8 @@ impl CoprocessorRows {
     /// # Errors
     /// As [`CoprocessorRows::get`].
     pub fn is_unchanged(&mut self, key: &[u8], since: u64) -> Result<bool, NeedsTransaction> {
-        Ok(match self.newest_version(Bytes::copy_from_slice(key))? {
-            Some(value) => value.version <= since && !self.writes.contains_key(key),
+        Ok(match self.newest_head(Bytes::copy_from_slice(key), Extent::Head)? {
+            Some((value, _)) => value.version <= since && !self.writes.contains_key(key),
             // Garbage collection may have removed a version that is newer than `since`.
             None => since >= self.safe_point,
         })
