@@ -28,7 +28,7 @@
 //! | Leader placement | Regions on the same stores share a leader store until one of those is busy. | `scheduler/leaders.rs`, `store/reporting/utilization.rs` |
 //! | Merge | The right region freezes; one log entry of the left region commits the merge. | `group/placement/merge.rs` |
 //! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
-//! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows. A leader answers small cached reads itself. | `group/reads/cold_reads.rs` |
+//! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows, and keeps them. A leader answers small cached reads itself. | `group/reads/cold_reads.rs` |
 //! | Shared ReadIndex | A question lists regions and terms. Each region counts its own voters, and asks only the fastest quorum. | `group/reads/confirm.rs`, `store/reads/confirm.rs` |
 //! | Change feeds | A store indexes its recent writes while feeds use it, and tells a waiting feed when to read. | `recent_writes.rs`, `store/reads/waiting_feeds.rs` |
 //! | Repeated commits | A receipt is a primary key with which only one transaction commits. | `group/txn/receipts.rs` |

@@ -14,12 +14,13 @@ use nokv_redis::internal::{Parts, leader_runner};
 use nokv_redis::store::backend::Table;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_executor::batch::Stop;
+use nokv_redis_executor::executor::borrowed;
 use nokv_redis_executor::leader::Runner;
 
 use crate::batcher::PROGRAM_BYTES_MAX;
 use crate::layout::key_of;
 use crate::region::Region;
-use crate::units;
+use crate::{messages, units};
 
 thread_local! {
     /// Kept between requests only because compiling scripts is expensive.
@@ -42,26 +43,35 @@ impl Evaluator for Commands {
         (close > open + 1).then_some(&key[..=close])
     }
 
+    /// The declared keys of all commands, in the database that their batch begins in.
+    fn keys(&self, program: &Bytes, keys_max: usize) -> Vec<Bytes> {
+        let mut keys = Vec::new();
+        for batch in decode(program).map_or_else(Vec::new, |program| program.batches) {
+            let Some(space) = messages::space(batch.space) else { break };
+            for args in commands_of(&batch.commands) {
+                let args = borrowed(args);
+                let entry = nokv_redis::internal::Table::shared().resolve(&args).ok();
+                let positions =
+                    entry.and_then(|entry| entry.command.keys.positions(&args)).unwrap_or_default();
+                let declared =
+                    positions.iter().filter_map(|at| key_of(Table::Keys(space), args.get(*at)?).ok());
+                keys.extend(declared.take(keys_max - keys.len()));
+            }
+        }
+        keys
+    }
+
     /// Splits a request into one request for each key and each member. Of a script, only the declared keys
     /// are read.
     fn divide(&self, program: &Bytes, parts_max: usize) -> Option<Vec<Bytes>> {
-        if program.len() > PROGRAM_BYTES_MAX {
-            return None;
-        }
-
-        let RedisProgram { batches, attaches, .. } = RedisProgram::decode(program.clone()).ok()?;
-
+        let RedisProgram { batches, attaches, .. } = decode(program)?;
         let mut programs = Vec::new();
         let mut bytes = 0;
         for mut batch in batches {
             let units = std::mem::take(&mut batch.commands);
-            let commands = units.iter().flat_map(|unit| match &unit.multi {
-                Some(multi) => multi.commands.iter().map(|command| &command.args).collect(),
-                None => vec![&unit.args],
-            });
-            for args in commands.filter(|args| !args.is_empty()) {
+            for args in commands_of(&units) {
                 let mut parts = Parts::new(nokv_redis::internal::Table::shared());
-                parts.add(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>(), false);
+                parts.add(&borrowed(args), false);
                 for args in parts.all {
                     // Each part repeats the header of its batch.
                     if programs.len() == parts_max || bytes > 2 * PROGRAM_BYTES_MAX {
@@ -82,10 +92,7 @@ impl Evaluator for Commands {
     }
 
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
-        if program.len() > PROGRAM_BYTES_MAX {
-            return None;
-        }
-        let program = RedisProgram::decode(program.clone()).ok()?;
+        let program = decode(program)?;
         if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > BATCH_UNITS_MAX {
             return None;
         }
@@ -96,6 +103,22 @@ impl Evaluator for Commands {
         RUNNER.set(Some(runner));
         ran
     }
+}
+
+fn decode(program: &Bytes) -> Option<RedisProgram> {
+    if program.len() > PROGRAM_BYTES_MAX {
+        return None;
+    }
+    RedisProgram::decode(program.clone()).ok()
+}
+
+/// The arguments of each command of `units`, including those of transactions.
+fn commands_of(units: &[RedisCommand]) -> impl Iterator<Item = &[Bytes]> {
+    let commands = units.iter().flat_map(|unit| {
+        let queued = unit.multi.iter().flat_map(|multi| &multi.commands).map(|command| &command.args[..]);
+        unit.multi.is_none().then_some(&unit.args[..]).into_iter().chain(queued)
+    });
+    commands.filter(|args| !args.is_empty())
 }
 
 fn run_batches(

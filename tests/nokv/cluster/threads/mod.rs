@@ -6,6 +6,7 @@ use nokv::cluster::{Client, ClusterOptions, NodeThreads};
 
 use crate::fixture::init;
 
+mod cold_commands;
 mod local;
 mod log;
 #[cfg(target_os = "linux")]

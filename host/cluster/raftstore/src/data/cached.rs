@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_db::core::engine::ReadMode;
-use nokv_db::core::formats::KeyRef;
+use nokv_db::core::formats::{KeyRef, Seq};
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::v1::{OldLock, Value};
 
-use super::{Data, Page, Row, decode_lock, value_head};
+use super::fetched::Head;
+use super::{Data, FetchedRows, Page, Row, decode_lock, value_head};
 use crate::group::coprocessor::{Applied, outcome_of};
 use crate::read::value_of_entry;
 
@@ -20,6 +21,12 @@ type Visitor<'a> = &'a mut dyn FnMut(&[u8], Entry) -> Result<bool>;
 /// The engine's non-blocking reads. They fail with [`Error::WouldBlock`] instead of waiting or exceeding
 /// `budget`.
 pub(crate) trait NonBlocking: Applied {
+    /// The highest seq that reads see.
+    fn published(&self) -> Seq;
+
+    /// Whether any version of `key` may have been written or removed after `since`.
+    fn try_changed_since(&self, budget: &Arc<ReadBudget>, key: &[u8], since: Seq) -> Result<bool>;
+
     /// The newest entry of `key` at or below `version`.
     fn try_entry(
         &self,
@@ -40,6 +47,14 @@ pub(crate) trait NonBlocking: Applied {
 }
 
 impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
+    fn published(&self) -> Seq {
+        self.published_seq()
+    }
+
+    fn try_changed_since(&self, budget: &Arc<ReadBudget>, key: &[u8], since: Seq) -> Result<bool> {
+        self.engine().changed_since_in(ReadMode::NonBlocking(budget), KeyRef::new(CfId::DEFAULT, key), since)
+    }
+
     fn try_entry(
         &self,
         budget: &Arc<ReadBudget>,
@@ -81,7 +96,10 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
 /// [`Error::WouldBlock`]. The scans of garbage collection, the counters and the rows of the control region
 /// are exceptions: they wait.
 #[derive(Clone)]
-pub(crate) struct CachedRows(Arc<Shared>);
+pub(crate) struct CachedRows {
+    shared: Arc<Shared>,
+    fetched: Option<Arc<FetchedRows>>,
+}
 
 struct Shared {
     db: Arc<dyn NonBlocking>,
@@ -91,37 +109,51 @@ struct Shared {
 
 impl CachedRows {
     pub(crate) fn new(db: Arc<dyn NonBlocking>, budget: ReadBudget) -> Self {
-        Self(Arc::new(Shared { db, budget: Arc::new(budget), has_missed: AtomicBool::new(false) }))
+        let shared = Shared { db, budget: Arc::new(budget), has_missed: AtomicBool::new(false) };
+        Self { shared: Arc::new(shared), fetched: None }
+    }
+
+    /// The same rows, and those that were fetched for one command.
+    pub(crate) fn with(self, fetched: Arc<FetchedRows>) -> Self {
+        Self { fetched: Some(fetched), ..self }
+    }
+
+    /// The fetched row of `key`, if it is still the newest. After any doubt or error, the caller reads again.
+    fn fetched(&self, key: &[u8]) -> Option<&Head> {
+        let fetched = self.fetched.as_deref()?;
+        let head = fetched.get(key)?;
+        let changed = self.shared.db.try_changed_since(&self.shared.budget, key, fetched.since);
+        matches!(changed, Ok(false)).then_some(head)
     }
 
     /// Starts the reads of one command.
     pub(crate) fn begin(&self) {
-        self.0.budget.refill();
-        self.0.has_missed.store(false, Ordering::Relaxed);
+        self.shared.budget.refill();
+        self.shared.has_missed.store(false, Ordering::Relaxed);
     }
 
     /// Whether a read has failed with [`Error::WouldBlock`] since the last call. A coprocessor hides that
     /// error.
     pub(crate) fn take_miss(&self) -> bool {
-        self.0.has_missed.swap(false, Ordering::Relaxed)
+        self.shared.has_missed.swap(false, Ordering::Relaxed)
     }
 
     /// Whether a read has exceeded the budget since [`CachedRows::begin`].
     pub(crate) fn is_spent(&self) -> bool {
-        self.0.budget.is_spent()
+        self.shared.budget.is_spent()
     }
 
     /// Passes `result` through, and records a cache miss if it is `WouldBlock`.
     fn watch<T>(&self, result: Result<T>) -> Result<T> {
         if matches!(result, Err(Error::WouldBlock)) {
-            self.0.has_missed.store(true, Ordering::Relaxed);
+            self.shared.has_missed.store(true, Ordering::Relaxed);
         }
         result
     }
 
     /// The newest entry of `key` at or below `version`.
     pub(crate) fn entry(&self, cf: CfId, key: &[u8], version: Version) -> Result<Option<Entry>> {
-        self.watch(self.0.db.try_entry(&self.0.budget, cf, key, version))
+        self.watch(self.shared.db.try_entry(&self.shared.budget, cf, key, version))
     }
 
     fn scan(
@@ -134,7 +166,7 @@ impl CachedRows {
         let lower = Some(start.to_vec());
         let upper = end.map(<[u8]>::to_vec);
         let range = IterOptions { cf, lower, upper, reverse, ..Default::default() };
-        self.watch(self.0.db.try_scan(&self.0.budget, range, visit))
+        self.watch(self.shared.db.try_scan(&self.shared.budget, range, visit))
     }
 }
 
@@ -148,7 +180,10 @@ impl Data for CachedRows {
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
-        self.watch(self.0.db.try_newest(&self.0.budget, key))
+        match self.fetched(key) {
+            Some(head) => Ok(head.as_ref().map_or(0, |(value, _)| value.version)),
+            None => self.watch(self.shared.db.try_newest(&self.shared.budget, key)),
+        }
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {
@@ -175,33 +210,40 @@ impl Data for CachedRows {
     }
 
     fn counters(&self, region: u64) -> Result<Option<Vec<u8>>> {
-        self.0.db.counters(region)
+        self.shared.db.counters(region)
     }
 
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.0.db.plain(key)
+        self.shared.db.plain(key)
     }
 
     fn plain_rows(&self, prefix: &[u8]) -> Result<Vec<Row>> {
-        self.0.db.plain_rows(prefix)
+        self.shared.db.plain_rows(prefix)
     }
 
     fn plain_between(&self, start: &[u8], end: &[u8]) -> Result<Vec<Row>> {
-        self.0.db.plain_between(start, end)
+        self.shared.db.plain_between(start, end)
     }
 
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>> {
-        self.0.db.last_plain(start, end)
+        self.shared.db.last_plain(start, end)
     }
 }
 
 impl Applied for CachedRows {
     fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
-        self.watch(self.0.db.try_value_head(&self.0.budget, key))
+        match self.fetched(key) {
+            Some(head) => Ok(head.clone()),
+            None => self.watch(self.shared.db.try_value_head(&self.shared.budget, key)),
+        }
     }
 
     fn value(&self, key: &[u8]) -> Result<Option<Value>> {
-        self.entry(CfId::DEFAULT, key, Version::MAX)?.map(value_of_entry).transpose()
+        match self.fetched(key) {
+            Some(None) => Ok(None),
+            Some(Some((value, 0))) => Ok(Some(value.clone())),
+            _ => self.entry(CfId::DEFAULT, key, Version::MAX)?.map(value_of_entry).transpose(),
+        }
     }
 
     fn values(

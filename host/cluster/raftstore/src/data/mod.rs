@@ -15,9 +15,11 @@ use crate::group::coprocessor::{Applied, outcome_of};
 use crate::rows;
 
 mod cached;
+mod fetched;
 mod head;
 
 pub(crate) use self::cached::{CachedRows, NonBlocking};
+pub(crate) use self::fetched::FetchedRows;
 pub(crate) use self::head::value_head;
 
 /// The applied state that a replica reads when it evaluates commands and collects garbage.

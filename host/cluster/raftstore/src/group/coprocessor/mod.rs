@@ -72,6 +72,12 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
         None
     }
 
+    /// Returns at most the given number of keys whose rows `program` reads first, in that order. They are
+    /// fetched together if the region's rows are on the disk.
+    fn keys(&self, _program: &Bytes, _keys_max: usize) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Divides `program` into at most the given number of programs that together read about the same rows.
     /// Their disk reads overlap to fill the caches, and their results are discarded. Returns `None` if it
     /// cannot be divided.

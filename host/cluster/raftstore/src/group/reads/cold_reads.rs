@@ -7,9 +7,12 @@
 //! ```
 //! 1. A parked request has written nothing, so it is like one that the network delayed, and others may
 //!    overtake it. Only a rollback of several keys may have finished some of them, which its retry skips.
-//! 2. A job returns no data, so nothing that it read can be outdated.
+//! 2. A job keeps the rows of a coprocessor request's keys as [`FetchedRows`], which cannot be outdated. All
+//!    else that it reads only fills the caches.
 //! 3. A small point read needs no permit if its rows are in memory. The replica's own state stands in for the
 //!    engine snapshot, because no entry of the region is applied while the replica runs.
+//! 4. While the region's requests keep needing the disk, one with many keys would almost surely miss. It is
+//!    parked before its first evaluation, so it reads each row once, and runs once.
 //!
 //! The resolution of old locks does not use the pool: see `../txn/resolve_locks.rs`.
 
@@ -19,13 +22,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{Error, Result};
+use nokv_proto::Bytes;
 use nokv_proto::v1::Request;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 
-use super::row_read::RowRead;
-use crate::data::{CachedRows, Data, NonBlocking};
+use super::row_read::{RowRead, Wanted};
+use crate::data::{CachedRows, Data, FetchedRows, NonBlocking};
 use crate::group::call::RequestOptions;
 use crate::group::coprocessor::Evaluator;
 use crate::group::validate::is_for_control;
@@ -35,6 +39,12 @@ use crate::read::point;
 /// The number of times that a request is parked before it may wait for the disk. The limit is needed because
 /// the caches need not admit what a job has read.
 const MISSES_MAX: u32 = 2;
+/// After a coprocessor request has needed the disk, this many with at least [`AHEAD_KEYS_MIN`] keys are parked
+/// at once (rule 4). For fewer keys, a wasted evaluation costs less than a needless job.
+const AHEAD_REQUESTS: u32 = 16;
+const AHEAD_KEYS_MIN: usize = 8;
+/// The most keys that are fetched for one request.
+const FETCHED_KEYS_MAX: usize = 4096;
 /// The maximum number of unfinished jobs of one replica. Further requests that miss are asked to retry.
 const JOBS_MAX: usize = 1024;
 /// The most bytes of values in a read that the replica answers itself. Such a response is produced even if
@@ -58,6 +68,14 @@ impl ReadPool {
         rows_max: u64,
     ) -> Self {
         Self { db, evaluator, rows_max, jobs: Mutex::default() }
+    }
+
+    /// The keys whose rows a coprocessor request reads first. Other commands have none.
+    fn keys_of(&self, command: &Command) -> Vec<Bytes> {
+        match (command, &self.evaluator) {
+            (Command::Run(run), Some(evaluator)) => evaluator.keys(&run.program, FETCHED_KEYS_MAX),
+            _ => Vec::new(),
+        }
     }
 
     /// The jobs that the driver has not taken yet.
@@ -115,7 +133,16 @@ impl RefUnwindSafe for Access {}
 struct Parked {
     ticket: Ticket,
     request: Request,
+    history: History,
+}
+
+/// What the earlier attempts of a request have left.
+#[derive(Default)]
+struct History {
+    /// How often it was parked because it missed a row.
     misses: u32,
+    /// `None` until it is parked for the first time.
+    fetched: Option<Arc<FetchedRows>>,
 }
 
 /// The requests of a replica that wait for the read pool.
@@ -131,16 +158,18 @@ pub(in crate::group) struct ColdReads {
     /// The requests whose job is unfinished, by its number, and those that are due for a retry.
     parked: BTreeMap<u64, Parked>,
     due: Vec<Parked>,
-    /// How often the request that is being handled has been parked.
-    misses: u32,
+    /// Of the request that is being handled.
+    history: History,
+    /// How many more requests are parked at once: see [`AHEAD_REQUESTS`].
+    ahead_left: u32,
 }
 
 impl ColdReads {
     /// Parks a request, and returns the number of the job that is to load its rows.
-    fn park(&mut self, ticket: Ticket, request: Request) -> u64 {
+    fn park(&mut self, ticket: Ticket, request: Request, history: History) -> u64 {
         self.last += 1;
         self.jobs += 1;
-        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1 });
+        self.parked.insert(self.last, Parked { ticket, request, history });
         self.last
     }
 
@@ -165,7 +194,7 @@ impl ColdReads {
 
     /// Whether the request that is being handled was parked before.
     pub(in crate::group) const fn is_retry(&self) -> bool {
-        self.misses > 0
+        self.history.fetched.is_some()
     }
 
     /// Whether the running command has missed a row.
@@ -190,18 +219,19 @@ impl Group {
         }
     }
 
-    fn start_job(&mut self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
+    /// Starts the job that reads for `wanted`, or else the region's locks.
+    fn start_job(&mut self, number: u64, wanted: Option<Wanted>, clock_offset_ms: i64) {
         let Some(Access { pool, .. }) = &self.reads.cold.access else { return };
-        let db = pool.db.clone();
-        let evaluator = pool.evaluator.clone();
-        let state = self.applied.state().clone();
-        let time = (self.timestamps.max_read_ts(), clock_offset_ms);
-        let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
-        let has_counters = self.leader.overlay.tally.is_some();
-        let is_retry = self.reads.cold.is_retry();
-        let read = RowRead { db, evaluator, state, time, command, ranges, has_counters, is_retry };
+        let read = RowRead {
+            db: pool.db.clone(),
+            evaluator: pool.evaluator.clone(),
+            state: self.applied.state().clone(),
+            time: (self.timestamps.max_read_ts(), clock_offset_ms),
+            ranges: std::mem::take(&mut self.leader.overlay.cache.cold_ranges),
+            has_counters: self.leader.overlay.tally.is_some(),
+        };
         let id = ColdReadId { region: self.region().id, number };
-        pool.jobs().push(ColdRead { id, job: Box::new(move || read.run(id.region)) });
+        pool.jobs().push(ColdRead { id, job: Box::new(move || read.run(id.region, wanted)) });
     }
 
     /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each
@@ -254,28 +284,60 @@ impl Group {
             return self.evaluate(ticket, command, options, ctx);
         }
         self.load_locks(ctx);
-        let access = if self.reads.cold.misses < MISSES_MAX { self.reads.cold.access.as_ref() } else { None };
-        let Some(rows) = access.map(|access| access.commands.clone()) else {
-            self.reads.cold.take_miss();
+
+        let cold = &mut self.reads.cold;
+        let (Some(access), true) = (&cold.access, cold.history.misses < MISSES_MAX) else {
+            cold.take_miss();
             return self.evaluate(ticket, command, options, ctx);
         };
+        let mut rows = access.commands.clone();
+        if let Some(fetched) = &cold.history.fetched {
+            rows = rows.with(fetched.clone());
+        } else if cold.ahead_left > 0 {
+            let keys = access.pool.keys_of(command);
+            if keys.len() >= AHEAD_KEYS_MIN {
+                cold.ahead_left -= 1;
+                self.park(ticket, request, keys, 0);
+                return Ok(());
+            }
+        }
+
         rows.begin();
         match self.evaluate(ticket, command, options, &StoreContext { data: &rows, ..*ctx }) {
-            Err(Error::WouldBlock) => self.park(ticket, request),
+            Err(Error::WouldBlock) => self.park_after_miss(ticket, request),
             result => return result,
         }
         Ok(())
     }
 
-    fn park(&mut self, ticket: Ticket, request: Request) {
-        self.proposals.discard_if_empty();
-        if self.reads.cold.jobs >= JOBS_MAX {
-            return self.mailbox.refuse(ticket, Why::retry_after_ms(10));
+    fn park_after_miss(&mut self, ticket: Ticket, request: Request) {
+        let cold = &mut self.reads.cold;
+        let keys = match (&cold.access, &request.command) {
+            (Some(access), Some(command)) if !cold.is_retry() => access.pool.keys_of(command),
+            _ => Vec::new(),
+        };
+        if !keys.is_empty() {
+            cold.ahead_left = AHEAD_REQUESTS;
         }
-        let command = request.command.clone();
+        let misses = cold.history.misses + 1;
+        self.park(ticket, request, keys, misses);
+    }
+
+    /// Parks a request that has missed `misses` times. `keys` are to be fetched for it.
+    fn park(&mut self, ticket: Ticket, request: Request, keys: Vec<Bytes>, misses: u32) {
+        self.proposals.discard_if_empty();
+        let cold = &mut self.reads.cold;
+        let (Some(access), Some(command), true) =
+            (&cold.access, request.command.clone(), cold.jobs < JOBS_MAX)
+        else {
+            return self.mailbox.refuse(ticket, Why::retry_after_ms(10));
+        };
+
+        let new = || Arc::new(FetchedRows::new(&keys, access.pool.db.published()));
+        let fetched = cold.history.fetched.clone().unwrap_or_else(new);
         let clock_offset_ms = request.clock_offset_ms;
-        let number = self.reads.cold.park(ticket, request);
-        self.start_job(number, command, clock_offset_ms);
+        let number = cold.park(ticket, request, History { misses, fetched: Some(fetched.clone()) });
+        self.start_job(number, Some(Wanted { command, keys, fetched, misses }), clock_offset_ms);
     }
 
     /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes
@@ -286,10 +348,13 @@ impl Group {
 
     /// Handles the requests whose job has ended.
     pub(in crate::group) fn retry_parked(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        for Parked { ticket, request, misses, .. } in std::mem::take(&mut self.reads.cold.due) {
-            self.reads.cold.misses = misses;
+        for Parked { ticket, request, history } in std::mem::take(&mut self.reads.cold.due) {
+            if history.fetched.as_ref().is_some_and(|fetched| fetched.has_needed_disk()) {
+                self.reads.cold.ahead_left = AHEAD_REQUESTS;
+            }
+            self.reads.cold.history = history;
             let result = self.call(ticket, request, ctx);
-            self.reads.cold.misses = 0;
+            self.reads.cold.history = History::default();
             result?;
         }
         Ok(())
