@@ -54,7 +54,7 @@ pub struct NodeOptions {
     /// The node's failure domain, such as a rack. The replicas of a region are spread over zones. May be
     /// empty.
     pub zone: String,
-    /// A region splits when it grows beyond this many bytes. Default: 256 MiB, or up to 2 GiB while every
+    /// A region splits when it grows beyond this many bytes. Default: 256 MiB, or up to 32 GiB while every
     /// node holds every region.
     pub split_bytes: Option<u64>,
     /// A region splits when it receives more than this many commands per second. Default: 3,000, and only

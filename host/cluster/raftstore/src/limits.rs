@@ -103,7 +103,7 @@ pub const SNAPSHOT_PIN_MS_MAX: u64 = 24 * 3_600_000;
 /// Default size on disk, in bytes, above which a region is split.
 pub const SPLIT_BYTES: u64 = 256 << 20;
 /// The default split size of a node while every store holds every region, if the disks have room.
-pub(crate) const LARGE_SPLIT_BYTES: u64 = 2 << 30;
+pub(crate) const LARGE_SPLIT_BYTES: u64 = 32 << 30;
 /// Default load, in commands per second, above which a region is split if the load persists.
 pub const SPLIT_LOAD: u64 = 3000;
 /// Default free space, in bytes, below which a disk counts as full. The reserve is kept for deletes, flushes
