@@ -6,11 +6,13 @@
 use super::TableShared;
 
 impl TableShared {
-    /// Sets the size of the loan, and evicts what no longer fits. The lender repeats the call now and then,
-    /// because the need of the filters changes.
-    pub fn set_loan(&self, bytes: usize) {
-        let taken = self.filters.set_loan(bytes);
-        self.set_block_loan(bytes - taken);
+    /// Changes one lender's part of the loan from `old` to `new` bytes, and evicts what no longer fits. A
+    /// lender repeats the call now and then, because the need of the filters changes.
+    pub fn change_loan(&self, old: usize, new: usize) {
+        let mut lent = self.lent.lock();
+        *lent = *lent - old + new;
+        let taken = self.filters.set_loan(*lent);
+        self.set_block_loan(*lent - taken);
     }
 
     /// The loans of the filters and of the block cache, in bytes.

@@ -68,6 +68,8 @@ pub struct TableShared {
     pub(crate) filters: FilterCache,
     lookups: lookups::LookupCounters,
     indexes: Mutex<index_cache::IndexCache>,
+    /// The bytes of all lenders. This lock is taken before those of the caches.
+    lent: Mutex<usize>,
     next_key: AtomicU64,
 }
 
@@ -80,6 +82,7 @@ impl TableShared {
             filters: FilterCache::new(0),
             lookups: lookups::LookupCounters::default(),
             indexes: Mutex::new(index_cache::IndexCache::default()),
+            lent: Mutex::new(0),
             next_key: AtomicU64::new(1),
         }
     }

@@ -16,7 +16,7 @@ const STEPS: usize = 16;
 pub struct CacheLoan {
     caches: AssertUnwindSafe<Arc<TableShared>>,
     step_bytes: usize,
-    /// The steps that are not lent. It changes only under `resizing`, so the caches get the last size last.
+    /// The steps that are not lent. It changes only under `resizing`.
     kept: AtomicUsize,
     resizing: Mutex<()>,
 }
@@ -47,14 +47,19 @@ impl CacheLoan {
         let _resizing = self.resizing.lock().unwrap_or_else(PoisonError::into_inner);
         let kept_min = self.kept.load(Ordering::Relaxed).saturating_sub(1);
         let kept = (used.saturating_mul(2) / self.step_bytes).clamp(kept_min, STEPS);
-        self.kept.store(kept, Ordering::Relaxed);
-        self.caches.set_loan((STEPS - kept) * self.step_bytes);
+        self.keep(kept);
+    }
+
+    fn keep(&self, steps: usize) {
+        let lent_bytes = |kept: usize| (STEPS - kept) * self.step_bytes;
+        let before = self.kept.swap(steps, Ordering::Relaxed);
+        self.caches.change_loan(lent_bytes(before), lent_bytes(steps));
     }
 }
 
 impl Drop for CacheLoan {
     fn drop(&mut self) {
-        self.caches.set_loan(0);
+        self.keep(STEPS);
     }
 }
 
@@ -76,6 +81,24 @@ mod tests {
         }
         loan.tick(0);
         drop(loan);
+        assert_eq!(lent_mib(), 0);
+    }
+
+    #[test]
+    fn the_loans_of_a_node_and_its_gateway_add_up() {
+        let caches = Arc::new(TableShared::new(1 << 20, 1));
+        let [node, gateway] = [64, 32].map(|mib| CacheLoan::new(caches.clone(), mib << 20));
+        let lent_mib = || caches.loans().1 >> 20;
+        for _ in 0..STEPS {
+            node.tick(0);
+            gateway.tick(0);
+        }
+        assert_eq!(lent_mib(), 48);
+
+        node.recall(64 << 20);
+        gateway.tick(0);
+        assert_eq!(lent_mib(), 16);
+        drop(gateway);
         assert_eq!(lent_mib(), 0);
     }
 }

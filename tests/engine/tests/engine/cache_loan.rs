@@ -25,11 +25,11 @@ fn a_cache_loan_ends_disk_reads_for_missing_keys_and_its_recall_frees_the_memory
         fs.traffic()[0] - before
     };
     let (without, caches) = (bytes_read(true), db.engine().caches());
-    caches.set_loan(1 << 20);
+    caches.change_loan(0, 1 << 20);
     bytes_read(false);
     assert!(bytes_read(true) < without / 20);
     assert!((CACHE_BYTES..CACHE_BYTES + (1 << 20)).contains(&caches.cache().stats().bytes));
-    caches.set_loan(0);
+    caches.change_loan(1 << 20, 0);
     assert!(caches.filters().stats().bytes <= 16 << 10);
     assert!(caches.cache().stats().bytes + caches.pinned_bytes() <= CACHE_BYTES);
 }

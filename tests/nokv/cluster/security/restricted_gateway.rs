@@ -1,10 +1,10 @@
 //! A separate gateway whose token may not write all keys. It runs nothing at a leader, and flushes row by row.
 
+use nokv::CoreApi;
 use nokv::cluster::Node;
 
 use super::CertDir;
-use crate::fixture::addresses_of;
-use crate::fixture::redis::Server;
+use crate::fixture::{Server, addresses_of};
 
 fn gateway(certs: &CertDir, nodes: &[Node], token: &str) -> Server {
     let path = |name: &str| certs.path(name).to_str().expect("UTF-8").to_owned();

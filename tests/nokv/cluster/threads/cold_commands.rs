@@ -10,8 +10,7 @@ use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
 use super::cluster_of;
-use crate::fixture::redis::{self, await_programs};
-use crate::fixture::{Redis, until};
+use crate::fixture::{self, Redis, await_programs, until};
 
 /// A store without a block cache, and a gateway.
 struct Cold {
@@ -20,7 +19,7 @@ struct Cold {
     db: TestDb,
     /// The reads of tables and of the value log.
     reads: Arc<AtomicUsize>,
-    _running: (redis::Server, Server),
+    _running: (fixture::Server, Server),
 }
 
 impl Cold {
@@ -39,7 +38,7 @@ impl Cold {
         await_programs(&client);
         until("the fence", || client.wait(client.cluster().allow_attached()).ok());
         let gateway =
-            redis::Server::with_settings("--cluster", &store.address().to_string(), &["--insecure"]);
+            fixture::Server::with_settings("--cluster", &store.address().to_string(), &["--insecure"]);
 
         let reads = Arc::new(AtomicUsize::new(0));
         let counted = reads.clone();
@@ -117,10 +116,14 @@ fn only_a_command_that_needs_a_large_value_reads_it() {
         ("SETNX KEY new", ":0"),
     ];
     let key = |number: usize| format!("k{number}");
-    for number in 0..=3 * commands.len() {
-        cold.redis.push(&["SET", &key(number), &value].map(Vec::from));
+    // An inline command cannot be this long.
+    let set = |cold: &mut Cold, args: &[&str]| {
+        cold.redis.push(&Vec::from_iter(args.iter().map(|arg| Vec::from(*arg))));
         cold.redis.flush().expect("a request");
         assert_eq!(cold.redis.reply(), "+OK");
+    };
+    for number in 0..=3 * commands.len() {
+        set(&mut cold, &["SET", &key(number), &value]);
     }
     cold.db.flush().expect("a flush");
 
@@ -137,4 +140,14 @@ fn only_a_command_that_needs_a_large_value_reads_it() {
         assert_eq!(cold.redis.ask(&command.replace("KEY", &last)), ":1");
         assert!(cold.redis.ask(&format!("GET {last}")) == value, "{command} has changed the value");
     }
+
+    // An expiry counts only with the checksum of the whole value.
+    let expiring = [0, 1, 2].map(|round| format!("expiring{round}"));
+    for name in &expiring {
+        set(&mut cold, &["SET", name, &value, "EX", "900"]);
+    }
+    cold.db.flush().expect("a flush");
+    let (_, bytes) =
+        cold.cost(|cold, round| assert_eq!(cold.redis.ask(&format!("EXISTS {}", expiring[round])), ":1"));
+    assert!(bytes > BYTES as u64 / 2, "only {bytes} bytes were read");
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::workspace::{read, rust_files, source_folders};
+use crate::workspace::{read, root, rust_files, source_folders};
 
 /// The words in backticks that end in `.rs`.
 fn named_files(header: &str) -> impl Iterator<Item = &str> {
@@ -49,7 +49,8 @@ fn a_name_without_a_file_is_found() {
 
 #[test]
 fn no_header_names_a_file_that_is_gone() {
-    let files = Vec::from_iter(source_folders().iter().flat_map(|folder| rust_files(folder)));
+    let folders = source_folders().into_iter().chain([root().join("docs")]);
+    let files = Vec::from_iter(folders.flat_map(|folder| rust_files(&folder)));
     let stale = files.iter().map(|file| (file, stale_names(&files, file, &read(file))));
     let stale = Vec::from_iter(stale.filter(|(_, names)| !names.is_empty()));
     assert!(stale.is_empty(), "{stale:#?}");

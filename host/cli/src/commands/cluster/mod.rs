@@ -116,7 +116,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// Split regions larger than this; at least 1MiB [default: 256MiB; up to 2GiB while every node holds
+    /// Split regions larger than this; at least 1MiB [default: 256MiB; up to 32GiB while every node holds
     /// every region]
     #[arg(long, visible_alias = "split-size", value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,

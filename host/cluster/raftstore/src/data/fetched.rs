@@ -93,8 +93,10 @@ mod tests {
             let rows =
                 CachedRows::new(Arc::new(db.clone()), ReadBudget::new(u64::MAX, u64::MAX)).with(fetched);
             let version = |key: &Bytes| rows.value(key).expect("a read").map_or(0, |value| value.version);
-            assert_eq!(keys.each_ref().map(version), [6, 0, 4, 6]);
-            assert_eq!(keys.each_ref().map(|key| rows.newest(key).expect("a read")), [6, 0, 4, 6]);
+            // The flush drops the deleted row, and then the engine cannot vouch for any key.
+            let expected = [6, 0, if flushes { 5 } else { 4 }, 6];
+            assert_eq!(keys.each_ref().map(version), expected);
+            assert_eq!(keys.each_ref().map(|key| rows.newest(key).expect("a read")), expected);
         }
     }
 }

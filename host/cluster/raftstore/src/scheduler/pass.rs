@@ -15,8 +15,10 @@ use crate::limits::REGIONS_MAX;
 use crate::planted::{self, Bug};
 use crate::region::is_on;
 
-/// A move that takes more than this many milliseconds no longer counts against the limits.
+/// A move no longer counts against the limits after this many milliseconds or, if that is longer, once its
+/// region would have arrived at a tenth of the default snapshot rate.
 const MOVE_MS: u64 = 300_000;
+const MOVE_BYTES_PER_MS: u64 = crate::limits::SNAPSHOT_RATE / 10 / 1000;
 /// For this many milliseconds after a split, a region is the first choice for balancing bytes.
 const SPLIT_MS: u64 = 600_000;
 /// A pass searches all stores for a balancing move for about this many regions of each rank. Each pass picks
@@ -90,7 +92,7 @@ impl RegionStatus {
     /// Adds the transfers and moves that earlier passes have begun to the store views.
     fn count_pending(&mut self, views: &mut Stores, now_ms: u64) {
         let has_cooled_down = self.cooldown_until <= now_ms;
-        let has_timed_out = now_ms >= self.version_ms + MOVE_MS;
+        let has_timed_out = now_ms >= self.version_ms + MOVE_MS.max(self.report.bytes / MOVE_BYTES_PER_MS);
 
         // Leader transfers.
         if has_cooled_down || planted::is(Bug::MovingLeadersAreMiscounted) {

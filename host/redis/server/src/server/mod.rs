@@ -13,7 +13,8 @@
 //! connection/   one client: bytes in, requests to the routes, bytes out
 //!
 //! dispatch/     admits a request, and routes its unit
-//! gateway/      the routes and the tasks of a cluster's gateway; `no_gateway` stands in without that feature
+//! gateway/      the routes and the tasks of a cluster's gateway
+//! no_gateway    stands in for it without the feature `gateway`
 //! pipeline/     cheap commands in a row share one commit
 //! streamed/     writes a large reply in steps
 //! shutdown      waits for replicas, and ends the server

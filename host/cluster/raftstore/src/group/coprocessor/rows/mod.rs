@@ -98,7 +98,7 @@ struct Write {
 #[derive(Clone, Copy)]
 enum Extent {
     Whole,
-    /// Of a string, only its expiry and its length.
+    /// Of a string that does not expire, only its length.
     Head,
 }
 
@@ -346,7 +346,8 @@ impl CoprocessorRows {
         Ok(self.newest_version(key)?.filter(|value| !value.deleted))
     }
 
-    /// Reads a key like [`CoprocessorRows::get_owned`], but may leave out the end of a large string. Also
+    /// Reads a key like [`CoprocessorRows::get_owned`], but may leave out the end of a large string that
+    /// does not expire. Also
     /// returns the number of bytes that are left out.
     ///
     /// # Errors
@@ -375,9 +376,16 @@ impl CoprocessorRows {
 
     /// Reads a key that the request does not know yet, and remembers it unless a part is left out.
     fn read_first(&mut self, key: Bytes, extent: Extent) -> Result<Option<(Value, u64)>, NeedsTransaction> {
+        let whole =
+            || Ok::<_, NeedsTransaction>(self.overlay.value(&key, &*self.applied)?.map(|value| (value, 0)));
         let head = match extent {
-            Extent::Whole => self.overlay.value(&key, &*self.applied)?.map(|value| (value, 0)),
-            Extent::Head => self.overlay.value_head(&key, &*self.applied)?,
+            Extent::Whole => whole()?,
+            Extent::Head => match self.overlay.value_head(&key, &*self.applied)? {
+                // No checksum covers a head alone, and a damaged expiry would delete the key. Two bits
+                // of the head's tag tell that there is no expiry.
+                Some((value, 1..)) if value.expires_at != 0 => whole()?,
+                head => head,
+            },
         };
         if let Some((value, _)) = &head {
             self.see(value);
