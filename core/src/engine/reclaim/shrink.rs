@@ -46,7 +46,8 @@ struct Hidden<'a, V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> Hidden<'_, V, I> {
     fn contains(&self, key: KeyRef<'_>, old: &EntryRef<'_>) -> Result<bool> {
         let is_newer = |seq: Seq| old.seq < seq && seq <= self.oldest;
-        // Once it expires, a value hides lower versions, which one of its own version does not.
+        // An expired value also hides the key's lower versions, and a newer value of the same version does not.
+        // So an expiring value counts as replaced only if there is no lower version.
         let may_be_replaced = old.expires_at == 0 || old.version == self.version_min;
 
         let deletes = |seq: Seq| is_newer(seq) && self.unflushed.contains(&seq);
@@ -163,6 +164,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
 
         let Some(input) = self.pick_table_to_shrink(&hidden)? else { return Ok(false) };
+        // If a compaction has taken the table meanwhile, that is progress too.
         let Some(ticket) = self.claim_rewrite(input) else { return Ok(true) };
         self.release_reserve();
         let install = self.install.lock();
@@ -194,7 +196,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         let sources = Vec::from_iter(tables.sources().filter(may_shrink));
         let mut best = None;
-        let mut best_percent = self.gain_percent().max(1) - 1;
+        // Just below the least gain that is worth a rewrite.
+        let mut best_percent = self.gain_percent().saturating_sub(1);
         for source in strata(0..sources.len(), TABLES).map(|(n, _)| &sources[n]) {
             let meta = source.table.meta();
             let percent = hidden.percent_of(source)?;

@@ -237,7 +237,7 @@ impl<B: Backend> Session<'_, B> {
         }
         // Scripts read the address from this line, so it keeps the flag's older name.
         let token = secret_file.is_file().then(|| format!(" --token-file {}", secret_file.display()));
-        text += &format!("  nokv get --pd-addr {first}{} hello\n", token.unwrap_or_default());
+        text += &format!("  nokv get --cluster {first}{} hello\n", token.unwrap_or_default());
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
 
         #[cfg(feature = "redis")]

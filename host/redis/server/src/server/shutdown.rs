@@ -80,8 +80,10 @@ impl State {
                 && self.slow_script().is_none()
                 && (self.is_committing() || !self.persistence.saver.is_current())
         };
-        has("save")
-            || (!has("nosave") && (self.stopping.as_ref().is_some_and(|stopping| stopping.saves) || is_due()))
+        if has("save") || has("nosave") {
+            return has("save");
+        }
+        self.stopping.as_ref().is_some_and(|stopping| stopping.saves) || is_due()
     }
 
     /// Returns whether a shutdown has begun.

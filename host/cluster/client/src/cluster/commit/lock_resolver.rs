@@ -117,6 +117,8 @@ impl<N: Net> Cluster<N> {
             now = self.get_timestamps(1, 0, backoff).await?;
         }
 
+        // Each step removes the locks of a commit that the reader must see, or gives the start timestamp of a
+        // transaction whose locks it may pass.
         let at = reader.at;
         let steps = blockers.into_iter().map(|blocker| async move {
             let resolution = self.status_of(&blocker, now, Some(at), backoff).await?;

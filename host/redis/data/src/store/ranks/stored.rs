@@ -84,6 +84,7 @@ impl Ranks {
         let Some(key) = index.key_at(table, &prefix, start)? else { return Ok(None) };
         let (first, end) = of.bounds(table);
         Ok(if reverse {
+            // `upper` is the key right after `key`, so `start + 1` stored entries lie below it.
             let upper = [&key[..], &[0]].concat();
             let up_to = own.before(&upper, start + 1);
             up_to.checked_sub(rank + 1).map(|skip| Walk { lower: first, upper, skip })

@@ -345,22 +345,29 @@ impl Frontend {
     fn route(&self, server: &Server, client: &ClientRef, units: &[Pending], next: Next) -> Route {
         // Only a transaction tells the client's cache what was read. Reads and writes do not share one,
         // because the invalidation for a write must not overtake the reply of an earlier read.
-        let untracked = untracked(server, client, units);
-        if untracked == 0 {
+        let untracked_count = untracked(server, client, units);
+        if untracked_count == 0 {
             let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
             let count = shareable(server, client, &units[..alike]).max(1);
             return Route::Transaction { reason: Reason::Tracking, count };
         }
-        let units = &units[..untracked];
+        let units = &units[..untracked_count];
+
+        // A script or `MULTI` that no leader takes shares its commit with the next ones on its keys.
+        let leader = self.leader_of(server, &units[0], next);
+        if let Err(reason) = leader
+            && units[0].is_compound()
+        {
+            return Route::Transaction { reason, count: related(server, client, units) };
+        }
 
         // Clients that contend for keys share their commits.
-        let leader = self.leader_of(server, &units[0], next);
-        if (leader.is_err() && units[0].is_compound()) || self.joins_group(server, client, units) {
+        if self.joins_group(server, client, units) {
             let reason = leader.err().unwrap_or(Reason::Contention);
             return Route::Transaction { reason, count: related(server, client, units) };
         }
 
-        // A unit that no leader takes is a transaction, which the next commands of a pipeline may share.
+        // A single command that no leader takes is a transaction, which the next commands of a pipeline may share.
         let region = match leader {
             Ok(region) => region,
             Err(reason) if next == Next::Transaction => return Route::Transaction { reason, count: 1 },
