@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Lists what the source tree of a Redis or Valkey release has, and NoKV lacks for moving in from it.
 
-The program is asked about each RDB type and opcode of `src/rdb.h`, each setting of `src/config.c`, each line of the stock
-configuration file, and each write command of `src/commands`. A command needs work only if that server replicates it as it is.
-Exits with 1 if anything is listed.
+The program is asked about each RDB type and opcode of `src/rdb.h`, each setting of `src/config.c`, each line of the
+stock configuration file, and each write command of `src/commands`. A command needs work only if that server replicates
+it as it is. Exits with 1 if anything is listed.
 """
 
 import argparse

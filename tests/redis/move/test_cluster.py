@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""The rules of a move into a cluster, one test for each. Crash table: host/redis/server/src/server/gateway/inbound/mod.rs.
+"""The rules of a move into a cluster, one test for each.
+
+The crash table is in host/redis/server/src/server/gateway/inbound/mod.rs.
 
 NOKV_TEST_SERVERS=DIR NOKV=target/debug/nokv [NOKV_OLDER=an earlier release] tests/redis/move/test_cluster.py
 """
