@@ -175,10 +175,10 @@ impl Container {
         let mut bits = bits.iter();
         while let Some(run) = bits.next_range() {
             let [first, last] = [*run.start() as usize, *run.end() as usize];
-            for at in first / 8..=last / 8 {
+            for (at, byte) in (first / 8..).zip(&mut bytes[first / 8..=last / 8]) {
                 let from_first = 0xff >> first.saturating_sub(8 * at);
                 let to_last = 0xff << (8 * at + 7).saturating_sub(last);
-                bytes[at] |= from_first & to_last;
+                *byte |= from_first & to_last;
             }
         }
         Ok(())

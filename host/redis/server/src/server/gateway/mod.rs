@@ -166,7 +166,7 @@ impl Frontend {
             members: members::Members::new(bound, router.now_ms()),
             router,
             scheduler,
-            shared: shared::SharedState::new(&mut server.server.borrow_mut().state).into(),
+            shared: shared::SharedState::new(&server.server.borrow().state).into(),
             detours: RefCell::default(),
             slow_routes: Default::default(),
             backlog: Default::default(),
