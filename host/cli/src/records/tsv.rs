@@ -13,7 +13,7 @@
 //! `C:\temp`. The writer avoids this ambiguity by writing a TAB in such a position as `\x09`.
 //!
 //! Spreadsheets put some cells into quotes. Below the header `key`, TAB, `value`, which the writer never
-//! prints, [`Table`] removes them. Without a header, quotes are data. The reader refuses those that look like
+//! prints, `Table` removes them. Without a header, quotes are data. The reader refuses those that look like
 //! a spreadsheet's, and the writer encodes the first of such quotes as `\x22`.
 
 use std::io::{self, BufRead, Write};

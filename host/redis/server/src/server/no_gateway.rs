@@ -47,7 +47,7 @@ impl Frontend {
         _: Option<IpAddr>,
         _: Scoped<'_, ()>,
     ) -> Answer<()> {
-        Self(router.never()).0
+        router.never()
     }
 
     pub(crate) fn needs_no_round(&self, _: &State, _: &Entry, _: &[&[u8]]) -> bool {

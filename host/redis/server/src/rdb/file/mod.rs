@@ -1,5 +1,5 @@
 //! Reads a whole snapshot file (`dump.rdb`) as a stream. A file of any version is read, up to a type or
-//! opcode that is not known. It may be [compressed](compression).
+//! opcode that is not known. It may be compressed.
 //!
 //! ```text
 //! file    := ("REDIS" version 4 digits | "VALKEY" version 3 digits), { record }, 0xff,

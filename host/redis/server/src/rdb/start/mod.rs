@@ -14,7 +14,7 @@
 //! ```
 //! A database with the row `started` never loads `dump.rdb` again: it may have been emptied on purpose.
 //!
-//! If the file becomes corrupt or disappears between b and d, the load is abandoned ([`give_up`]) when a
+//! If the file becomes corrupt or disappears between b and d, the load is abandoned (`give_up`) when a
 //! replica can resync or `dump.rdb` was removed.
 
 use std::fs::File;
