@@ -1,5 +1,7 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use nokv_percolator::first_timestamp_of;
+
 pub use crate::chunked::{Chunks, Joiner};
 pub use crate::cluster::Decision;
 pub use crate::cluster::gateway::caller::{Presence, RowMeter};

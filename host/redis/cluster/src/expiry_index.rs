@@ -6,7 +6,7 @@
 //!
 //! | step | if the gateway dies after this step, or never gets the response |
 //! |---|---|
-//! | a. write the key and its co-located expiry row atomically | There is no index entry. Reads still hide and delete the expired key. Once the expiry is older than the GC lifetime, garbage collection reports the region, and any gateway writes the entry |
+//! | a. write the key and its co-located expiry row atomically | There is no index entry. Reads still hide and delete the expired key. The other gateways [find the row](crate::unindexed), and write the entry |
 //! | b. write the index entry | Any gateway deletes the key on time |
 //! | c. change or remove the expiry, and delete its row | The index entry is stale. The gateway that finds it deletes only the entry |
 //! | d. delete the index entry | Nothing is left over |
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_client::space::front::EXPIRIES;
-use nokv_client::{Bytes, Cluster, ClusterError, Mutation, MutationKind, Net, Pair, Span, delete, put};
+use nokv_client::{Bytes, Cluster, Mutation, MutationKind, Net, Pair, delete, put};
 use nokv_db::Result;
 use nokv_db::core::formats::redis::split_expiry_key;
 use nokv_db::internal::within_budget;
@@ -62,9 +62,9 @@ struct Queue {
     /// The number of batches whose deletes have yet to pass step e.
     unverified: usize,
     is_writing: bool,
-    is_searching: bool,
-    /// For each Redis space, the earliest expiry among the index entries written since the server last asked.
-    written: BTreeMap<u8, u64>,
+    /// For each Redis space, the earliest expiry among the entries that were queued or written since the
+    /// server last asked. The queued ones count because the index may be unavailable.
+    earliest: BTreeMap<u8, u64>,
 }
 
 impl Queue {
@@ -91,18 +91,22 @@ impl Queue {
     fn note_written(&mut self, entries: &[Mutation]) {
         self.batches += 1;
         for entry in entries {
-            let exists = entry.kind() == MutationKind::Put;
             if self.wanted.get(&entry.key).is_some_and(|update| update.is_sent) {
                 self.wanted.remove(&entry.key);
                 self.bytes -= ENTRY_BYTES + entry.key.len();
             }
-            if let Some(row) = EXPIRIES.strip(&entry.key)
-                && exists
-                && let Ok((time, _)) = split_expiry_key(row)
-            {
-                let first = self.written.entry(row[0]).or_insert(time);
-                *first = time.min(*first);
+            if entry.kind() == MutationKind::Put {
+                self.note_expiry(&entry.key);
             }
+        }
+    }
+
+    fn note_expiry(&mut self, entry: &[u8]) {
+        if let Some(row) = EXPIRIES.strip(entry)
+            && let Ok((time, _)) = split_expiry_key(row)
+        {
+            let first = self.earliest.entry(row[0]).or_insert(time);
+            *first = time.min(*first);
         }
     }
 }
@@ -127,6 +131,10 @@ impl<N: Net> ExpiryIndex<N> {
     /// Queues a write (`exists`) or delete of an index entry. The update is dropped if the queue is full.
     pub(crate) fn want(&self, key: &[u8], exists: bool) {
         let queue = &mut *self.queue.lock();
+        if exists {
+            queue.note_expiry(key);
+        }
+
         let update = Update { exists, is_sent: false };
         if let Some(wanted) = queue.wanted.get_mut(key) {
             *wanted = update;
@@ -148,8 +156,8 @@ impl<N: Net> ExpiryIndex<N> {
     }
 
     /// Returns the Redis spaces that got index entries since the last call, each with its earliest expiry.
-    pub(crate) fn take_written(&self) -> Vec<(u8, u64)> {
-        std::mem::take(&mut self.queue.lock().written).into_iter().collect()
+    pub(crate) fn take_earliest(&self) -> Vec<(u8, u64)> {
+        std::mem::take(&mut self.queue.lock().earliest).into_iter().collect()
     }
 
     /// Waits until all queued updates are written, unless [`DRAIN_MS`] pass without a written batch.
@@ -244,49 +252,6 @@ impl<N: Net> ExpiryIndex<N> {
             entry.value = row;
         }
         pairs.retain(|pair| pair.value.is_some());
-        Ok(())
-    }
-
-    /// Starts a background scan of the regions that report overdue expiries, and writes the missing index
-    /// entries.
-    pub(crate) fn find_lost(&self) {
-        if std::mem::replace(&mut self.queue.lock().is_searching, true) {
-            return;
-        }
-        let index = self.clone();
-        self.cluster.net().spawn(Box::pin(async move {
-            if let Err(error) = index.search().await {
-                tracing::debug!(%error, "the scan for overdue expiries failed");
-            }
-            index.queue.lock().is_searching = false;
-        }));
-    }
-
-    async fn search(&self) -> std::result::Result<(), ClusterError> {
-        for heard in self.cluster.overview().await?.regions {
-            let is_overdue = heard.report.is_some_and(|report| report.expires_at == attached::OVERDUE);
-            if !is_overdue {
-                continue;
-            }
-
-            let mut rest = heard.region.map(|region| Span {
-                start: region.start,
-                end: region.end,
-                keys_only: true,
-                with_attached: true,
-                ..Span::default()
-            });
-
-            while let Some(span) = rest {
-                let page = self.cluster.scan_stored(0, &span, 0).await?;
-                let is_over = |time| time <= nokv_client::unix_ms(page.at);
-                let over = page.pairs.iter().filter(|pair| attached::expiry(&pair.key).is_some_and(is_over));
-                for at in over.filter_map(|pair| Expiry::of_colocated(&pair.key)) {
-                    self.want(&attached::index_entry(&at.separate), true);
-                }
-                rest = page.rest;
-            }
-        }
         Ok(())
     }
 }

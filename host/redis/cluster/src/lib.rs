@@ -16,6 +16,7 @@
 //! evaluator      runs units at a leader; `region` is its backend
 //! units          the wire format of units and their reports
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
+//! unindexed      finds the expiries that the index lacks, or cannot show
 //! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
 //! field_expiry   when hashes with field expiries may be stored
 //! admission      the limits and version rules for promotion, restore and import
@@ -55,6 +56,7 @@ mod router;
 pub mod rows;
 mod sample;
 mod snapshots;
+mod unindexed;
 mod units;
 mod version;
 mod view;

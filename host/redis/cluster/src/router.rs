@@ -11,8 +11,8 @@ use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
 use nokv_redis::internal::gateway::{
-    self, Bus, Cancellation, ClusterTotals, Fence, KeyFeed, LateRegions, Lease, Loader, Location, Router,
-    Target, Transaction,
+    self, Bus, Cancellation, ClusterTotals, DueKey, Fence, KeyFeed, LateRegions, Lease, Loader, Location,
+    Router, Target, Transaction,
 };
 use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Clock, Table};
@@ -242,15 +242,32 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn take_new_expiries(&self) -> Vec<(u8, u64)> {
-        self.shared.expiry_index.take_written()
+        self.shared.expiry_index.take_earliest()
     }
 
     fn late_regions(&self) -> MutexGuard<'_, LateRegions> {
         self.shared.late_regions.lock()
     }
 
-    fn recover_expiries(&self) {
-        self.shared.expiry_index.find_lost();
+    fn index_recent_expiries(&self, ms: u64) {
+        self.shared.unindexed.index_recent(ms);
+    }
+
+    fn index_overdue_expiries(&self) {
+        self.shared.unindexed.index_overdue();
+    }
+
+    fn is_index_unavailable(&self, positions: Vec<Vec<u8>>) -> Later<bool> {
+        let unindexed = self.shared.unindexed.clone();
+        Box::pin(async move { unindexed.is_index_unavailable(&positions).await })
+    }
+
+    fn scan_for_due_keys(&self, from: Vec<u8>) -> Later<(Vec<DueKey>, Option<Vec<u8>>)> {
+        let unindexed = self.shared.unindexed.clone();
+        Box::pin(async move {
+            let (due, next) = unindexed.scan_due(from.into()).await;
+            (due, next.map(Vec::from))
+        })
     }
 
     fn drain(&self) {

@@ -133,6 +133,64 @@ fn a_lost_index_shows_in_the_lag_until_it_returns() {
 }
 
 #[test]
+fn the_keys_of_other_regions_are_deleted_while_the_index_is_lost() {
+    let mut lab = Lab::with_regions(7);
+    allow_attached(&mut lab);
+    let (_, redis) = lab.gateway();
+    let events = Events::subscribe(&mut lab);
+    let start = lab.ask(&redis, "TIME").expect("the time").parts()[0].number();
+    lab.for_each(&redis, &format!("SET a# 1 EXAT {}", start + 200), 0..300);
+    lab.for_each(&redis, "SET b# 1 EX 1000", 0..10);
+    let began_ms = lab.clients.world.time();
+    take_majority(&mut lab, "d");
+
+    // The entries of these keys stay in the gateway's queue.
+    lab.clients.run(5000);
+    lab.for_each(&redis, "SET c# 1 EX 2", 0..10);
+    lab.clients.run(7000);
+    assert_eq!(["a", "b", "c"].map(|prefix| events.count(prefix)), [0, 0, 10]);
+
+    lab.clients.run(began_ms + 205_000 - lab.clients.world.time());
+    assert_eq!(["a", "b", "c"].map(|prefix| events.count(prefix)), [300, 0, 10]);
+    lab.restart_all();
+    assert_eq!(lab.number(&redis, "DBSIZE"), 11);
+}
+
+/// Sets ten keys at a gateway that dies before it can write their index entries.
+fn set_and_die(lab: &mut Lab, seconds: u64) {
+    let (doomed, redis) = lab.gateway();
+    lab.clients.run(2000);
+    doomed.delay_index_writes();
+    lab.for_each(&redis, &format!("SET a# 1 EX {seconds}"), 0..10);
+    doomed.kill();
+}
+
+#[test]
+fn the_keys_of_a_killed_gateway_have_their_events_within_five_seconds() {
+    for seconds in [1, 30] {
+        let mut lab = Lab::with_regions(3);
+        allow_attached(&mut lab);
+        lab.gateway();
+        let events = Events::subscribe(&mut lab);
+        set_and_die(&mut lab, seconds);
+        lab.clients.run(5000.max(1000 * seconds + 500));
+        assert_eq!(events.count("a"), 10, "{seconds}");
+    }
+}
+
+#[test]
+fn a_lone_gateway_indexes_the_last_expiries_of_its_predecessor() {
+    let mut lab = Lab::with_regions(3);
+    allow_attached(&mut lab);
+    set_and_die(&mut lab, 30);
+    lab.clients.run(20_000);
+    lab.gateway();
+    let events = Events::subscribe(&mut lab);
+    lab.clients.run(10_000);
+    assert_eq!(events.count("a"), 10);
+}
+
+#[test]
 fn a_slow_region_deletes_its_keys_apart_from_the_others() {
     let (mut lab, redis, weak) = lab_with_weak_region();
     let events = Events::subscribe(&mut lab);

@@ -10,12 +10,13 @@ use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{Either, select};
 use generator::Gn;
 use nokv_client::{BlockingNet, BoxedTask, Client, Cluster, ClusterOptions, Net, Unreachable};
+use nokv_proto::attached::is_index_entry;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response, Run};
 use nokv_sim::SimNet;
@@ -39,6 +40,8 @@ struct Life {
     waker: Mutex<Waker>,
     /// While this is set, its writes stay in the network, and look lost.
     delayed: Mutex<Option<Vec<(String, Request)>>>,
+    /// Whether its writes to the expiry index hang.
+    delays_index: AtomicBool,
     /// The responses to coprocessor requests that are sent now arrive this many milliseconds late.
     lag_ms: AtomicU64,
     /// The same for news of the message bus.
@@ -122,6 +125,7 @@ impl Process {
             died,
             waker,
             delayed: Mutex::default(),
+            delays_index: AtomicBool::new(false),
             lag_ms: AtomicU64::new(0),
             bus_lag_ms: AtomicU64::new(0),
             time_lag_ms: AtomicU64::new(0),
@@ -236,6 +240,10 @@ impl Process {
         *self.0.delayed.lock() = Some(Vec::new());
     }
 
+    pub fn delay_index_writes(&self) {
+        self.0.delays_index.store(true, Ordering::Relaxed);
+    }
+
     /// Lets new writes pass. Gives the delivery of those that were delayed.
     pub fn end_delay(&self) -> impl Future<Output = usize> + use<> {
         let (delayed, net) = (self.0.delayed.lock().take().unwrap_or_default(), self.0.net.clone());
@@ -247,7 +255,7 @@ impl Process {
         }
     }
 
-    fn kill(&self) {
+    pub fn kill(&self) {
         self.0.requests_left.store(0, Ordering::Relaxed);
         self.0.died.notify_waiters();
     }
@@ -284,6 +292,12 @@ impl Net for Process {
     async fn call(&self, address: &str, mut request: Request) -> Result<Response, Unreachable> {
         if self.is_dead()
             || address.starts_with(&format!("store-{}:", self.0.lost_store.load(Ordering::Relaxed)))
+        {
+            return pending().await;
+        }
+        if let Some(Command::Write(write)) = &request.command
+            && self.0.delays_index.load(Ordering::Relaxed)
+            && write.mutations.iter().any(|mutation| is_index_entry(&mutation.key))
         {
             return pending().await;
         }

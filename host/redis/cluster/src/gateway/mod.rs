@@ -26,6 +26,7 @@ use crate::layout::Layout;
 use crate::reader::Reader;
 use crate::sample::{Draws, Weights};
 use crate::snapshots::{Begun, Snapshots};
+use crate::unindexed::Unindexed;
 
 mod backend;
 
@@ -37,6 +38,7 @@ pub(crate) struct Shared<N: Net> {
     pub(crate) snapshots: Arc<Snapshots<N>>,
     pub(crate) batcher: Arc<Batcher<N>>,
     pub(crate) expiry_index: ExpiryIndex<N>,
+    pub(crate) unindexed: Arc<Unindexed<N>>,
     pub(crate) late_regions: Mutex<LateRegions>,
     pub(crate) event_bus: EventBus<N>,
     /// Collections are not relocated before this monotonic time, because disks were full.
@@ -173,6 +175,7 @@ impl<N: BlockingNet> Gateway<N> {
         let shared = Shared {
             snapshots: Snapshots::new(cluster.clone()),
             batcher: Batcher::new(cluster.clone(), layout.clone(), expiry_index.clone()),
+            unindexed: Unindexed::new(cluster.clone(), expiry_index.clone()),
             event_bus: EventBus::new(cluster, layout.clone()),
             client,
             layout,

@@ -235,7 +235,7 @@ impl Task {
 
     /// Sends keys to their leaders, all regions at once. Returns the number of keys that are handled or
     /// deferred.
-    async fn expire_step(&self, due: &[DueKey], wait_ms: u64) -> usize {
+    pub(super) async fn expire_step(&self, due: &[DueKey], wait_ms: u64) -> usize {
         let steps = self.by_region(due).into_iter().map(async |(region, keys)| {
             let is_late = self.router.late_regions().contains(region);
             if !is_late {

@@ -3,7 +3,7 @@
 //! 1. Bus events only reduce the latency of wake-ups, swaps and expiry. The store is authoritative and is
 //!    also polled, because a gateway may crash between a commit and its event.
 //! 2. A gateway expires the keys whose TTL it set, and any others that it finds meanwhile. When a gateway
-//!    leaves, all others rescan.
+//!    leaves, all others index the expiries of its last seconds, and rescan.
 //! 3. A gateway without requests or blocked clients reads the store once per [`EXPIRY_POLL_MS`].
 
 use std::cell::Cell;
@@ -29,6 +29,10 @@ const BLOCKED_POLL_KEYS: usize = 32;
 const EXPIRY_POLL_MS: u64 = 60_000;
 /// The interval instead, while a late region's queue has overflowed.
 const RARE_EXPIRY_POLL_MS: u64 = 20 * EXPIRY_POLL_MS;
+/// The bus lists a dead gateway for three more seconds, and its queue of index entries began a little earlier.
+const DEPARTURE_MS: u64 = 5000;
+/// A gateway that starts alone looks this far back for the expiries of one that nobody has missed.
+const RESTART_MS: u64 = 60_000;
 /// The silence after which a gateway probes the cluster. A working bus answers every second.
 const PROBE_AFTER_MS: u64 = 2000;
 
@@ -38,6 +42,8 @@ pub(super) struct Members {
     host: String,
     /// When the cluster last answered.
     contact_ms: Cell<u64>,
+    /// When the bus last listed its members.
+    listed_ms: Cell<u64>,
     probe: Rc<Refresh>,
     /// When blocked keys and expiries were last polled. `None` forces a poll.
     blocked_polled: Cell<Option<u64>>,
@@ -49,6 +55,7 @@ impl Members {
         Self {
             host: bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()).unwrap_or_default(),
             contact_ms: now_ms.into(),
+            listed_ms: now_ms.into(),
             probe: Rc::default(),
             blocked_polled: Some(now_ms).into(),
             expiries_polled: Some(now_ms).into(),
@@ -82,6 +89,9 @@ impl Task {
             tracing::warn!(error = %fail.line(), "cannot record which users this gateway's files own: remove such a user with ACL DELUSER as well");
         }
         self.meet_peers().await;
+        if self.server().state.remote_status.peers().is_empty() {
+            self.router.index_recent_expiries(RESTART_MS);
+        }
 
         self.spawn(|task| async move {
             loop {
@@ -142,9 +152,16 @@ impl Frontend {
             }
         }
 
+        let now_ms = self.router.now_ms();
+        let unlisted_ms = now_ms - self.members.listed_ms.get();
+        if peers.is_some() {
+            self.members.listed_ms.set(now_ms);
+        }
+
         // True if a gateway has left.
         if server.state.set_peers(peers) {
-            // The gateway that left may have died between a change and its event.
+            // The gateway that left may have died between a change and its event, or its index entry.
+            self.router.index_recent_expiries(unlisted_ms + DEPARTURE_MS);
             self.members.expiries_polled.set(None);
             self.shared.borrow_mut().invalidate();
         }
@@ -193,6 +210,9 @@ impl Frontend {
         }
         let blocked_ms = self.backlog.blocked_since.get().map(|time| clock.unix_ms().saturating_sub(time));
         let blocked_ms = blocked_ms.filter(|ms| *ms > super::backlog::BEHIND_MS);
+        if blocked_ms.is_some() {
+            self.expire_without_index();
+        }
         // The fallback. With `None`, `INFO` shows the age of the scan's position, which may be too high.
         let due_ms = self.backlog.oldest_due_ms(keys.next_due());
         let passed_ms = (due_ms > keys.next_due()).then(|| clock.unix_ms().saturating_sub(due_ms));
@@ -209,7 +229,7 @@ impl Frontend {
             if self.router.late_regions().has_overflow() { RARE_EXPIRY_POLL_MS } else { EXPIRY_POLL_MS };
         if is_due(&self.members.expiries_polled, now_ms, poll_ms) {
             if state.config.active_expire {
-                self.router.recover_expiries();
+                self.router.index_overdue_expiries();
             }
             for space in 0..SPACES as u8 {
                 keys.expect_expiry(space, 0);

@@ -18,6 +18,7 @@
 //! copies       `WAIT`
 //! key_counts   numbers of keys
 //! expiry       deletes expired keys; `late_regions` keeps slow regions from delaying the others
+//! lost_index   does so while the expiry index is unavailable
 //! ```
 //! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server
 //! that publishes effects or runs commands, because those call the frontend again.
@@ -55,6 +56,7 @@ pub(crate) mod inbound;
 mod key_counts;
 pub(crate) mod late_regions;
 mod lead;
+mod lost_index;
 mod members;
 mod memory;
 mod peers;
@@ -86,6 +88,8 @@ pub(crate) struct Frontend {
     detours: RefCell<route::Detours>,
     slow_routes: slow_routes::Counts,
     backlog: backlog::Backlog,
+    /// Whether the task of [`lost_index`] is running.
+    scans_for_expiries: Cell<bool>,
     waiters: RefCell<waiters::Waiters>,
     /// The permits for mixed group commits: see [`group::SLOTS`]. The semaphore is never closed.
     slots: Semaphore,
@@ -170,6 +174,7 @@ impl Frontend {
             detours: RefCell::default(),
             slow_routes: Default::default(),
             backlog: Default::default(),
+            scans_for_expiries: Cell::new(false),
             waiters: RefCell::default(),
             slots: Semaphore::new(group::SLOTS),
             contention: RefCell::default(),

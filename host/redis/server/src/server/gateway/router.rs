@@ -14,7 +14,7 @@ use nokv_redis_data::unit::{SpaceKey, Unit};
 use nokv_redis_executor::batch::{UnitBatch, UnitReport};
 use parking_lot::MutexGuard;
 
-use super::late_regions::LateRegions;
+use super::late_regions::{DueKey, LateRegions};
 use crate::rdb::Element;
 use crate::server::remote::{ClusterVersion, Later, Peer};
 use crate::server::request::Cancellation;
@@ -126,8 +126,18 @@ pub trait Router: Send + Sync {
     /// The regions that expire their keys apart from the others.
     fn late_regions(&self) -> MutexGuard<'_, LateRegions>;
 
-    /// Starts a search for expiries that were never indexed because their gateway crashed.
-    fn recover_expiries(&self);
+    /// Starts to index the expiries of the last `ms` milliseconds, whose gateway may have died before it did.
+    fn index_recent_expiries(&self, ms: u64);
+
+    /// Starts to index the expiries that garbage collection has found overdue.
+    fn index_overdue_expiries(&self);
+
+    /// Returns whether the cluster answers, but not for the expiry index at one of these rows.
+    fn is_index_unavailable(&self, positions: Vec<Vec<u8>>) -> Later<bool>;
+
+    /// Reads one page of the available regions, without the index. Returns its due keys, and the `from` of
+    /// the next page. The first page has an empty one.
+    fn scan_for_due_keys(&self, from: Vec<u8>) -> Later<(Vec<DueKey>, Option<Vec<u8>>)>;
 
     /// Blocks briefly until outstanding expiry index entries are written.
     fn drain(&self);
