@@ -1,8 +1,9 @@
-//! Raft snapshots over connections that break.
+//! Raft snapshots over connections that break, and across restarts.
 
 use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
@@ -87,6 +88,56 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     }
 }
 
+#[test]
+fn a_snapshot_continues_after_a_restart_of_either_side() {
+    const PAIRS: u8 = 24;
+    for restarted in [1, 2] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let start = |id: u64, listen: Option<SocketAddr>, others| {
+            let options = NodeOptions::new(id, dir.path().join(id.to_string()));
+            let listen = listen.unwrap_or(options.listen);
+            Node::start(NodeOptions { listen, others, snapshot_rate: Some(4 * MIB), ..options })
+                .expect("a node")
+        };
+        let sender = start(1, None, Vec::new());
+        let client = cluster_of(sender.address());
+        let write = |key: u8, byte: u8| {
+            let mutation = put(vec![1, key], vec![byte; MIB as usize]);
+            client.wait(client.cluster().write(vec![mutation])).expect("a write");
+        };
+        (0..PAIRS).for_each(|key| write(key, key));
+
+        let first = StoreInfo { id: 1, address: sender.address().to_string(), ..StoreInfo::default() };
+        let receiver = start(2, None, vec![first]);
+        let mut nodes = vec![sender, receiver];
+        let has_moved = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                wait_until("the replica moves", || {
+                    client.wait(client.cluster().move_replica(2, 1, 2)).is_ok()
+                });
+                has_moved.store(true, Ordering::Relaxed);
+            });
+            wait_until("a part has arrived", || nodes[1].snapshots().received_bytes() >= 10 * MIB);
+            write(0, u8::MAX);
+            let old = nodes.remove(restarted - 1);
+            let address = old.address();
+            drop(old);
+            assert!(!has_moved.load(Ordering::Relaxed));
+            nodes.insert(restarted - 1, start(restarted as u64, Some(address), Vec::new()));
+        });
+
+        assert!(nodes[0].snapshots().resumed() >= 1, "node {restarted}");
+        let counters = nodes[restarted - 1].snapshots();
+        assert!(counters.sent_bytes() + counters.received_bytes() < u64::from(PAIRS) * MIB, "{counters:?}");
+        for key in 0..PAIRS {
+            let found =
+                client.wait(client.cluster().get(vec![1, key].into())).expect("a read").expect("the key");
+            assert!(found.value == vec![if key == 0 { u8::MAX } else { key }; MIB as usize], "key {key}");
+        }
+    }
+}
+
 /// Starts a store. Returns a function that sends it pieces of a numbered file, each with its offset.
 fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(u64, &'static str)]) -> Code {
     let options = ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1);
@@ -109,6 +160,7 @@ fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(
             offset,
             bytes: text.into(),
             last: text.is_empty(),
+            ..SnapshotPiece::default()
         };
         let pieces = futures_util::stream::iter(pieces.iter().map(piece).collect::<Vec<_>>());
         runtime.block_on(async {

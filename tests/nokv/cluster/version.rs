@@ -43,6 +43,27 @@ fn status_and_info_show_the_cluster_version() {
 }
 
 #[test]
+fn the_version_rises_when_the_last_node_supports_it() {
+    let mut nodes = Nodes::new("127.0.0.190");
+    nodes.start(1, "--peer 2=@2");
+    nodes.start(2, "--peer 1=@1 --cluster-version 8");
+    nodes.ok("cluster init --pd-addr @1,@2");
+    let line = format!("cluster version 8 of {NEWEST_VERSION}, held back by node 2 ");
+    wait_until("status names node 2", || nodes.ok("cluster status --wait --pd-addr @1").contains(&line));
+    let server = Server::start("--pd-addr", &nodes.expand("@1"));
+    let shows = |field: &str| server.connect().ask("INFO server").contains(field);
+    wait_until("INFO names node 2", || shows("nokv_cluster_version_held_back_by:2"));
+
+    nodes.terminate(2);
+    assert_eq!(stats(nodes.workdir(2).to_str().expect("text"))["cluster_version"], 8);
+    nodes.start(2, "--peer 1=@1");
+    wait_until("the version rises", || shows(&format!("nokv_cluster_version:{NEWEST_VERSION}")));
+    let status = nodes.json("cluster status --wait --pd-addr @1");
+    assert_eq!(status["cluster_version"], NEWEST_VERSION);
+    assert_eq!(status["cluster_version_held_back_by"], json!([]));
+}
+
+#[test]
 fn a_node_refuses_a_cap_below_the_oldest_version() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = NodeOptions { level: Some(7), ..NodeOptions::new(1, dir.path()) };

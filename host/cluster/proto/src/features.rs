@@ -19,13 +19,15 @@ pub const NEWEST_VERSION: u32 = 9;
 pub enum Feature {
     /// Commits with a [receipt](crate::receipt). An earlier release would not keep their status records.
     Receipts,
+    /// Snapshot files that several transfers have written. An earlier release would misread one.
+    ContinuedSnapshots,
 }
 
 impl Feature {
     /// The first cluster version with this feature.
     pub const fn since(self) -> u32 {
         match self {
-            Self::Receipts => 9,
+            Self::Receipts | Self::ContinuedSnapshots => 9,
         }
     }
 

@@ -17,6 +17,8 @@ use nokv_vfs_mem::MemFs;
 mod api;
 #[path = "catch_up.rs"]
 mod catch_up;
+#[path = "continued_snapshots.rs"]
+mod continued_snapshots;
 #[path = "copies.rs"]
 mod copies;
 #[path = "fence.rs"]
@@ -54,6 +56,7 @@ mod untimed_reads;
 
 pub use self::api::*;
 pub use self::catch_up::*;
+pub use self::continued_snapshots::*;
 pub use self::copies::*;
 pub use self::fence::*;
 pub use self::latest_reads::*;

@@ -87,6 +87,9 @@ scenarios! {
     a_learner_confirms_no_leader
     a_snapshot_brings_all_rows_and_leaves_no_others
     an_uninstalled_snapshot_is_deleted
+    a_snapshot_continues_from_any_store_after_restarts_of_both_sides
+    a_power_failure_at_any_call_of_a_transfer_leaves_a_file_that_continues_or_starts_over
+    a_snapshot_starts_over_after_a_split_or_without_the_log
     leader_balancing_converges
     a_learner_wakes_an_idle_group
     a_lock_outlasts_a_new_control_leader

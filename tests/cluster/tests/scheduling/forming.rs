@@ -222,3 +222,17 @@ fn a_store_raises_an_old_version_durably_when_it_starts() {
     }
     until(&mut clients, 30, is_one_cluster);
 }
+
+#[test]
+fn init_starts_a_cluster_at_the_lowest_version_of_its_stores() {
+    use nokv_proto::features::{NEWEST_VERSION, OLDEST_VERSION};
+    for (old_builds, version) in
+        [(vec![], NEWEST_VERSION), (vec![3], OLDEST_VERSION), (vec![1], OLDEST_VERSION)]
+    {
+        let mut clients = Clients::new(World::empty(WorldOptions { old_builds, ..WorldOptions::default() }));
+        init(&mut clients, 1).expect("a cluster");
+        assert_eq!(clients.world.store(1).expect("the founder").cluster_version(), version);
+        until(&mut clients, 30, is_one_cluster);
+        assert!(clients.world.running().all(|store| store.cluster_version() == version));
+    }
+}

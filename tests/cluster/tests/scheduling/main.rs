@@ -29,6 +29,7 @@ mod settings;
 mod shutdown;
 mod store_ids;
 mod traffic;
+mod upgrades;
 mod versions;
 mod voters;
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result, WriteBatch};
+use nokv_proto::features::OLDEST_VERSION;
 use nokv_proto::v1::{StoreIdentity, StoreInfo};
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
@@ -166,7 +167,7 @@ impl Node {
             zone,
             evaluator: world.evaluator.clone(),
             no_data: false,
-            level: CLUSTER_VERSION,
+            level: if world.old_builds.contains(&self.id) { OLDEST_VERSION } else { CLUSTER_VERSION },
             reserve_bytes: RESERVE_BYTES,
             split_load,
         };

@@ -50,6 +50,7 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (3, Field::Numbers),
                 (4, Field::Numbers),])),] },
         "/nokv.v1.Store/Transfer" => const { &[] },
+        "/nokv.v1.Store/Resume" => const { &[] },
         "/nokv.v1.Store/Calls" => const { &[
             (10, Field::Items(0, &[
                 (1, Field::Items(size_of::<crate::Bytes>(), &[])),

@@ -648,6 +648,42 @@ pub struct SnapshotPiece {
     pub bytes: ::prost::bytes::Bytes,
     #[prost(bool, tag = "6")]
     pub last: bool,
+    /// If set, the receiver records it after these bytes.
+    #[prost(message, optional, tag = "7")]
+    pub progress: ::core::option::Option<SnapshotProgress>,
+    /// Set in the first chunk of a transfer that continues a partial file: the receiver's record of that file.
+    #[prost(message, optional, tag = "8")]
+    pub continues: ::core::option::Option<SnapshotProgress>,
+}
+/// Asks for a region's partial snapshot file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartialSnapshot {
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub region: u64,
+}
+/// How far a partial snapshot file has got. The region is 0 if there is no such file.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotProgress {
+    /// The transfer that wrote the last bytes.
+    #[prost(uint64, tag = "1")]
+    pub file: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub region: u64,
+    #[prost(uint64, tag = "4")]
+    pub region_version: u64,
+    /// The file has the state at this log position, up to a key in a family. It may lack some versions of that key.
+    #[prost(uint64, tag = "5")]
+    pub term: u64,
+    #[prost(uint64, tag = "6")]
+    pub index: u64,
+    #[prost(uint32, tag = "7")]
+    pub family: u32,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub key: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Received {}
@@ -1066,7 +1102,7 @@ pub struct SnapshotHead {
     #[prost(message, optional, tag = "2")]
     pub applied: ::core::option::Option<AppliedState>,
 }
-/// One entry of a snapshot's data.
+/// One entry of a snapshot's data: a row, log operations, or a head.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotEntry {
     /// The column family: 0 = default, 1 = lock, 2 = write, 3 = `nokv.peers`, for the `RegionCounters`.
@@ -1080,6 +1116,12 @@ pub struct SnapshotEntry {
     pub meta: u32,
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
+    /// The write operations of one Raft entry.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub operations: ::prost::bytes::Bytes,
+    /// An encoded `SnapshotHead`, which replaces the earlier ones. It has a frame of its own.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub head: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Diagnostics {
@@ -2756,6 +2798,28 @@ pub mod store_client {
             req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Transfer"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Stops the transfers to a region's partial snapshot file, and returns its progress. From cluster version 9.
+        pub async fn resume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PartialSnapshot>,
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotProgress>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/nokv.v1.Store/Resume");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("nokv.v1.Store", "Resume"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Client commands. Many may be in flight, and responses arrive in any order.
         pub async fn calls(
             &mut self,
@@ -2810,6 +2874,14 @@ pub mod store_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
         ) -> std::result::Result<tonic::Response<Self::TransferStream>, tonic::Status>;
+        /// Stops the transfers to a region's partial snapshot file, and returns its progress. From cluster version 9.
+        async fn resume(
+            &self,
+            request: tonic::Request<super::PartialSnapshot>,
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotProgress>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Calls method.
         type CallsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Response, tonic::Status>,
@@ -2990,6 +3062,49 @@ pub mod store_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/nokv.v1.Store/Resume" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::PartialSnapshot>
+                    for ResumeSvc<T> {
+                        type Response = super::SnapshotProgress;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PartialSnapshot>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::resume(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

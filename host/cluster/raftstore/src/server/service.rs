@@ -5,12 +5,12 @@ use std::sync::Arc;
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::{Call, Serving};
 use nokv_proto::tonic::Status;
-use nokv_proto::v1::{RaftBatch, Received, store_server};
+use nokv_proto::v1::{PartialSnapshot, RaftBatch, Received, store_server};
 
 use super::calls::Calls;
 use super::input::{Input, Inputs};
-use super::messages::{RawMessage, send};
-use super::transfer::Parts;
+use super::messages::{RawMessage, not_unary, send};
+use super::transfer::{Parts, check_cluster};
 use super::validate;
 use crate::limits;
 use crate::store::Event;
@@ -36,6 +36,7 @@ impl<V: Vfs, I: MemIndex> nokv_net::Service for Service<V, I> {
             "Calls" => Box::pin(self.calls.serve(call)),
             "Raft" => Box::pin(self.raft(call)),
             "Transfer" => Box::pin(self.snapshot(call)),
+            "Resume" => Box::pin(self.resume(call)),
             _ => return None,
         })
     }
@@ -62,6 +63,14 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             tokio::task::coop::consume_budget().await;
         }
         send(call, &Received {})
+    }
+
+    async fn resume(&self, call: &Call) -> Result<(), Status> {
+        call.require_store()?;
+        let (wanted, _held) =
+            RawMessage::next(call, 0).await?.ok_or_else(not_unary)?.decode::<PartialSnapshot>()?;
+        check_cluster(&self.inputs, wanted.cluster)?;
+        send(call, &self.parts.clone().suspend(wanted.region).await?)
     }
 
     /// Receives a snapshot. Acknowledges the last chunk once the file is durable, and every

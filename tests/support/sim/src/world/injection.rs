@@ -24,6 +24,11 @@ impl World {
         }
     }
 
+    /// Makes a store support the newest cluster version from its next start.
+    pub fn upgrade(&mut self, id: u64) {
+        self.options.old_builds.retain(|old| *old != id);
+    }
+
     /// Sets `write_hot_key_limit` for the next start of each store.
     pub fn limit_hot_writes(&mut self, limit: u32) {
         for node in self.nodes.values_mut() {

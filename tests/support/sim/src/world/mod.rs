@@ -54,6 +54,8 @@ pub struct WorldOptions {
     pub split_load: u64,
     /// The zone of each store, if it has one.
     pub zones: Vec<String>,
+    /// Stores that support only the oldest cluster version, until [`World::upgrade`].
+    pub old_builds: Vec<u64>,
     /// Stores that find `old_version` on their disk at each start.
     pub old_disks: Vec<u64>,
     /// A cluster version that no store runs at any more.
@@ -82,6 +84,7 @@ impl Default for WorldOptions {
             split_bytes: u64::MAX,
             split_load: 0,
             zones: Vec::new(),
+            old_builds: Vec::new(),
             old_disks: Vec::new(),
             old_version: 1,
             turn_ms: 1,

@@ -75,7 +75,7 @@ impl World {
 
         for (message, export) in out.snapshots {
             let mut frames = Vec::new();
-            export.frames(|frame| {
+            export.frames(None, |frame, _| {
                 frames.push(frame);
                 Ok(())
             })?;

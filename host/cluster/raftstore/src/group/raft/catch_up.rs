@@ -78,6 +78,10 @@ impl Raft {
         self.log_bytes_kept
     }
 
+    pub(crate) fn terms(&self) -> &Terms {
+        self.node.store().terms()
+    }
+
     /// Adds the applied entries that recovery has found on disk.
     pub(crate) fn recover_log(&mut self, terms: Terms) {
         self.node.mut_store().prepend(terms);

@@ -8,10 +8,8 @@
 //! |---|---|
 //! | the connection breaks | the transfer resumes at the first unacknowledged chunk |
 //! | no progress for [`super::ServerOptions::snapshot_patience`] | the sender aborts; the partial file is removed after twice that time |
-//! | the leader changes | the transfer is cancelled, and the new leader starts its own |
-//! | the sender crashes | the partial file is removed after the same time, or when the replica's next snapshot begins |
-//! | the receiver crashes | the partial file is removed at startup, the next chunk is rejected, and Raft requests a new snapshot |
-//! | one side supports only the `Snapshot` RPC | a single stream without acknowledgements, which cannot be resumed |
+//! | the leader changes, or either side restarts | the next transfer [continues](crate::snapshot) the partial file from its recorded progress |
+//! | that transfer finds the region split or merged, or lacks the log since | it starts over |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +24,7 @@ mod receive;
 mod running;
 mod send;
 
-pub(super) use receive::Parts;
+pub(super) use receive::{Parts, check_cluster};
 pub(super) use running::Running;
 pub(super) use send::send;
 
@@ -55,7 +53,7 @@ impl SnapshotCounters {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// Returns how often an outgoing transfer resumed on a new connection.
+    /// Returns how often an outgoing transfer resumed on a new connection, or continued an earlier one.
     pub fn resumed(&self) -> u64 {
         self.resumed.load(Ordering::Relaxed)
     }

@@ -1,6 +1,7 @@
 //! The sending side of a snapshot transfer.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use nokv_db::{Error, MemIndex, Vfs};
 use nokv_net::{Connection, Credentials};
 use nokv_proto::tonic::{Code, Status};
 use nokv_proto::v1::store_client::StoreClient;
-use nokv_proto::v1::{RaftBatch, SnapshotPiece};
+use nokv_proto::v1::{PartialSnapshot, RaftBatch, SnapshotPiece, SnapshotProgress};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Budget, WINDOW};
+use super::{Budget, SnapshotCounters, WINDOW};
 use crate::limits::PIECE_BYTES;
 use crate::server::links::connect;
 use crate::snapshot::Export;
@@ -43,8 +44,14 @@ pub async fn send<V: Vfs, I: MemIndex>(
     };
 
     let _slot = budget.senders.acquire().await;
-    let mut transfer =
-        Transfer { budget, pieces: read(export, label), open: VecDeque::new(), progress: None };
+    let mut partial = SnapshotProgress::default();
+    if export.has_history() {
+        let wanted = PartialSnapshot { cluster: batch.cluster, region: message.region };
+        let asked = timeout(budget.stall_timeout, ask_for_partial(address, credentials, wanted)).await;
+        partial = asked.map_err(|_| Status::deadline_exceeded("the receiver does not answer"))??;
+    }
+    let pieces = read(export, label, partial, budget.counters.clone());
+    let mut transfer = Transfer { budget, pieces, open: VecDeque::new(), progress: None };
 
     loop {
         let result = match connect(credentials, address).await {
@@ -61,25 +68,66 @@ pub async fn send<V: Vfs, I: MemIndex>(
     }
 }
 
-/// Reads the snapshot's chunks on a blocking thread, until the returned receiver is dropped.
-fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Pieces {
+async fn ask_for_partial(
+    address: &str,
+    credentials: &Credentials,
+    wanted: PartialSnapshot,
+) -> Result<SnapshotProgress, Status> {
+    let mut client =
+        connect(credentials, address).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(client.resume(wanted).await?.into_inner())
+}
+
+/// Reads the snapshot's chunks on a blocking thread, until the returned receiver is dropped. They continue
+/// the receiver's `partial` file if that is possible.
+fn read<V: Vfs, I: MemIndex>(
+    export: Export<V, I>,
+    label: SnapshotPiece,
+    partial: SnapshotProgress,
+    counters: Arc<SnapshotCounters>,
+) -> Pieces {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::task::spawn_blocking(move || {
-        let mut offset = 0;
-        let read = export.frames(|mut frame| {
-            // Split a large snapshot frame into several chunks, so that limiting the number of unacknowledged
-            // chunks also limits their bytes.
-            while !frame.is_empty() {
-                let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
-                let piece = SnapshotPiece { offset, bytes: frame.split_to(len), ..label.clone() };
-                sender.blocking_send(Ok(piece)).map_err(|_| Error::Closed)?;
-                offset += len as u64;
+        let send = |piece| sender.blocking_send(Ok(piece)).map_err(|_| Error::Closed);
+        let read = export.can_continue(&partial).and_then(|continues| {
+            if continues {
+                tracing::info!(
+                    region = partial.region,
+                    bytes = partial.bytes,
+                    "continuing a partial snapshot"
+                );
+                counters.resumed.fetch_add(1, Ordering::Relaxed);
             }
-            Ok(())
+            cut_into_pieces(&export, label, continues.then_some(&partial), send)
         });
-        let _ = sender.blocking_send(read.map(|()| SnapshotPiece { offset, last: true, ..label }));
+        if let Err(error) = read {
+            let _ = sender.blocking_send(Err(error));
+        }
     });
     receiver
+}
+
+fn cut_into_pieces<V: Vfs, I: MemIndex>(
+    export: &Export<V, I>,
+    label: SnapshotPiece,
+    from: Option<&SnapshotProgress>,
+    send: impl Fn(SnapshotPiece) -> nokv_db::Result<()>,
+) -> nokv_db::Result<()> {
+    let mut offset = from.map_or(0, |from| from.bytes);
+    let mut continues = from.cloned();
+    export.frames(from, |mut frame, mut progress| {
+        // Split a large snapshot frame into several chunks, so that limiting the number of unacknowledged
+        // chunks also limits their bytes.
+        while !frame.is_empty() {
+            let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
+            let bytes = frame.split_to(len);
+            let progress = if frame.is_empty() { progress.take() } else { None };
+            send(SnapshotPiece { offset, bytes, progress, continues: continues.take(), ..label.clone() })?;
+            offset += len as u64;
+        }
+        Ok(())
+    })?;
+    send(SnapshotPiece { offset, last: true, ..label })
 }
 
 struct Transfer<'a> {

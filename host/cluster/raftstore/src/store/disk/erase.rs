@@ -17,7 +17,7 @@ use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress};
 
 use crate::group::{Group, Now, control};
 use crate::region::overlap;
-use crate::snapshot;
+use crate::snapshot::{self, Partial};
 use crate::store::{Outbox, Reclaim, Store};
 
 /// The ticks between two attempts of a step that has to wait.
@@ -59,7 +59,8 @@ impl EraseJob {
 
 impl State {
     fn advance<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> nokv_db::Result<()> {
-        let files = Vec::from_iter(snapshot::received(db).map(|(_, path)| path));
+        let mut files = Vec::from_iter(snapshot::received(db).map(|(_, path)| path));
+        files.extend(Partial::all(db).iter().map(Partial::path));
         let erasure = match &mut self.erasure {
             Some(erasure) => erasure,
             None => {

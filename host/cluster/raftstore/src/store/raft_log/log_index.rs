@@ -22,7 +22,7 @@ pub(in crate::store) struct Span {
     /// The lowest and the highest log index.
     low: u64,
     pub high: u64,
-    bytes: u64,
+    pub bytes: u64,
 }
 
 /// The spans of each peer, in the order of the shared log.
@@ -47,7 +47,7 @@ impl LogIndex {
     }
 
     /// The spans of `peer` with entries from `index` on.
-    fn spans(&self, peer: u64, index: u64) -> impl DoubleEndedIterator<Item = &Span> {
+    pub fn spans(&self, peer: u64, index: u64) -> impl DoubleEndedIterator<Item = &Span> {
         self.0.get(&peer).into_iter().flatten().filter(move |span| span.high >= index)
     }
 

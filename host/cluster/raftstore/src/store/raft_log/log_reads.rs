@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
-use nokv_db::{Db, Error, MemIndex, RecordKind, Vfs};
+use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Vfs};
 use nokv_proto::Message;
-use nokv_proto::v1::RaftRecord;
+use nokv_proto::v1::{RaftEntry, RaftRecord};
 
 use super::log_index::Span;
 use crate::group::background::Slot;
@@ -47,6 +47,27 @@ impl LogReads {
     }
 }
 
+/// Passes the entries that a replica has in `span` to `take`, in the order of the shared log.
+pub(super) fn read_span<V: Vfs, I: MemIndex>(
+    db: &Db<V, I>,
+    peer: u64,
+    generation: u64,
+    span: &Span,
+    mut take: impl FnMut(RaftEntry),
+) -> Result<()> {
+    db.engine().read_typed(span.from, span.last_offset, &mut |group, kind, at, bytes| {
+        if (group, kind) == (peer, RecordKind::RaftEntries) {
+            let record = RaftRecord::decode(bytes).map_err(|_| {
+                Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record")
+            })?;
+            if record.generation == generation {
+                record.entries.into_iter().for_each(&mut take);
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Offers `fetch` the entries that a replica has in `spans`.
 fn read<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
@@ -56,21 +77,7 @@ fn read<V: Vfs, I: MemIndex>(
     mut fetch: Fetch,
 ) -> Outcome {
     for span in spans {
-        let result = db.engine().read_typed(span.from, span.last_offset, &mut |group, kind, at, bytes| {
-            if (group, kind) == (peer, RecordKind::RaftEntries) && !fetch.is_complete() {
-                let record = RaftRecord::decode(bytes).map_err(|_| {
-                    Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record")
-                })?;
-                if record.generation == generation {
-                    for entry in record.entries {
-                        fetch.offer(entry);
-                    }
-                }
-            }
-            Ok(())
-        });
-
-        if let Err(error) = result {
+        if let Err(error) = read_span(db, peer, generation, span, |entry| fetch.offer(entry)) {
             return Outcome::Failed(span.high, error);
         }
         if fetch.is_complete() {

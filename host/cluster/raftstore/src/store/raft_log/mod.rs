@@ -1,5 +1,6 @@
 //! The Raft log that all replicas of a store share.
 
+pub(crate) mod history;
 pub(crate) mod log;
 pub(super) mod log_index;
 pub(super) mod log_reads;

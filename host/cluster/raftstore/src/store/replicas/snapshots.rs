@@ -2,6 +2,7 @@
 //! arrive.
 
 use nokv_db::{MemIndex, Result, Vfs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{AppliedState, GroupMessage, PeerState};
 
 use super::snapshot_table::Installing;
@@ -9,6 +10,7 @@ use crate::group::control;
 use crate::group::raft::{LogPosition, Work};
 use crate::snapshot::{Export, Install};
 use crate::store::network::raft_batch::range_of;
+use crate::store::raft_log::history::History;
 use crate::store::stages::ready::add_records;
 use crate::store::{Outbox, Store};
 
@@ -70,15 +72,29 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.get(&region)?.raft().term_as_leader()
     }
 
+    /// Exports this store's replica of a region. Returns `None` if it has no initialised one.
+    ///
+    /// # Errors
+    /// Returns the engine's error if reading the replica's state fails.
+    pub fn export(&self, region: u64) -> Result<Option<Export<V, I>>> {
+        let Some(group) = self.groups.get(&region) else { return Ok(None) };
+        let export = Export::new(&self.db, group.peer())?;
+        if !Feature::ContinuedSnapshots.is_in(self.cluster_version) {
+            return Ok(export);
+        }
+        Ok(export.map(|export| export.with_history(History::of(group, &self.log.index))))
+    }
+
     /// Exports a snapshot for a follower that needs entries which are no longer in the log.
     pub(in crate::store) fn offer_snapshot(&mut self, region: u64) -> Result<()> {
-        let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
+        let Some(group) = self.groups.get(&region) else { return Ok(()) };
         let range = group.region();
         let is_excluded = |to: u64| {
             range.peers.iter().any(|peer| peer.id == to && self.health.withholds_data(peer.store, group))
         };
         let Some(to) = group.raft().snapshot_wanted(is_excluded) else { return Ok(()) };
-        let Some(export) = Export::new(&self.db, group.peer())? else { return Ok(()) };
+        let Some(export) = self.export(region)? else { return Ok(()) };
+        let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         let state = export.head().state.clone();
         let applied = export.head().applied.unwrap_or_default();
         let file = self.snapshots.new_file_id();
