@@ -77,6 +77,14 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::WritesUseUnconfirmedTimestamps => {
             cases::a_deposed_tso_leader_commits_no_write_at_its_own_timestamp
         }
+        Bug::SendersConfirmAnyTerm | Bug::LaterTermsAreNotPublished => {
+            cases::a_sender_confirms_a_true_leader_and_no_deposed_one
+        }
+        Bug::AnySenderMakesAQuorum => cases::a_sender_and_a_leader_are_no_quorum_of_five,
+        Bug::CopiesConfirm => cases::a_copy_of_a_node_confirms_no_leader,
+        Bug::StoppedStoresConfirm => cases::a_store_that_has_stopped_confirms_no_leader,
+        Bug::SendersConfirmSnapshots => cases::a_sender_confirms_no_snapshot_that_begins_after_its_terms,
+        Bug::SendersConfirmExpiries => cases::a_sender_confirms_nothing_that_depends_on_a_later_time,
         _ => return None,
     })
 }

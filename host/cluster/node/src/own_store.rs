@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use nokv_client::Unreachable;
 use nokv_client::internal::{LocalStore, Respond};
-use nokv_proto::v1::Request;
+use nokv_proto::v1::{Request, Sender};
 use nokv_raftstore::internal::LocalCalls;
 
 use super::node::self_address;
@@ -30,6 +30,10 @@ impl OwnStore {
 impl LocalStore for OwnStore {
     fn is_at(&self, address: &str) -> bool {
         address == self.address || address == self.calls.advertised()
+    }
+
+    fn sender(&self, request: &Request) -> Option<Sender> {
+        self.calls.terms().sender(request)
     }
 
     fn serve(

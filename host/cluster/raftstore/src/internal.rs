@@ -12,6 +12,7 @@ pub use crate::server::{
 };
 pub use crate::store::raft_log::log::LogBatch;
 pub use crate::store::reads::read_watch::{ReadWatch, WatchedRead};
+pub use crate::store::reads::terms::PublishedTerms;
 pub use crate::store::replicas::split_policy::AutomaticSplits;
 #[cfg(feature = "server")]
 pub use crate::store::reporting::conditions::{disk_condition, heartbeat_condition};

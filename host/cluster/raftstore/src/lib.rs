@@ -30,6 +30,7 @@
 //! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
 //! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows, and keeps them. A leader answers small cached reads itself. | `group/reads/cold_reads.rs` |
 //! | Shared ReadIndex | A question lists regions and terms. Each region counts its own voters, and asks only the fastest quorum. | `group/reads/confirm.rs`, `store/reads/confirm.rs` |
+//! | The sender's terms | A request from inside a follower confirms the leader, so it needs no round. | `store/reads/terms.rs` |
 //! | Change feeds | A store indexes its recent writes while feeds use it, and tells a waiting feed when to read. | `recent_writes.rs`, `store/reads/waiting_feeds.rs` |
 //! | Repeated commits | A receipt is a primary key with which only one transaction commits. | `group/txn/receipts.rs` |
 //! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/network/failover.rs`, `group/contact.rs` |

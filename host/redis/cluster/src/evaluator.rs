@@ -156,10 +156,13 @@ fn run_batches(
         code = batch.caller.code;
     }
 
-    let (rows, index_entries) = region.finish()?;
-    // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.
-    if start == 0 && region.depends_on_time() {
-        return Some((rows, Bytes::new()));
+    let (mut rows, index_entries) = region.finish()?;
+    if region.depends_on_time() {
+        rows.depend_on_time();
+        // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.
+        if start == 0 {
+            return Some((rows, Bytes::new()));
+        }
     }
 
     RedisReports { reports: Vec::new(), index_entries }.encode_raw(&mut reports);

@@ -41,6 +41,8 @@ mod regions;
 mod released;
 #[path = "requests.rs"]
 mod requests;
+#[path = "senders.rs"]
+mod senders;
 #[path = "shared_state.rs"]
 mod shared_state;
 #[path = "snapshots.rs"]
@@ -68,6 +70,7 @@ pub use self::ranges::*;
 pub use self::regions::*;
 pub use self::released::*;
 pub use self::requests::*;
+pub use self::senders::*;
 pub use self::shared_state::*;
 pub use self::snapshots::*;
 pub use self::stamps::*;

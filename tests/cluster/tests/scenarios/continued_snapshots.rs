@@ -206,3 +206,23 @@ pub fn a_snapshot_starts_over_after_a_split_or_without_the_log() -> Outcome {
     }
     Ok(())
 }
+
+/// The leader has forgotten its commit index in a power failure, and cannot commit without the receiver.
+pub fn a_snapshot_starts_over_if_its_leader_stays_behind_the_partial_file() -> Outcome {
+    let mut rng = Rng::new(1);
+    let (mut lab, senders) = Lab::for_transfers(&mut rng)?;
+    let leader = lab.leader(DATA);
+    lab.write("1");
+    let receiver = open(MemFs::new());
+    transfer(&lab.export(leader).0, &receiver, 1, true);
+    let (_, progress) = Partial::of_region(&receiver, DATA).ok_or("no partial file")?;
+
+    senders.iter().for_each(|store| lab.0.world.power_cut(*store));
+    lab.0.world.start(leader);
+    lab.0.world.start(6 - senders[0] - senders[1]);
+    lab.until("it leads", |lab| lab.group(leader, DATA).is_some_and(|group| group.leader_term().is_some()))?;
+    lab.0.world.set_disk(6 - senders[0] - senders[1], Disk::Slow(3500));
+    same("it waits at first", lab.export(leader).0.can_continue(&progress).is_err(), true)?;
+    lab.0.run(2500);
+    same("it continues the file", lab.export(leader).0.can_continue(&progress), Ok(false))
+}

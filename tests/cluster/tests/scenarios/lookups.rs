@@ -55,7 +55,7 @@ fn conflict_of(answer: Option<Answer>) -> Result<u64, String> {
 }
 
 fn append(start: u64) -> Command {
-    Command::Run(Run { start, key: KEY, program: KEY, writes: true, repeated: false })
+    Command::Run(Run { start, key: KEY, program: KEY, writes: true, ..Run::default() })
 }
 
 pub fn a_blind_write_needs_no_lookup_and_a_read_one() -> Outcome {

@@ -85,10 +85,17 @@ scenarios! {
     a_new_leader_hands_out_higher_timestamps
     a_deposed_leader_is_not_confirmed
     a_learner_confirms_no_leader
+    a_sender_confirms_a_true_leader_and_no_deposed_one
+    a_sender_and_a_leader_are_no_quorum_of_five
+    a_copy_of_a_node_confirms_no_leader
+    a_store_that_has_stopped_confirms_no_leader
+    a_sender_confirms_no_snapshot_that_begins_after_its_terms
+    a_sender_confirms_nothing_that_depends_on_a_later_time
     a_snapshot_brings_all_rows_and_leaves_no_others
     an_uninstalled_snapshot_is_deleted
     a_snapshot_continues_from_any_store_after_restarts_of_both_sides
     a_power_failure_at_any_call_of_a_transfer_leaves_a_file_that_continues_or_starts_over
+    a_snapshot_starts_over_if_its_leader_stays_behind_the_partial_file
     a_snapshot_starts_over_after_a_split_or_without_the_log
     leader_balancing_converges
     a_learner_wakes_an_idle_group

@@ -90,13 +90,17 @@ fn latencies_ms(clients: &mut Clients, cluster: &Cluster<Distant>, operation: Op
     (0..REPETITIONS).map(repeat).collect()
 }
 
-#[test]
-fn operations_take_a_bounded_number_of_round_trips() {
+/// Measures each operation, and fails if one takes more round trips than its bound.
+fn assert_round_trips(is_in_a_follower: bool, bounds: [(Operation, u64); 5]) {
     let options = WorldOptions { cuts: vec![b"\x01m".to_vec()], turn_ms: 0, ..WorldOptions::default() };
     let mut clients = Clients::new(World::new(options));
     clients.world.delay_messages(ONE_WAY_MS - 1);
-    // Lets the scheduler spread the leaders.
-    clients.run(10_000);
+    if is_in_a_follower {
+        // With a node's defaults, the leaders gather on one store.
+        clients.world.use_automatic_splits();
+    }
+    // Lets the scheduler place the leaders.
+    clients.run(if is_in_a_follower { 40_000 } else { 10_000 });
     let net = Distant(clients.client(ClusterOptions::default()).net().clone());
     let addresses: Vec<String> = clients.world.stores().into_iter().map(|store| store.address).collect();
     let cluster = Cluster::new(net, &addresses, ClusterOptions::default());
@@ -104,17 +108,11 @@ fn operations_take_a_bounded_number_of_round_trips() {
     let first = clients.wait(10_000, Operation::CrossRegionWrite.run(cluster.clone()));
     first.expect("the first write ends").expect("the first write succeeds");
 
-    // Each request takes two round trips: one from the client to a leader, and one from there to a majority.
-    let bounds = [
-        (Operation::Timestamp, 2),
-        (Operation::Read, 2),
-        // A timestamp and the write.
-        (Operation::Write, 4),
-        // A timestamp, the prewrites, a second timestamp and the commit of the primary key.
-        (Operation::CrossRegionWrite, 8),
-        // The same, and the reads.
-        (Operation::CrossRegionTransaction, 10),
-    ];
+    if is_in_a_follower {
+        let follower = clients.world.running().find(|store| store.groups().all(|group| !group.serves()));
+        clients.send_from(vec![follower.expect("a store without leaders").id()]);
+    }
+
     let mut too_slow = Vec::new();
     println!("{:24}round trips  fastest ms  p90 ms  slowest ms  first ms", "");
     for (operation, round_trips_max) in bounds {
@@ -131,4 +129,32 @@ fn operations_take_a_bounded_number_of_round_trips() {
         }
     }
     assert!(too_slow.is_empty(), "too many round trips: {too_slow:?}");
+}
+
+#[test]
+fn operations_take_a_bounded_number_of_round_trips() {
+    // Each request takes two round trips: one from the client to a leader, and one from there to a majority.
+    let bounds = [
+        (Operation::Timestamp, 2),
+        (Operation::Read, 2),
+        // A timestamp and the write.
+        (Operation::Write, 4),
+        // A timestamp, the prewrites, a second timestamp and the commit of the primary key.
+        (Operation::CrossRegionWrite, 8),
+        // The same, and the reads.
+        (Operation::CrossRegionTransaction, 10),
+    ];
+    assert_round_trips(false, bounds);
+}
+
+#[test]
+fn timestamps_and_reads_from_inside_a_follower_take_one_round_trip() {
+    let bounds = [
+        (Operation::Timestamp, 1),
+        (Operation::Read, 1),
+        (Operation::Write, 3),
+        (Operation::CrossRegionWrite, 6),
+        (Operation::CrossRegionTransaction, 7),
+    ];
+    assert_round_trips(true, bounds);
 }

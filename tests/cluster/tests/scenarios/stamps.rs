@@ -77,6 +77,6 @@ pub fn a_deposed_tso_leader_answers_no_read_at_its_own_timestamp() -> Outcome {
 }
 
 pub fn a_deposed_tso_leader_commits_no_write_at_its_own_timestamp() -> Outcome {
-    let append = |start| Command::Run(Run { start, key: KEY, program: KEY, writes: true, repeated: false });
+    let append = |start| Command::Run(Run { start, key: KEY, program: KEY, writes: true, ..Run::default() });
     same("it commits at a stale timestamp", ask_deposed_leader(append)?.1, false)
 }

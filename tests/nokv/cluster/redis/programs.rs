@@ -22,7 +22,7 @@ pub fn program(lines: &str, attaches: bool) -> Bytes {
 /// A program under the key `a`.
 fn new_run(world: &World, lines: &str) -> Run {
     let start = world.client.wait(world.client.cluster().timestamps(10)).expect("a timestamp");
-    Run { start, key: key("a"), program: program(lines, false), writes: true, repeated: false }
+    Run { start, key: key("a"), program: program(lines, false), writes: true, ..Run::default() }
 }
 
 /// The first answer that is no refusal, from the leader of the key `a`.

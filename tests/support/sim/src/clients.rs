@@ -173,6 +173,8 @@ pub struct Clients {
     /// connections.
     deaths: u64,
     woken: Arc<Woken>,
+    /// The stores from inside which requests are sent, in turns. The next one comes first.
+    senders: Vec<u64>,
 }
 
 impl Clients {
@@ -191,6 +193,7 @@ impl Clients {
             dropped: Vec::new(),
             deaths: 0,
             woken,
+            senders: Vec::new(),
         }
     }
 
@@ -202,6 +205,11 @@ impl Clients {
     /// Like [`Clients::client`], on the machine of a store, whose failed links it shares.
     pub fn client_beside(&self, machine: u64, options: ClusterOptions) -> Cluster<SimNet> {
         SimNet { machine, ..self.net.clone() }.client(options)
+    }
+
+    /// Sends the requests of all clients as from inside these stores, in turns, so that they have their terms.
+    pub fn send_from(&mut self, stores: Vec<u64>) {
+        self.senders = stores;
     }
 
     /// Makes clients stall before so many `thousandths` of their writes, prewrites and commits.
@@ -275,7 +283,11 @@ impl Clients {
         let calls = std::mem::take(&mut self.net.shared().calls);
         self.dropped.retain(|sender| !sender.is_canceled());
 
-        for ((machine, id), request, sender) in calls {
+        for ((machine, id), mut request, sender) in calls {
+            if let Some(&from) = self.senders.first() {
+                self.senders.rotate_left(1);
+                request.sender = self.world.store(from).and_then(|store| store.terms().sender(&request));
+            }
             if !self.world.connects(machine, id) {
                 self.dropped.push(sender);
                 continue;

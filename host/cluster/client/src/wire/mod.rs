@@ -25,7 +25,7 @@ use nokv_net::{ConnectError, Credentials};
 use nokv_proto::tonic::Streaming;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::store_client::StoreClient;
-use nokv_proto::v1::{Refusal, Request, Response, response};
+use nokv_proto::v1::{Refusal, Request, Response, Sender, response};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -51,6 +51,12 @@ pub type Respond = Box<dyn FnMut(&mut Vec<Response>) + Send>;
 pub trait LocalStore: Send + Sync {
     /// Returns whether a connection to `address` would reach this store.
     fn is_at(&self, address: &str) -> bool;
+
+    /// Returns this store's terms for a request that is about to be sent to another one, if they can confirm
+    /// its leader.
+    fn sender(&self, _request: &Request) -> Option<Sender> {
+        None
+    }
 
     /// Serves one stream of requests, and passes batches of responses to `respond`. The future
     /// returns the error for the requests that are unanswered when the stream ends.
@@ -97,6 +103,16 @@ impl Wire {
     #[must_use]
     pub fn with_local(self, store: Arc<dyn LocalStore>) -> Self {
         Self { local: Some(store), ..self }
+    }
+
+    /// ORDER: the terms are read now, after every operation that shares the request has begun.
+    fn with_sender(&self, address: &str, mut request: Request) -> Request {
+        if let Some(local) = &self.local
+            && !local.is_at(address)
+        {
+            request.sender = local.sender(&request);
+        }
+        request
     }
 
     /// Returns the stream to a store, opening it if necessary.
@@ -206,10 +222,12 @@ async fn connect(
 
 impl Net for Wire {
     async fn call(&self, address: &str, request: Request) -> Answer {
+        let request = self.with_sender(address, request);
         self.stream(address).call(request, None).await.unwrap_or_else(|| Err(closed(true)))
     }
 
     async fn call_within(&self, address: &str, request: Request, ms: u64) -> Option<Answer> {
+        let request = self.with_sender(address, request);
         self.stream(address).call(request, Instant::now().checked_add(Duration::from_millis(ms))).await
     }
 

@@ -1218,6 +1218,9 @@ pub struct Run {
     /// True for a retry. An earlier copy may still arrive, so a status record is stored even if this one writes nothing.
     #[prost(bool, tag = "5")]
     pub repeated: bool,
+    /// True if the request only reads, and uses the time only to tell whether values have expired.
+    #[prost(bool, tag = "6")]
+    pub timeless: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ran {
@@ -1546,6 +1549,9 @@ pub struct Request {
     /// this needs a token that may write all keys.
     #[prost(bool, tag = "78")]
     pub unfenced: bool,
+    /// Set by a client inside another node, for reads and timestamps. Older stores ignore it.
+    #[prost(message, optional, tag = "202")]
+    pub sender: ::core::option::Option<Sender>,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200, 201"
@@ -2551,6 +2557,28 @@ pub struct Init {
     /// The replication factor, an odd number; 0 = 5 with five or more data stores, otherwise 3.
     #[prost(uint32, tag = "4")]
     pub replicas: u32,
+}
+/// The node in which a client runs, with Raft terms that the client read when it sent the request. See decision 56.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sender {
+    #[prost(uint64, tag = "1")]
+    pub store: u64,
+    /// The id of the store's process, as in its Raft batches.
+    #[prost(uint64, tag = "2")]
+    pub life: u64,
+    /// Its replica of the request's region.
+    #[prost(message, optional, tag = "3")]
+    pub region: ::core::option::Option<PeerTerm>,
+    /// Its replica of the control region, if the request takes timestamps.
+    #[prost(message, optional, tag = "4")]
+    pub control: ::core::option::Option<PeerTerm>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerTerm {
+    #[prost(uint64, tag = "1")]
+    pub peer: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

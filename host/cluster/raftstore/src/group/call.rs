@@ -2,10 +2,10 @@
 //! control region.
 
 use nokv_db::Result;
-use nokv_proto::v1::Request;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{PeerTerm, Request};
 
 use super::fence::{refusal_of_read, refusal_of_write};
 use super::raft::Role;
@@ -29,6 +29,8 @@ pub(super) struct RequestOptions {
     pub lease: u64,
     /// Why the command must not commit: it depends on an outdated shared state, or the fence forbids it.
     pub refusal: Option<Why>,
+    /// The term of the sender's replica, while it may confirm this leader for the command's reply.
+    pub sender: Option<PeerTerm>,
 }
 
 impl Group {
@@ -88,7 +90,10 @@ impl Group {
 
         let token = request.time_token;
         let superseded_by = self.check_shared_version(&request, ctx);
+        let sender = request.sender.and_then(|sender| sender.region);
+        let is_timeless = matches!(&request.command, Some(Command::Run(run)) if run.timeless && !run.writes);
         let options = RequestOptions {
+            sender: if is_timeless { sender } else { None },
             deadline_ms: request.commit_before_ms,
             clock_offset_ms: request.clock_offset_ms,
             run_at: request.run_at,
@@ -109,21 +114,21 @@ impl Group {
         match command {
             Command::Get(get) => {
                 self.load_locks(ctx);
-                self.read(ticket, get.at, Read::Get(get));
+                self.read(ticket, get.at, Read::Get(get), sender);
             }
             Command::Scan(scan) => {
                 let scan = self.skip_dead_keys(scan);
-                self.read(ticket, scan.at, Read::Scan(scan));
+                self.read(ticket, scan.at, Read::Scan(scan), sender);
             }
             Command::Changes(changes) => {
-                self.read(ticket, changes.at, Read::Changes(changes, ctx.recent_writes.clone()));
+                self.read(ticket, changes.at, Read::Changes(changes, ctx.recent_writes.clone()), None);
             }
             Command::CountCopies(count) => {
                 let index = if count.index == 0 { self.raft.committed() } else { count.index };
                 self.reads.queue.push(ticket, 0, AfterReadIndex::Copies(index));
             }
             Command::Time(time) => {
-                self.reads.queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
+                self.await_confirmation(ticket, 0, AfterReadIndex::Time(time.count, time.above), sender);
             }
             Command::Write(write)
                 if !self.timestamps.is_fresh(self.time_token()) && token != self.time_token() =>
@@ -163,7 +168,7 @@ impl Group {
         Ok(())
     }
 
-    fn read(&mut self, ticket: Ticket, at: u64, read: Read) {
+    fn read(&mut self, ticket: Ticket, at: u64, read: Read, sender: Option<PeerTerm>) {
         if at != 0 && at < self.applied.state().readable_from && !planted::is(Bug::OldReadsAreServed) {
             return self.mailbox.refuse(ticket, Why::RolledBack(true));
         }
@@ -182,7 +187,7 @@ impl Group {
             _ if at != 0 => self.last_proposed(),
             _ => 0,
         };
-        self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, self.admitted()));
+        self.await_confirmation(ticket, need, AfterReadIndex::Read(read, self.admitted()), sender);
     }
 
     /// The versions under which a read is admitted now.
@@ -204,14 +209,14 @@ impl Group {
         &mut self,
         ticket: Ticket,
         command: &Command,
-        options: RequestOptions,
+        mut options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.proposals.begin();
         let before = self.proposals.pending_bytes();
         let answer = match self.control_command(command, ctx)? {
             Some(answer) => answer,
-            None => self.data_command(command, options, ctx)?,
+            None => self.data_command(command, &mut options, ctx)?,
         };
 
         if let Some(tally) = &mut self.leader.overlay.tally {
@@ -226,7 +231,7 @@ impl Group {
             self.proposals.discard_if_empty();
             planted::instead!(AnswersAtOnce, self.wrong_answer(ticket, answer));
             let need = self.last_proposed();
-            self.reads.queue.push(ticket, need, AfterReadIndex::Answer(answer));
+            self.await_confirmation(ticket, need, AfterReadIndex::Answer(answer), options.sender);
         }
 
         if self.proposals.pending_bytes() >= limits::ENTRY_BYTES {

@@ -356,6 +356,10 @@ impl Group {
         self.role.ticks_without_leader()
     }
 
+    pub(crate) const fn ticks_as_leader(&self) -> u64 {
+        self.role.ticks_as_leader
+    }
+
     /// Handles a Raft message from another peer. New entries are dropped while this replica's apply backlog
     /// is too large.
     ///

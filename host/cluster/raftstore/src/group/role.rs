@@ -21,8 +21,11 @@ pub(super) struct RoleState {
     /// Whether this replica was the leader, and in which term, at the last observation.
     leadership: Leadership,
     ticks_without_leader: u64,
+    pub ticks_as_leader: u64,
     /// Whether a leader has sent a message since the replica started.
     pub has_followed: bool,
+    /// The term that the clients in this process see; 0 if none.
+    pub published_term: u64,
     pub contact: Contact,
     pub transfer: Option<Transfer>,
 }
@@ -58,6 +61,7 @@ impl RoleState {
 
     pub const fn tick(&mut self, leads: bool) {
         self.ticks_without_leader = if leads { 0 } else { self.ticks_without_leader + 1 };
+        self.ticks_as_leader = if leads { self.ticks_as_leader + 1 } else { 0 };
     }
 
     pub const fn on_leader_message(&mut self) {

@@ -221,6 +221,20 @@ bugs! {
     HeartbeatsQueueBehindEntries,
     /// Injected bug: a store whose reads hang counts as healthy.
     HangingReadsGoUnseen,
+    /// Injected bug: a leader counts the sender of a request whatever its term is.
+    SendersConfirmAnyTerm,
+    /// Injected bug: a store shows its clients only the first term of a replica.
+    LaterTermsAreNotPublished,
+    /// Injected bug: the terms of a store outlive it.
+    StoppedStoresConfirm,
+    /// Injected bug: a leader and the sender of a request count as a quorum of five voters.
+    AnySenderMakesAQuorum,
+    /// Injected bug: a leader believes the terms of any process that has a member's ids.
+    CopiesConfirm,
+    /// Injected bug: the sender's term confirms a snapshot whose timestamp is taken later.
+    SendersConfirmSnapshots,
+    /// Injected bug: the sender's term confirms that a value has expired at a later time.
+    SendersConfirmExpiries,
 }
 
 #[cfg(feature = "planted")]

@@ -20,6 +20,7 @@ use tokio_stream::{Stream, StreamExt};
 use super::calls::{Calls, Requests, Responses};
 use super::messages::OVERHEAD_BYTES;
 use crate::limits;
+use crate::store::reads::terms::PublishedTerms;
 
 /// Maximum number of responses in one batch.
 const BATCH_MAX: usize = 256;
@@ -34,6 +35,7 @@ type Serve = dyn Fn(RequestStream, Respond) -> Result<Served, Status> + Send + S
 pub struct LocalCalls {
     serve: Arc<Serve>,
     advertised: String,
+    terms: PublishedTerms,
 }
 
 fn stopped() -> Status {
@@ -45,6 +47,7 @@ impl LocalCalls {
         calls: Arc<Calls<V, I>>,
         connections: Connections,
         advertised: String,
+        terms: PublishedTerms,
     ) -> Self {
         let serve = move |requests, respond| {
             if calls.inputs.is_closed() {
@@ -52,7 +55,12 @@ impl LocalCalls {
             }
             Ok(Box::pin(run(calls.clone(), connections.local(), requests, respond)) as Served)
         };
-        Self { serve: Arc::new(serve), advertised }
+        Self { serve: Arc::new(serve), advertised, terms }
+    }
+
+    /// Returns the terms of the store's replicas.
+    pub const fn terms(&self) -> &PublishedTerms {
+        &self.terms
     }
 
     /// Returns the store's advertised address.

@@ -294,7 +294,7 @@ impl Server {
         }
         let calls =
             Arc::new(Calls::new(db, inputs.clone(), options.resolver, client_bytes, runtimes.readers()));
-        let local = LocalCalls::new(calls.clone(), connections.clone(), advertised);
+        let local = LocalCalls::new(calls.clone(), connections.clone(), advertised, store.terms().clone());
         let mut services = more(network.clone(), address, &local);
         services.push(Box::new(Service { inputs: inputs.clone(), parts, calls }));
         let health = inputs.health.clone();

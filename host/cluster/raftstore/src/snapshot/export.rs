@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
     /// readable and smaller than that file. It reads that log.
     ///
     /// # Errors
-    /// [`Error::Busy`] if the file is newer than this export, but a later export can continue it.
+    /// [`Error::Busy`] if the file is newer than this export, but a later export may continue it.
     pub fn can_continue(&self, from: &SnapshotProgress) -> Result<bool> {
         let Some(history) = &self.history else { return Ok(false) };
         let region = self.region();
@@ -83,7 +83,9 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
             return Ok(false);
         }
         if from.index > self.index() {
-            return Err(Error::Busy("the leader has not yet applied what the partial snapshot holds"));
+            // A leader that needs the receiver for its quorum applies nothing more before the snapshot.
+            let busy = Error::Busy("the leader has not yet applied what the partial snapshot holds");
+            return if history.is_catching_up { Err(busy) } else { Ok(false) };
         }
         if history.bytes_after(from.index) > from.bytes {
             return Ok(false);

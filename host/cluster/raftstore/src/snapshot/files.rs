@@ -69,7 +69,7 @@ impl Partial {
     }
 
     /// The path of the data.
-    pub fn path(&self) -> String {
+    pub(super) fn path(&self) -> String {
         format!("{}{PART}", self.stem)
     }
 

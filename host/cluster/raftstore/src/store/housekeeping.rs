@@ -41,6 +41,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         self.watch_idle();
+        self.note_confirmed_reads();
         self.watch_idle_reads();
         self.tick_groups(now);
         self.scan_spaces(now, out)?;

@@ -127,6 +127,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     clock: time::clock::Clock,
     stamps: time::stamps::Stamps,
     marks: reads::poll::Marks,
+    terms: reads::terms::Publisher,
     feeds: reads::waiting_feeds::Feeds,
     health: disk::health::Health,
     space: disk::reclaim::Space,

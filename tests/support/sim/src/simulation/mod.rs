@@ -117,6 +117,9 @@ impl Plan {
             recorder: Recorder::default(),
             rng,
         };
+        if self.seed % 4 >= 2 {
+            simulation.clients.send_from((1..=stores).collect());
+        }
         if self.seed >= Self::TINY_LOG_CACHE_SEEDS {
             simulation.clients.world.retain_logs(if self.seed.is_multiple_of(2) { 0 } else { 1 << 10 });
         }

@@ -52,8 +52,8 @@ impl<N: Net> Cluster<N> {
         writes: bool,
         timestamps: u32,
     ) -> Result<Option<Bytes>> {
-        let run = Run { start: 0, key, program: request, writes, repeated: false };
-        self.execute_coprocessor(run, timestamps.saturating_add(2), false).await
+        let run = Run { key, program: request, writes, ..Run::default() };
+        self.execute_coprocessor(run, timestamps.saturating_add(2)).await
     }
 
     /// Like [`Cluster::run_coprocessor`], for a request that only reads, and uses the time only to tell
@@ -65,21 +65,16 @@ impl<N: Net> Cluster<N> {
     /// outdated.
     #[doc(hidden)]
     pub async fn read_coprocessor(&self, key: Bytes, request: Bytes) -> Result<Option<Bytes>> {
-        self.execute_coprocessor(Run { key, program: request, ..Run::default() }, 2, true).await
+        self.execute_coprocessor(Run { key, program: request, timeless: true, ..Run::default() }, 2).await
     }
 
-    async fn execute_coprocessor(
-        &self,
-        mut run: Run,
-        count: u32,
-        may_be_untimed: bool,
-    ) -> Result<Option<Bytes>> {
+    async fn execute_coprocessor(&self, mut run: Run, count: u32) -> Result<Option<Bytes>> {
         let mut backoff = self.backoff();
         let begun_ms = self.inner.net.now_ms();
         // One more timestamp becomes the id of a later write.
         let asked = if count < TSO_BATCH_MAX { count + 1 } else { count };
 
-        let attempt = self.first_attempt(&mut run, asked, may_be_untimed, &backoff).await;
+        let attempt = self.first_attempt(&mut run, asked, &backoff).await;
         if let (Ok((first, _)), true) = (&attempt, asked > count) {
             self.inner.stamps.keep_id(first + u64::from(count), begun_ms);
         }
@@ -119,7 +114,6 @@ impl<N: Net> Cluster<N> {
         &self,
         run: &mut Run,
         count: u32,
-        may_be_untimed: bool,
         backoff: &Backoff,
     ) -> Result<(u64, Option<Ran>)> {
         self.check_shared_version()?;
@@ -139,7 +133,7 @@ impl<N: Net> Cluster<N> {
             return if run.writes { Ok(()) } else { self.check_shared_version() }.map(|()| (first, None));
         }
 
-        let route = may_be_untimed.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
+        let route = run.timeless.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
         let Some(route) = route.filter(|route| route.admits_untimed) else {
             return Ok((self.checked_timestamps(count, backoff).await?, None));
         };

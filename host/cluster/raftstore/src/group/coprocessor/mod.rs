@@ -34,6 +34,7 @@ use super::validate::DiskSpace;
 use super::writes::evaluate::{Evaluation, Writing};
 use super::writes::overlay::Overlay;
 use super::{Group, StoreContext, control};
+use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
 
 mod applied;
@@ -177,7 +178,7 @@ impl Group {
     pub(super) fn run_coprocessor(
         &mut self,
         run: &Run,
-        RequestOptions { clock_offset_ms, run_at, .. }: RequestOptions,
+        options: &mut RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         if let Some(answer) = self.earlier_answer(run, ctx)? {
@@ -197,7 +198,7 @@ impl Group {
         };
 
         let disk_space = self.disk_space(ctx);
-        let run_at = run_at.max(run.start);
+        let run_at = options.run_at.max(run.start);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at
         // the newest one can then still commit at its start timestamp + 1.
         let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run_at);
@@ -215,7 +216,7 @@ impl Group {
             overlay.clone(),
             cache,
             self.applied.state(),
-            (at, clock_offset_ms),
+            (at, options.clock_offset_ms),
             disk_space,
         )
         .counted_by(self.stats.hot_keys.clone());
@@ -233,6 +234,11 @@ impl Group {
             return Err(Error::WouldBlock);
         }
         let Some((effects, reply)) = result else { return declined() };
+
+        // The sender vouches for an earlier time than this. A new leader may have renewed the value since.
+        if effects.depends_on_time && !planted::is(Bug::SendersConfirmExpiries) {
+            options.sender = None;
+        }
 
         let touched = effects.touched.units();
         if run.writes {

@@ -10,10 +10,11 @@
 //! 4. Round numbers start anew after a restart. Older answers cannot count, because a peer never leads a term
 //!    twice.
 //! 5. Answers are counted against the membership at the time of counting, as in raft-rs.
+//! 6. A request from inside a peer's node can bring that peer's answer along. See decision 56.
 
-use nokv_proto::v1::Peer;
+use nokv_proto::v1::{Peer, PeerTerm};
 
-use crate::group::Group;
+use crate::group::{AfterReadIndex, Group, Ticket};
 use crate::planted::{self, Bug};
 
 /// A hibernating leader wakes if it completes none of its open rounds for more than this many ticks.
@@ -53,6 +54,40 @@ pub(in crate::group) struct Rounds {
 }
 
 impl Group {
+    /// Queues a request until this leader is confirmed, and the log is applied up to `need`. It needs no round
+    /// if this replica and its `sender` are a quorum.
+    pub(in crate::group) fn await_confirmation(
+        &mut self,
+        ticket: Ticket,
+        need: u64,
+        what: AfterReadIndex,
+        sender: Option<PeerTerm>,
+    ) {
+        if sender.is_some_and(|sender| self.is_confirmed_by(sender))
+            && let Some(index) = self.raft.commit_for_reads()
+        {
+            self.reads.queue.push_confirmed(ticket, need.max(index), what);
+            self.role.contact.rounds.has_completed = true;
+        } else {
+            self.reads.queue.push(ticket, need, what);
+        }
+    }
+
+    fn is_confirmed_by(&self, PeerTerm { peer, term }: PeerTerm) -> bool {
+        let own = self.peer();
+        let is_quorum = self.raft.reached_by_quorum(|id| u64::from(id == own || id == peer)) == 1;
+        (is_quorum || planted::is(Bug::AnySenderMakesAQuorum))
+            && (self.leader_term() == Some(term) || planted::is(Bug::SendersConfirmAnyTerm))
+    }
+
+    /// Returns this replica's term if it has changed since the last call.
+    pub(crate) fn take_new_term(&mut self) -> Option<PeerTerm> {
+        let term = self.raft.term();
+        let published = std::mem::replace(&mut self.role.published_term, term);
+        let is_new = term != published && (published == 0 || !planted::is(Bug::LaterTermsAreNotPublished));
+        is_new.then(|| PeerTerm { peer: self.peer(), term })
+    }
+
     /// Starts a ReadIndex round if requests wait for one.
     pub(in crate::group) fn start_round(&mut self) {
         let rounds = &mut self.role.contact.rounds;

@@ -46,6 +46,11 @@ impl<T> ReadIndexQueue<T> {
         self.waiting.push(Waiter { ticket, need, what });
     }
 
+    /// Queues a request that needs no round.
+    pub fn push_confirmed(&mut self, ticket: Ticket, need: u64, what: T) {
+        self.confirmed.push(Waiter { ticket, need, what });
+    }
+
     /// The number of queued requests, in all stages.
     pub fn len(&self) -> usize {
         let running = self.running.as_ref().map_or(0, |(_, all)| all.len());

@@ -35,7 +35,7 @@ impl Group {
     pub(super) fn data_command(
         &mut self,
         command: &Command,
-        options: RequestOptions,
+        options: &mut RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         self.load_spaces(ctx)?;

@@ -94,6 +94,9 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
 
         let (mut request, held) = R::decode(encoded)?;
         request.compare_only |= compare_only;
+        if !matches!(caller, Caller::Store) {
+            request.sender = None;
+        }
         // The region ids of hidden keys would reveal the bounds between them.
         if let (Some(Command::Locate(locate)), Some(visible)) = (&mut request.command, &visible) {
             locate.key = visible.next(&locate.key);

@@ -27,8 +27,6 @@ const WAIT_TICKS: u64 = 4;
 #[derive(Default)]
 struct State {
     erasure: Option<Erasure>,
-    /// The files of received snapshots that existed at the start.
-    snapshot_files: Vec<String>,
     progress: EraseProgress,
 }
 
@@ -59,21 +57,11 @@ impl EraseJob {
 
 impl State {
     fn advance<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> nokv_db::Result<()> {
-        let mut files = Vec::from_iter(snapshot::received(db).map(|(_, path)| path));
-        files.extend(Partial::all(db).iter().map(Partial::path));
         let erasure = match &mut self.erasure {
             Some(erasure) => erasure,
-            None => {
-                self.snapshot_files.clone_from(&files);
-                self.erasure.insert(db.engine().begin_erasure()?)
-            }
+            None => self.erasure.insert(db.engine().begin_erasure()?),
         };
-        let step = match db.erase_step(erasure, &|| false)? {
-            ErasureStep::Done if files.iter().any(|file| self.snapshot_files.contains(file)) => {
-                ErasureStep::Wait("a received snapshot is not yet deleted")
-            }
-            step => step,
-        };
+        let step = db.erase_step(erasure, &|| false)?;
         let progress = &mut self.progress;
         if step == ErasureStep::Done {
             let copies = kept_copies(db.engine().fs(), db.engine().dir())?;
@@ -131,10 +119,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return erasing.job.state().progress.clone();
         }
 
-        // Step c begins only once every replica has applied the deletes (step b).
-        let lags = self.groups.iter().any(|(id, group)| {
-            self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))
-        });
+        // Step c begins only once every replica has applied the deletes (step b). A snapshot file may hold
+        // deleted rows, which its installation would write again.
+        let has_snapshot =
+            snapshot::received(&self.db).next().is_some() || !Partial::all(&self.db).is_empty();
+        let lags = has_snapshot
+            || self.groups.iter().any(|(id, group)| {
+                self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))
+            });
         if !lags {
             tracing::info!(up_to = erase.up_to, "erasing deleted data from this node's files");
             let job = EraseJob::default();

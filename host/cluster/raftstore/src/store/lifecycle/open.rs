@@ -211,6 +211,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             reports: Reports::new(),
             clock: Default::default(),
             marks: Default::default(),
+            terms: Default::default(),
             feeds: Default::default(),
             stamps: Default::default(),
             health: Default::default(),

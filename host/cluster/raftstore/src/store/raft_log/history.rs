@@ -10,12 +10,17 @@ use super::log_reads::read_span;
 use crate::group::Group;
 use crate::group::raft::{LogPosition, Terms};
 
+/// A new leader that has a quorum learns the commit index within this many ticks.
+const NEW_LEADER_TICKS: u64 = 40;
+
 /// Where the entries of one replica are. It can be read on any thread.
 pub(crate) struct History {
     peer: u64,
     generation: u64,
     terms: Terms,
     spans: Vec<Span>,
+    /// Whether the replica may soon have applied more of its log, without the receiver of the snapshot.
+    pub is_catching_up: bool,
 }
 
 impl History {
@@ -25,6 +30,7 @@ impl History {
             generation: group.state().generation,
             terms: group.raft().terms().clone(),
             spans: index.spans(group.peer(), group.raft().first_index()).copied().collect(),
+            is_catching_up: group.has_unapplied() || group.ticks_as_leader() < NEW_LEADER_TICKS,
         }
     }
 

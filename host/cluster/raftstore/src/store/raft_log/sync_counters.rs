@@ -91,6 +91,11 @@ impl SyncCounters {
         self.is_confirmed = true;
     }
 
+    /// The id of this process, as other stores see it.
+    pub const fn life(&self) -> u64 {
+        self.own.life
+    }
+
     /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen
     /// from other stores, and the flushed sequence number.
     pub fn next(&mut self, flushed: Seq) -> StoredMarks {

@@ -5,4 +5,5 @@ pub(super) mod idle_reads;
 pub(super) mod poll;
 pub(super) mod read_pool;
 pub(crate) mod read_watch;
+pub(crate) mod terms;
 pub(super) mod waiting_feeds;

@@ -3,7 +3,7 @@
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
-use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
+use nokv_proto::v1::{GroupMessage, Peer, PeerTerm, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
 use super::workers::{Stage, Workers, run_stage};
 use crate::group::raft::{LogProgress, Work};
@@ -35,6 +35,8 @@ struct Output {
     /// ReadIndex questions, each with the id of the store to ask.
     questions: Vec<(u64, Question)>,
     records: Vec<Record>,
+    /// The regions whose terms have changed.
+    terms: Vec<(u64, PeerTerm)>,
     /// True if a group waits for the next log batch.
     needs_batch: bool,
     /// The Readies that begin with a received snapshot, by region.
@@ -73,6 +75,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
         group.request_read_index(|| self.read_index_id);
         send_notes(group, &mut output.messages);
 
+        output.terms.extend(group.take_new_term().map(|term| (region, term)));
         let before = group.vote();
         let work = group.work_at(self.log);
         let has_progressed = group.take_completed_round() || work.is_some();
@@ -218,6 +221,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.run_queue.recycle_scheduled(awake);
 
         for output in outputs {
+            // ORDER: publish a term before its messages leave.
+            self.publish_terms(output.terms);
             merge(&mut out.messages, output.messages);
             for message in output.snapshots {
                 self.send_snapshot(message, out);

@@ -25,6 +25,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
         }
         request.any_replica &= !self.health.is_unreadable;
+        self.check_sender(&mut request);
         if matches!(request.command, Some(Command::Changes(_))) {
             self.note_feed(now);
         }

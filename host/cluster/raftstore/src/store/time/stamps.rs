@@ -9,14 +9,17 @@
 //! 2. A write never runs at an unconfirmed timestamp: its Raft entry could commit whatever the confirmation
 //!    says.
 //! 3. A read takes the steps of a write if the TSO has no timestamp ready.
+//! 4. The terms of the request's sender can stand for the confirmations. They are older than the timestamp, so
+//!    the rows of such a read may not be a snapshot at it. See decision 56.
 
 use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Vfs};
+use nokv_percolator::unix_ms;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Request, Stamped, Time, TimeRange, stamped};
+use nokv_proto::v1::{Request, Sender, Stamped, Time, TimeRange, Value, stamped};
 
 use crate::group::{Now, Reply, Ticket, control};
 use crate::planted::{self, Bug};
@@ -36,6 +39,8 @@ pub(in crate::store) struct Stamps {
 
 struct Pending {
     client: Ticket,
+    /// Whether the sender's term may confirm the command's region.
+    has_sender: bool,
     step: Step,
 }
 
@@ -75,8 +80,18 @@ fn stamp(mut request: Request, time: &TimeRange) -> Request {
     }
 }
 
-fn answer_of(time: TimeRange, reply: Reply) -> Answer {
+/// Whether a client needs the snapshot of a read for this value: to find it expired, or to read its chunks.
+fn needs_snapshot(value: &Value, time: &TimeRange) -> bool {
+    value.meta != 0 || (1..=unix_ms(time.first + u64::from(time.count))).contains(&value.expires_at)
+}
+
+fn answer_of(time: TimeRange, reply: Reply, has_sender: bool) -> Answer {
     let result = match reply {
+        Reply::Answer(Answer::Values(found))
+            if has_sender && found.values.iter().any(|value| needs_snapshot(value, &time)) =>
+        {
+            return Answer::TimeRange(time);
+        }
         Reply::Answer(Answer::Values(values)) => stamped::Result::Values(values),
         Reply::Answer(Answer::Ran(ran)) => stamped::Result::Ran(ran),
         Reply::Answer(refusal) => return refusal,
@@ -92,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         &mut self,
         now: Now,
         client: Ticket,
-        request: Request,
+        mut request: Request,
         out: &mut Outbox<V, I>,
     ) {
         let mut refuse = |why| out.replies.push((client, Reply::Answer(refused(why))));
@@ -105,6 +120,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
         let Some((term, leader)) = leader else { return refuse(Why::retry_after_ms(0)) };
+
+        // Only a get of the latest values is `ordered`. Any other begins a snapshot, and needs a round (rule 4).
+        let begins_snapshot = matches!(&request.command, Some(Command::Get(get)) if !get.ordered);
+        if let Some(sender) = &mut request.sender
+            && begins_snapshot
+            && !planted::is(Bug::SendersConfirmSnapshots)
+        {
+            sender.region = None;
+        }
+        let has_sender = request.sender.is_some_and(|sender| sender.region.is_some());
+        let sender = request.sender.map(|sender| Sender { region: sender.control, ..sender });
 
         let count = request.take_timestamps;
         let region_version = leader.region().version;
@@ -119,14 +145,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
         };
-        self.stamps.pending.insert(ticket, Pending { client, step });
+        self.stamps.pending.insert(ticket, Pending { client, has_sender, step });
 
         let region = control::REGION;
         let command = Some(Command::Time(question));
         self.call_group(
             now,
             ticket + 1,
-            Request { region, region_version, command, ..Request::default() },
+            Request { region, region_version, sender, command, ..Request::default() },
             out,
         );
     }
@@ -149,21 +175,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn on_own_reply(&mut self, now: Now, ticket: Ticket, reply: Reply, out: &mut Outbox<V, I>) {
         let is_of_command = ticket.is_multiple_of(2);
         let ticket = ticket & !1;
-        let Some(Pending { client, step }) = self.stamps.pending.remove(&ticket) else { return };
+        let Some(Pending { client, has_sender, step }) = self.stamps.pending.remove(&ticket) else { return };
         let current_term = self.groups.get(&control::REGION).and_then(|group| group.leader_term());
         let mut answer = |answer| out.replies.push((client, Reply::Answer(answer)));
 
         let step = match (step, reply) {
-            (Step::Running(time), reply) => return answer(answer_of(time, reply)),
+            (Step::Running(time), reply) => return answer(answer_of(time, reply, has_sender)),
             (Step::Unconfirmed { time, term, .. }, reply) if is_of_command => {
-                planted::instead!(ReadsUseUnconfirmedTimestamps, answer(answer_of(time, reply)));
+                planted::instead!(ReadsUseUnconfirmedTimestamps, answer(answer_of(time, reply, has_sender)));
                 Step::Unconfirmed { time, term, reply: Some(Box::new(reply)) }
             }
             (Step::Unconfirmed { time, term, reply }, Reply::Answer(Answer::TimeRange(_)))
                 if current_term == Some(term) =>
             {
                 match reply {
-                    Some(reply) => return answer(answer_of(time, *reply)),
+                    Some(reply) => return answer(answer_of(time, *reply, has_sender)),
                     None => Step::Running(time),
                 }
             }
@@ -178,6 +204,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ => return answer(refused(Why::retry_after_ms(0))),
         };
 
-        self.stamps.pending.insert(ticket, Pending { client, step });
+        self.stamps.pending.insert(ticket, Pending { client, has_sender, step });
     }
 }

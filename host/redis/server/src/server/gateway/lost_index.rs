@@ -10,20 +10,19 @@ use super::{Frontend, Task};
 /// Each page is followed by a pause of this many times its duration, up to `PAUSE_MS_MAX`.
 const PAUSE_FACTOR: u64 = 3;
 const PAUSE_MS_MAX: u64 = 1000;
+/// The index counts as unavailable after this many failed probes in a row.
+const PROBES: usize = 3;
 /// The pause before the index is probed again.
 const PROBE_PAUSE_MS: u64 = 1000;
 
 impl Frontend {
     /// Starts the scans, unless they are running. Call it while the cleanup is blocked.
     pub(super) fn expire_without_index(&self) {
-        if self.scans_for_expiries.replace(true) {
+        if self.backlog.is_cleaned_elsewhere() || self.scans_for_expiries.replace(true) {
             return;
         }
         self.spawn(|task| async move {
-            let now_ms = task.server().clock.unix_ms();
-            let positions = task.server().keys.due_positions(now_ms);
-            // A cleanup that is merely slow must not get a scan of all data on top.
-            if task.router.is_index_unavailable(positions.into_iter().map(|(_, row)| row).collect()).await {
+            if task.is_index_lost().await {
                 task.scan_for_expiries().await;
             }
             task.router.sleep(PROBE_PAUSE_MS).await;
@@ -33,6 +32,19 @@ impl Frontend {
 }
 
 impl Task {
+    /// A cleanup that is merely slow must not get a scan of all data on top.
+    async fn is_index_lost(&self) -> bool {
+        let now_ms = self.server().clock.unix_ms();
+        let positions =
+            Vec::from_iter(self.server().keys.due_positions(now_ms).into_iter().map(|(_, row)| row));
+        for _ in 0..PROBES {
+            if !self.router.is_index_unavailable(positions.clone()).await {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Makes one pass over the rows. It ends early if the cleanup is no longer blocked.
     async fn scan_for_expiries(&self) {
         let mut rest = Some(Vec::new());

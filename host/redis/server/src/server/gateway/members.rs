@@ -6,13 +6,14 @@
 //!    leaves, all others index the expiries of its last seconds, and rescan.
 //! 3. A gateway without requests or blocked clients reads the store once per [`EXPIRY_POLL_MS`].
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::rc::Rc;
 
 use nokv_core::formats::redis::SPACES;
 
+use super::departures::Departures;
 use super::refresh::Refresh;
 use super::router::{BusEvent, BusUpdate};
 use super::{Frontend, Task};
@@ -29,8 +30,6 @@ const BLOCKED_POLL_KEYS: usize = 32;
 const EXPIRY_POLL_MS: u64 = 60_000;
 /// The interval instead, while a late region's queue has overflowed.
 const RARE_EXPIRY_POLL_MS: u64 = 20 * EXPIRY_POLL_MS;
-/// The bus lists a dead gateway for three more seconds, and its queue of index entries began a little earlier.
-const DEPARTURE_MS: u64 = 5000;
 /// A gateway that starts alone looks this far back for the expiries of one that nobody has missed.
 const RESTART_MS: u64 = 60_000;
 /// The silence after which a gateway probes the cluster. A working bus answers every second.
@@ -42,8 +41,7 @@ pub(super) struct Members {
     host: String,
     /// When the cluster last answered.
     contact_ms: Cell<u64>,
-    /// When the bus last listed its members.
-    listed_ms: Cell<u64>,
+    departures: RefCell<Departures>,
     probe: Rc<Refresh>,
     /// When blocked keys and expiries were last polled. `None` forces a poll.
     blocked_polled: Cell<Option<u64>>,
@@ -55,7 +53,7 @@ impl Members {
         Self {
             host: bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()).unwrap_or_default(),
             contact_ms: now_ms.into(),
-            listed_ms: now_ms.into(),
+            departures: RefCell::default(),
             probe: Rc::default(),
             blocked_polled: Some(now_ms).into(),
             expiries_polled: Some(now_ms).into(),
@@ -152,16 +150,15 @@ impl Frontend {
             }
         }
 
-        let now_ms = self.router.now_ms();
-        let unlisted_ms = now_ms - self.members.listed_ms.get();
-        if peers.is_some() {
-            self.members.listed_ms.set(now_ms);
+        if let Some(peers) = &peers
+            && let Some(ms) = self.members.departures.borrow_mut().on_list(peers, self.router.now_ms())
+        {
+            self.router.index_recent_expiries(ms);
         }
 
         // True if a gateway has left.
         if server.state.set_peers(peers) {
-            // The gateway that left may have died between a change and its event, or its index entry.
-            self.router.index_recent_expiries(unlisted_ms + DEPARTURE_MS);
+            // The gateway that left may have died between a change and its event.
             self.members.expiries_polled.set(None);
             self.shared.borrow_mut().invalidate();
         }

@@ -9,7 +9,7 @@
 //!   group        lets waiting clients share a commit; `waiters` chooses them, and `contention` knows the busy keys
 //!   slow_routes  why units do not run at a leader
 //! shared       the state that all gateways share
-//! members      messages, events and wake-ups between gateways
+//! members      messages, events and wake-ups between gateways; `departures` tells when one may have died
 //! peers        the subscribers and clients of the other gateways
 //! inbound      REPLICAOF and import into a cluster
 //! signals      messages between gateways for the next two
@@ -49,6 +49,7 @@ use crate::store::effects::Listeners;
 mod backlog;
 mod contention;
 mod copies;
+mod departures;
 mod expiry;
 mod forward;
 mod group;

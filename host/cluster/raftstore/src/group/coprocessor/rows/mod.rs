@@ -82,6 +82,8 @@ pub(super) struct Effects {
     pub(super) newest: u64,
     /// The earliest expiry time of the live values that the request read; 0 if none expires.
     pub(super) deadline_ms: u64,
+    /// Whether the request could have had another result at an earlier time.
+    pub(super) depends_on_time: bool,
     pub(super) touched: Touched,
 }
 
@@ -122,6 +124,7 @@ pub struct CoprocessorRows {
     timestamp: u64,
     clock_offset_ms: i64,
     deadline_ms: Option<u64>,
+    depends_on_time: bool,
     /// The newest version, from before the request, of each key of a point read.
     reads: BTreeMap<Bytes, Option<Value>>,
     /// Holds the short values of `reads`.
@@ -165,6 +168,7 @@ impl CoprocessorRows {
             timestamp,
             clock_offset_ms,
             deadline_ms: None,
+            depends_on_time: false,
             reads: BTreeMap::new(),
             arena: Arena::default(),
             writes: BTreeMap::new(),
@@ -195,7 +199,9 @@ impl CoprocessorRows {
     }
 
     pub(super) fn finish(self) -> (Effects, LeaderCache) {
-        let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, overlay, .. } = self;
+        let Self {
+            mut cache, reads, writes, mut newest, deadline_ms, depends_on_time, touched, overlay, ..
+        } = self;
         let mut unread = Vec::new();
         let mut known = Vec::new();
         for key in writes.keys() {
@@ -217,6 +223,7 @@ impl CoprocessorRows {
                 replaced: known,
                 newest,
                 deadline_ms: deadline_ms.unwrap_or(0),
+                depends_on_time,
                 touched,
             },
             cache,
@@ -266,9 +273,15 @@ impl CoprocessorRows {
         self.clock_offset_ms
     }
 
+    /// Records that the reply depends on the time in another way than through the expiry of a row.
+    pub const fn depend_on_time(&mut self) {
+        self.depends_on_time = true;
+    }
+
     /// Records that the request read `value`.
     fn see(&mut self, value: &Value) {
         self.newest = self.newest.max(value.version);
+        self.depends_on_time |= (1..=self.unix_ms()).contains(&value.expires_at);
         // Version 0 marks the request's own uncommitted writes.
         if value.version != 0 && value.expires_at > self.unix_ms() {
             self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(value.expires_at));
