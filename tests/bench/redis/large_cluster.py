@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Loads gigabytes into three nodes. Then, under steady writes, restarts a node, replaces one, and grows to five.
 
+It kills the receiver of a snapshot during the replacement, and a leader while the cluster grows.
+
 The data goes to TMPDIR, which needs about six times its size. Exits with 1 if data is lost, a server dies or a phase
 exceeds the time limit.
 """
@@ -31,6 +33,7 @@ from steady_writes import Loader, SteadyWrites
 LOAD_STEP_BYTES = 64 * MIB
 SAMPLE_KEYS = 5000
 PROGRESS_SECONDS = 30
+KILLED_SNAPSHOT_BYTES_MIN = 256 * MIB
 
 
 def rss_mib(pid: int) -> float:
@@ -172,12 +175,38 @@ class Run:
             f"for {missed / MIB:.1f} MiB missed, ratio {total / max(missed, 1):.2f}"
         )
 
-    def replace(self) -> None:
+    def snapshot_bytes(self, store: int) -> int:
+        """The size of the partial snapshots that a node holds."""
+        total = 0
+        for path in (self.cluster.folder / f"node{store}").glob("snapshots/*.part"):
+            with contextlib.suppress(FileNotFoundError):
+                total += path.stat().st_size
+        return total
+
+    def kill_receiver(self, store: int) -> None:
+        """Restarts a node that has a third of the largest region's snapshot, if that takes long enough to see."""
+        wanted = max(region["bytes"] for region in self.regions()) // 3
+        if wanted < KILLED_SNAPSHOT_BYTES_MIN:
+            return
+        self.wait(lambda: self.snapshot_bytes(store) >= wanted, "a part of a snapshot")
+        node = self.cluster.nodes[store]
+        node.kill()
+        before = self.snapshot_bytes(store)
+        node.start()
+        with sampling(lambda: self.snapshot_bytes(store), 0.05) as sizes:
+            self.wait(lambda: self.snapshot_bytes(store) > before, "the snapshot to go on")
+        self.say(f"  killed node {store} with {before // MIB} MiB of a snapshot; it kept {min(sizes) // MIB:.0f} MiB")
+        if min(sizes) < before / 2:
+            raise Failure("the snapshot started over")
+
+    def replace(self, kills_receiver: bool = False) -> None:
         lost = self.kill_leader()
         del self.cluster.nodes[lost]
         shutil.rmtree(self.cluster.folder / f"node{lost}")
         self.join(4)
         self.wait(lambda: self.cluster.admin("remove", str(lost)) is not None, f"the removal of node {lost}")
+        if kills_receiver:
+            self.kill_receiver(4)
         self.wait(lambda: all(set(r["stores"]) == set(self.cluster.nodes) for r in self.regions()), "new replicas")
         self.wait(self.is_healthy, "a healthy cluster")
 
@@ -188,6 +217,8 @@ class Run:
     def grow(self) -> None:
         self.join(5)
         self.join(6)
+        self.wait(lambda: self.snapshot_bytes(5) + self.snapshot_bytes(6) > 0 or self.is_spread(), "a snapshot")
+        self.cluster.nodes[self.kill_leader()].start()
         self.wait(self.is_spread, "the data to spread")
         self.wait(self.is_healthy, "a healthy cluster")
 
@@ -235,7 +266,11 @@ def main() -> int:
         run, code = Run(stack, arguments()), 0
         with run.phase(f"load {run.keys} keys"):
             run.load()
-        phases = {"restart a node": run.restart, "replace a node": run.replace, "grow to five nodes": run.grow}
+        phases: dict[str, Callable[[], None]] = {
+            "restart a node": run.restart,
+            "replace a node": lambda: run.replace(kills_receiver=True),
+            "grow to five nodes": run.grow,
+        }
         try:
             with run.steady:
                 for name, action in phases.items():
