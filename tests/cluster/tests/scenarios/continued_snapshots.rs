@@ -166,7 +166,11 @@ pub fn a_power_failure_at_any_call_of_a_transfer_leaves_a_file_that_continues_or
     let hooked = fs.clone();
     fs.sync_dir("db").and_then(|()| fs.sync_dir("db/snapshots")).expect("durable names");
     fs.set_call_hook(Box::new(move |seed, _, _| {
-        taken.lock().expect("no panic").push(hooked.crash_clone(seed, CrashMode::Posix, CrashImage::Random));
+        let kept = [CrashImage::None, CrashImage::Random, CrashImage::All];
+        taken
+            .lock()
+            .expect("no panic")
+            .extend(kept.map(|kept| hooked.crash_clone(seed, CrashMode::Posix, kept)));
     }));
     transfer(&lab.export(senders[1]).0, &receiver, 2, true);
     fs.clear_call_hook();
@@ -174,7 +178,7 @@ pub fn a_power_failure_at_any_call_of_a_transfer_leaves_a_file_that_continues_or
 
     let (export, expected) = lab.export(senders[0]);
     let mut continued = 0;
-    for image in images.lock().expect("no panic").drain(..).rev().step_by(sampled(6, 1)) {
+    for image in images.lock().expect("no panic").drain(..).rev().step_by(sampled(11, 1)) {
         let receiver = open(image);
         continued += u32::from(transfer(&export, &receiver, 3, false).0 > 0);
         installs(&export, &receiver, 3, &expected)?;

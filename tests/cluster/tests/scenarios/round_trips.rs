@@ -96,8 +96,8 @@ fn assert_round_trips(is_in_a_follower: bool, bounds: [(Operation, u64); 5]) {
     let mut clients = Clients::new(World::new(options));
     clients.world.delay_messages(ONE_WAY_MS - 1);
     if is_in_a_follower {
-        // With a node's defaults, the leaders gather on one store.
-        clients.world.use_automatic_splits();
+        // The leaders gather on one store once the stores report their load.
+        (1..=3).for_each(|store| clients.world.set_utilization(store, 10));
     }
     // Lets the scheduler place the leaders.
     clients.run(if is_in_a_follower { 40_000 } else { 10_000 });

@@ -40,6 +40,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.release_log_if_full(out);
         }
 
+        self.release_late_gets(out);
         self.watch_idle();
         self.note_confirmed_reads();
         self.watch_idle_reads();

@@ -11,6 +11,8 @@
 //! 3. A read takes the steps of a write if the TSO has no timestamp ready.
 //! 4. The terms of the request's sender can stand for the confirmations. They are older than the timestamp, so
 //!    the rows of such a read may not be a snapshot at it. See decision 56.
+//! 5. The TSO waits for the log, which may stall. A get of the latest values then returns to its client, which
+//!    can read without a timestamp.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +32,9 @@ use crate::store::{Outbox, Store};
 /// TSO.
 const FIRST_TICKET: Ticket = 3 << 62;
 
+/// A get of the latest values waits this many ticks for its timestamp (rule 5).
+const GET_TICKS_MAX: u64 = 4;
+
 #[derive(Default)]
 pub(in crate::store) struct Stamps {
     /// The requests in progress, by the ticket of their command.
@@ -45,8 +50,8 @@ struct Pending {
 }
 
 enum Step {
-    /// The command waits for confirmed timestamps.
-    Queued(Box<Request>),
+    /// The command has waited for confirmed timestamps since this tick.
+    Queued(Box<Request>, u64),
     /// A read runs at timestamps that the control region's leader of `term` has yet to confirm.
     Unconfirmed {
         time: TimeRange,
@@ -143,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.call_group(now, ticket, stamp(request, &time), out);
                 (Step::Unconfirmed { time, term, reply: None }, Time { count: 0, above: time.first })
             }
-            None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
+            None => (Step::Queued(Box::new(request), self.ticks), Time { count, above: 0 }),
         };
         self.stamps.pending.insert(ticket, Pending { client, has_sender, step });
 
@@ -155,6 +160,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Request { region, region_version, sender, command, ..Request::default() },
             out,
         );
+    }
+
+    /// Returns the gets that have waited too long for their timestamps (rule 5). Call it at each tick.
+    pub(in crate::store) fn release_late_gets(&mut self, out: &mut Outbox<V, I>) {
+        let is_late = |_: &Ticket, pending: &mut Pending| match &pending.step {
+            Step::Queued(request, since) => {
+                self.ticks >= since + GET_TICKS_MAX
+                    && matches!(&request.command, Some(Command::Get(get)) if get.ordered)
+            }
+            _ => false,
+        };
+        for (_, Pending { client, .. }) in self.stamps.pending.extract_if(.., is_late) {
+            out.replies.push((client, Reply::Answer(refused(Why::retry_after_ms(0)))));
+        }
     }
 
     /// Handles the replies from position `from` on that have the store's own tickets.
@@ -193,7 +212,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                     None => Step::Running(time),
                 }
             }
-            (Step::Queued(request), Reply::Answer(Answer::TimeRange(time))) => {
+            (Step::Queued(request, _), Reply::Answer(Answer::TimeRange(time))) => {
                 if !fits(&request, &time) {
                     return answer(Answer::TimeRange(time));
                 }
