@@ -112,6 +112,18 @@ impl Value {
         }
     }
 
+    /// Drops the first `len` bytes, or all if there are fewer, without a copy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_prefix(mut self, len: usize) -> Self {
+        let len = len.min(self.len());
+        match &mut self.0 {
+            Repr::Owned(_, start) => *start += len,
+            Repr::Pinned(_, range) | Repr::Lent(_, range) => range.start += len,
+        }
+        self
+    }
+
     /// Does it hold a block of the cache?
     pub const fn is_pinned(&self) -> bool {
         !matches!(self.0, Repr::Owned(..))

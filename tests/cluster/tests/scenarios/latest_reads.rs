@@ -115,6 +115,29 @@ pub fn a_get_does_not_wait_for_the_stalled_log_of_its_leaders_oracle() -> Outcom
     same("the value", lab.join(&read)?, Ok("1".into()))
 }
 
+/// The followers commit the oracle's next window, which their leader cannot apply.
+pub fn a_get_does_not_wait_for_a_window_that_only_the_followers_have() -> Outcome {
+    let mut lab = Lab::with_leaders(true)?;
+    let client = lab.tapped();
+    lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
+    let leader = lab.leader(CONTROL);
+    lab.0.world.set_disk(leader, Disk::Slow(6000));
+    lab.times(1);
+    lab.until("a window is committed", |lab| {
+        lab.group(leader, CONTROL)
+            .is_some_and(|group| group.raft().last_index() > group.applied_position().index)
+    })?;
+    lab.0.run(10);
+
+    let get = Command::Get(Get { keys: vec![KEY], ordered: true, ..Get::default() });
+    let call = lab.0.world.call(leader, Request { take_timestamps: 1, ..lab.request(leader, DATA, get) });
+    same(
+        "it is returned to its client",
+        matches!(lab.0.world.wait(call, 300), Some(Answer::Refusal(_))),
+        true,
+    )
+}
+
 /// Each timestamp of the writer takes longer than a region needs to become quiet.
 pub fn untimed_gets_do_not_starve_a_slow_writer() -> Outcome {
     let mut lab = Lab::with_leaders(false)?;

@@ -140,6 +140,7 @@ scenarios! {
     a_snapshot_does_not_see_a_write_that_a_later_get_has_missed
     gets_request_timestamps_only_while_their_region_is_written
     a_get_does_not_wait_for_the_stalled_log_of_its_leaders_oracle
+    a_get_does_not_wait_for_a_window_that_only_the_followers_have
     a_get_needs_no_timestamp_oracle_once_its_region_is_quiet
     a_restore_or_a_master_stops_other_clients
     a_snapshot_is_judged_by_its_own_state

@@ -72,3 +72,21 @@ impl Target for OneStore {
 fn each_command_stays_within_its_documented_complexity() {
     assert_costs::<OneStore>();
 }
+
+#[test]
+fn parts_of_a_large_string_share_one_request_to_its_leader() {
+    let text = String::from_iter((0..20_000).map(|number| format!("{number:05}")));
+    for expiry in ["", " EX 1000"] {
+        let mut lab = Lab::new();
+        let (gateway, redis) = lab.gateway();
+        lab.ask(&redis, &format!("SET k {text}{expiry}")).expect("a write");
+        let reads = Vec::from_iter((0..100).map(|n| format!("GETRANGE k {} {}", 1000 * n, 1000 * n + 4)));
+        lab.pipeline(&redis, &reads);
+
+        gateway.start_trace();
+        let (replies, _) = lab.pipeline(&redis, &reads);
+        let numbers = Vec::from_iter(replies.into_iter().map(|reply| reply.expect("a reply").number()));
+        assert_eq!(numbers, Vec::from_iter((0..100).map(|n| 200 * n)));
+        assert_eq!(gateway.trace().requests.get("Run"), Some(&1), "{expiry}");
+    }
+}

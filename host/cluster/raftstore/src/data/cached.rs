@@ -242,8 +242,12 @@ impl Applied for CachedRows {
         match self.fetched(key) {
             Some(None) => Ok(None),
             Some(Some((value, 0))) => Ok(Some(value.clone())),
-            _ => self.entry(CfId::DEFAULT, key, Version::MAX)?.map(value_of_entry).transpose(),
+            _ => self.stored_value(key)?.map(value_of_entry).transpose(),
         }
+    }
+
+    fn stored_value(&self, key: &[u8]) -> Result<Option<Entry>> {
+        self.entry(CfId::DEFAULT, key, Version::MAX)
     }
 
     fn values(

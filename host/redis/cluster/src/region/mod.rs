@@ -262,6 +262,17 @@ impl Backend for Region {
         Ok(stored)
     }
 
+    fn get_for_part(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        let found = self.with(|rows| rows.get_for_part(key_of(reach(table)?, key)?))?;
+        let Some((value, shared)) = found else { return Ok(None) };
+        let mut stored = self.layout.open(table, key, value, true);
+        self.note_read(table, &stored);
+        if let Some(bytes) = shared {
+            stored.value = bytes;
+        }
+        Ok(Some(stored))
+    }
+
     fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         if !matches!(table, Table::Keys(_)) {
             return Ok(self.get(table, key)?.map(Stored::with_len));

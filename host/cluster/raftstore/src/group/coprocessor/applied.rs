@@ -26,6 +26,12 @@ pub trait Applied: Data + Send + Sync {
         Ok(self.value(key)?.map(|value| (value, 0)))
     }
 
+    /// The newest version of a key in its stored form, which may share the memory of a cache.
+    ///
+    /// # Errors
+    /// As [`Applied::value`].
+    fn stored_value(&self, key: &[u8]) -> Result<Option<Entry>>;
+
     /// Calls `take` with the newest version of each key in `start..end`, until it returns false.
     ///
     /// # Errors
@@ -79,8 +85,11 @@ impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
     }
 
     fn value(&self, key: &[u8]) -> Result<Option<Value>> {
-        let entry = self.get_versioned_entry(CfId::DEFAULT, key, Version::MAX)?;
-        entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
+        self.stored_value(key)?.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
+    }
+
+    fn stored_value(&self, key: &[u8]) -> Result<Option<Entry>> {
+        self.get_versioned_entry(CfId::DEFAULT, key, Version::MAX)
     }
 
     fn values(

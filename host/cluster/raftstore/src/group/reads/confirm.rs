@@ -73,7 +73,8 @@ impl Group {
         }
     }
 
-    fn is_confirmed_by(&self, PeerTerm { peer, term }: PeerTerm) -> bool {
+    /// Whether this replica leads, and is a quorum together with a peer that has this term.
+    pub(crate) fn is_confirmed_by(&self, PeerTerm { peer, term }: PeerTerm) -> bool {
         let own = self.peer();
         let is_quorum = self.raft.reached_by_quorum(|id| u64::from(id == own || id == peer)) == 1;
         (is_quorum || planted::is(Bug::AnySenderMakesAQuorum))

@@ -121,8 +121,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
         // Step c begins only once every replica has applied the deletes (step b). A snapshot file may hold
         // deleted rows, which its installation would write again.
+        // ORDER: list the partial files first, because another thread renames them to complete ones.
         let has_snapshot =
-            snapshot::received(&self.db).next().is_some() || !Partial::all(&self.db).is_empty();
+            !Partial::all(&self.db).is_empty() || snapshot::received(&self.db).next().is_some();
         let lags = has_snapshot
             || self.groups.iter().any(|(id, group)| {
                 self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))

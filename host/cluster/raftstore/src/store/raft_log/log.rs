@@ -257,6 +257,10 @@ impl LogQueue {
         })
     }
 
+    pub fn ticks_in_flight(&self) -> u64 {
+        self.in_flight.as_ref().map_or(0, |in_flight| in_flight.ticks)
+    }
+
     pub fn verdict(&self) -> Verdict {
         self.in_flight.as_ref().map_or(Verdict::InTime, |in_flight| in_flight.verdict)
     }

@@ -44,14 +44,16 @@ pub(in crate::store) struct Stamps {
 
 struct Pending {
     client: Ticket,
-    /// Whether the sender's term may confirm the command's region.
+    /// Whether the sender's term confirms the command's region.
     has_sender: bool,
+    /// The tick at which a get stops waiting for the TSO (rule 5).
+    release_tick: Option<u64>,
     step: Step,
 }
 
 enum Step {
-    /// The command has waited for confirmed timestamps since this tick.
-    Queued(Box<Request>, u64),
+    /// The command waits for confirmed timestamps.
+    Queued(Box<Request>),
     /// A read runs at timestamps that the control region's leader of `term` has yet to confirm.
     Unconfirmed {
         time: TimeRange,
@@ -122,18 +124,22 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ => return refuse(Why::Invalid("this command takes no timestamps from the node".to_owned())),
         };
 
+        // Only a get of the latest values is `ordered`. Any other begins a snapshot, and needs a round (rule 4).
+        let is_latest = matches!(&request.command, Some(Command::Get(get)) if get.ordered);
+        let begins_snapshot = matches!(&request.command, Some(Command::Get(_))) && !is_latest;
+        let release_tick = is_latest.then_some(self.ticks + GET_TICKS_MAX);
+        if let Some(sender) = &mut request.sender {
+            let group = self.groups.get(&request.region);
+            let confirms = group.zip(sender.region).is_some_and(|(group, term)| group.is_confirmed_by(term));
+            if !confirms || (begins_snapshot && !planted::is(Bug::SendersConfirmSnapshots)) {
+                sender.region = None;
+            }
+        }
+
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
         let Some((term, leader)) = leader else { return refuse(Why::retry_after_ms(0)) };
 
-        // Only a get of the latest values is `ordered`. Any other begins a snapshot, and needs a round (rule 4).
-        let begins_snapshot = matches!(&request.command, Some(Command::Get(get)) if !get.ordered);
-        if let Some(sender) = &mut request.sender
-            && begins_snapshot
-            && !planted::is(Bug::SendersConfirmSnapshots)
-        {
-            sender.region = None;
-        }
         let has_sender = request.sender.is_some_and(|sender| sender.region.is_some());
         let sender = request.sender.map(|sender| Sender { region: sender.control, ..sender });
 
@@ -148,9 +154,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.call_group(now, ticket, stamp(request, &time), out);
                 (Step::Unconfirmed { time, term, reply: None }, Time { count: 0, above: time.first })
             }
-            None => (Step::Queued(Box::new(request), self.ticks), Time { count, above: 0 }),
+            None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
         };
-        self.stamps.pending.insert(ticket, Pending { client, has_sender, step });
+        self.stamps.pending.insert(ticket, Pending { client, has_sender, release_tick, step });
 
         let region = control::REGION;
         let command = Some(Command::Time(question));
@@ -164,12 +170,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns the gets that have waited too long for their timestamps (rule 5). Call it at each tick.
     pub(in crate::store) fn release_late_gets(&mut self, out: &mut Outbox<V, I>) {
-        let is_late = |_: &Ticket, pending: &mut Pending| match &pending.step {
-            Step::Queued(request, since) => {
-                self.ticks >= since + GET_TICKS_MAX
-                    && matches!(&request.command, Some(Command::Get(get)) if get.ordered)
-            }
-            _ => false,
+        // A confirmation that is slow for another reason, such as a long link, would be as slow again.
+        let is_log_stalled = self.log.ticks_in_flight() >= GET_TICKS_MAX;
+        let is_late = |_: &Ticket, pending: &mut Pending| {
+            let waits_for_log = match pending.step {
+                Step::Queued(_) => true,
+                Step::Unconfirmed { .. } => is_log_stalled,
+                Step::Running(_) => false,
+            };
+            waits_for_log && pending.release_tick.is_some_and(|tick| tick <= self.ticks)
         };
         for (_, Pending { client, .. }) in self.stamps.pending.extract_if(.., is_late) {
             out.replies.push((client, Reply::Answer(refused(Why::retry_after_ms(0)))));
@@ -194,7 +203,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn on_own_reply(&mut self, now: Now, ticket: Ticket, reply: Reply, out: &mut Outbox<V, I>) {
         let is_of_command = ticket.is_multiple_of(2);
         let ticket = ticket & !1;
-        let Some(Pending { client, has_sender, step }) = self.stamps.pending.remove(&ticket) else { return };
+        let Some(Pending { client, has_sender, release_tick, step }) = self.stamps.pending.remove(&ticket)
+        else {
+            return;
+        };
         let current_term = self.groups.get(&control::REGION).and_then(|group| group.leader_term());
         let mut answer = |answer| out.replies.push((client, Reply::Answer(answer)));
 
@@ -212,7 +224,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                     None => Step::Running(time),
                 }
             }
-            (Step::Queued(request, _), Reply::Answer(Answer::TimeRange(time))) => {
+            (Step::Queued(request), Reply::Answer(Answer::TimeRange(time))) => {
                 if !fits(&request, &time) {
                     return answer(Answer::TimeRange(time));
                 }
@@ -223,6 +235,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ => return answer(refused(Why::retry_after_ms(0))),
         };
 
-        self.stamps.pending.insert(ticket, Pending { client, has_sender, step });
+        self.stamps.pending.insert(ticket, Pending { client, has_sender, release_tick, step });
     }
 }

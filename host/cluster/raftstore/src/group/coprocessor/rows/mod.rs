@@ -26,6 +26,7 @@ use crate::group::validate::DiskSpace;
 use crate::group::writes::overlay::Overlay;
 use crate::refusal::lock_of;
 
+mod parts;
 mod ranges;
 
 /// The budget of one unit, in bytes of keys and values. The largest one holds up its store for about as long
@@ -102,6 +103,8 @@ enum Extent {
     Whole,
     /// Of a string that does not expire, only its length.
     Head,
+    /// Of any string, only its length. The caller verifies the head.
+    UnverifiedHead,
 }
 
 /// The state of the running unit.
@@ -393,6 +396,7 @@ impl CoprocessorRows {
             || Ok::<_, NeedsTransaction>(self.overlay.value(&key, &*self.applied)?.map(|value| (value, 0)));
         let head = match extent {
             Extent::Whole => whole()?,
+            Extent::UnverifiedHead => self.overlay.value_head(&key, &*self.applied)?,
             Extent::Head => match self.overlay.value_head(&key, &*self.applied)? {
                 // No checksum covers a head alone, and a damaged expiry would delete the key. Two bits
                 // of the head's tag tell that there is no expiry.
