@@ -105,13 +105,16 @@ pub fn a_get_needs_no_timestamp_oracle_once_its_region_is_quiet() -> Outcome {
 pub fn a_get_does_not_wait_for_the_stalled_log_of_its_leaders_oracle() -> Outcome {
     let mut lab = Lab::with_leaders(true)?;
     let client = lab.tapped();
+    // The write ends a period of untimed gets.
+    lab.0.run(600);
+    lab.timestamps_of_gets(&client, 8)?;
     lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
     (1..=3).for_each(|id| lab.0.world.set_disk(id, Disk::Slow(6000)));
     lab.0.run(600);
 
     let read = lab.start(get(client));
-    lab.0.run(1000);
-    same("answered within a second", has_ended(&read), true)?;
+    lab.0.run(1600);
+    same("answered before its attempt or the writer's turn has ended", has_ended(&read), true)?;
     same("the value", lab.join(&read)?, Ok("1".into()))
 }
 

@@ -110,6 +110,8 @@ pub struct StoreContext<'a> {
     pub evaluator: Option<&'a dyn coprocessor::Evaluator>,
     /// The GC lifetime: how long old versions stay readable, in milliseconds.
     pub history_ms: u64,
+    /// Whether the store's log has waited for the disk for two election timeouts.
+    pub log_stalls: bool,
     /// Ids of the stores whose disks are full.
     pub full: &'a [u64],
     /// For each other store: the local monotonic time of its last message, and the wall clock time in that

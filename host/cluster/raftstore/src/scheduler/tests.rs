@@ -243,6 +243,7 @@ fn the_cluster_version_rises_once_every_store_supports_it_or_was_removed() {
         model.stores.iter_mut().zip(levels).for_each(|(store, level)| store.level = level);
         model.pass();
         let ctx = StoreContext {
+            log_stalls: false,
             now: crate::group::Now { mono_ms: model.now_ms, unix_ms: 0 },
             time_limit: 0,
             fence: &Default::default(),

@@ -138,7 +138,7 @@ impl Links {
     /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as
     /// unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
-        self.transfers.cancel_stale(|region| store.term_as_leader(region));
+        self.transfers.cancel_stale(|region, peer| store.term_as_leader_of(region, peer));
         let mut broken = None;
         for batch in raft_batches {
             let to = batch.to_store;
@@ -224,7 +224,7 @@ impl Links {
                 inputs.send(Input::Event(lost, None));
             }
         });
-        self.transfers.add(region, to.id, store.term_as_leader(region), task.abort_handle());
+        self.transfers.add(region, to.id, store.term_as_leader_of(region, to.id), task.abort_handle());
     }
 }
 

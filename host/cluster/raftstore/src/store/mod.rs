@@ -69,6 +69,7 @@ macro_rules! shared {
             fence: &$store.fence,
             recent_writes: &$store.feeds.recent,
             cluster_version: $store.cluster_version,
+            log_stalls: $store.log.ticks_in_flight() >= 2 * $store.options.raft.election_ticks as u64,
         }
     };
 }

@@ -22,6 +22,7 @@ pub(super) struct Shared<'a, V: Vfs, I: MemIndex> {
     pub fence: &'a Fence,
     pub recent_writes: &'a Arc<RecentWrites>,
     pub cluster_version: u32,
+    pub log_stalls: bool,
 }
 
 impl<'a, V: Vfs, I: MemIndex> Shared<'a, V, I> {
@@ -32,6 +33,7 @@ impl<'a, V: Vfs, I: MemIndex> Shared<'a, V, I> {
             fence: self.fence,
             recent_writes: self.recent_writes,
             level: self.cluster_version,
+            log_stalls: self.log_stalls,
             full: &self.health.full,
             heard: self.heard,
             data: self.db,

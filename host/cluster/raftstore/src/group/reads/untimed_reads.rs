@@ -32,6 +32,8 @@ const RETRY_MS: u64 = 3000;
 pub(in crate::group) struct UntimedReads {
     /// The monotonic time from which the region counts as quiet.
     quiet_from_ms: u64,
+    /// The monotonic time of the last one-phase write.
+    written_ms: u64,
     /// The reading requests since the last one-phase write.
     reads: u32,
     gets: u32,
@@ -48,7 +50,9 @@ impl Group {
     }
 
     const fn is_quiet(&self, ctx: &StoreContext<'_>) -> bool {
-        ctx.now.mono_ms >= self.timestamps.untimed.quiet_from_ms
+        // A writer gets no timestamp while the log stalls, so reads do not wait for its retry.
+        let untimed = &self.timestamps.untimed;
+        ctx.now.mono_ms >= if ctx.log_stalls { untimed.written_ms + QUIET_MS } else { untimed.quiet_from_ms }
     }
 
     /// Records a command before it is dispatched. Returns false for an untimed read that must get a
@@ -80,7 +84,12 @@ impl Group {
                 let periods = before.periods + u64::from(before.is_used);
                 let wait_ms = if before.is_used { RETRY_MS } else { QUIET_MS };
                 let quiet_from_ms = before.quiet_from_ms.max(ctx.now.mono_ms + wait_ms);
-                self.timestamps.untimed = UntimedReads { quiet_from_ms, periods, ..UntimedReads::default() };
+                self.timestamps.untimed = UntimedReads {
+                    quiet_from_ms,
+                    written_ms: ctx.now.mono_ms,
+                    periods,
+                    ..UntimedReads::default()
+                };
             }
             _ => {}
         }

@@ -128,7 +128,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
     ) -> nokv_db::Result<Receive<V>> {
         if piece.offset != piece.continues.as_ref().map_or(0, |progress| progress.bytes) {
             return Err(Error::InvalidArgument(
-                "cannot resume the snapshot: its earlier chunks are missing".to_owned(),
+                "the receiver has restarted or dropped this transfer; the next one continues from what it has kept".to_owned(),
             ));
         }
         if parts.remove(&piece.to_peer).is_none() && parts.len() >= limits::SNAPSHOTS_RECEIVED_AT_ONCE {

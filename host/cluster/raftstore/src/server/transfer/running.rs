@@ -1,5 +1,5 @@
-//! The transfers that a store is sending: at most one for each replica, and only while its leader's term
-//! lasts.
+//! The transfers that a store is sending: at most one for each replica, and only while it is a member and
+//! its leader's term lasts.
 //!
 //! A replica keeps one partial file. Two transfers to it would replace each other's file, and each failure
 //! would start a new one, without end.
@@ -29,9 +29,12 @@ impl Running {
         self.0.insert((region, peer), Task { term, handle });
     }
 
-    /// Cancels the transfers of past terms. `term_of` gives the term in which this store leads a region.
-    pub fn cancel_stale(&mut self, term_of: impl Fn(u64) -> Option<u64>) {
-        self.0.retain(|(region, _), task| !task.handle.is_finished() && term_of(*region) == task.term);
+    /// Cancels the transfers of past terms and to former members. `term_of` gives the term in which this store
+    /// leads a region that has the given peer.
+    pub fn cancel_stale(&mut self, term_of: impl Fn(u64, u64) -> Option<u64>) {
+        self.0.retain(|(region, peer), task| {
+            !task.handle.is_finished() && term_of(*region, *peer) == task.term
+        });
     }
 }
 
@@ -48,7 +51,7 @@ mod tests {
             running.add(region, peer, Some(5), task.abort_handle());
             task
         });
-        running.cancel_stale(|region| [Some(5), Some(6), None][region as usize - 1]);
+        running.cancel_stale(|region, _| [Some(5), Some(6), None][region as usize - 1]);
         assert_eq!(tasks.map(|task| runtime.block_on(task).is_ok()), [false, true, true, false, false]);
     }
 }

@@ -66,10 +66,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// The term in which this store leads the region, even if it cannot serve requests yet.
+    /// The term in which this store leads the region, even if it cannot serve requests yet. `None` also if
+    /// `peer` is no member.
     #[cfg(feature = "server")]
-    pub(crate) fn term_as_leader(&self, region: u64) -> Option<u64> {
-        self.groups.get(&region)?.raft().term_as_leader()
+    pub(crate) fn term_as_leader_of(&self, region: u64, peer: u64) -> Option<u64> {
+        let group = self.groups.get(&region)?;
+        let is_member = group.region().peers.iter().any(|member| member.id == peer);
+        if is_member { group.raft().term_as_leader() } else { None }
     }
 
     /// Exports this store's replica of a region. Returns `None` if it has no initialised one.
