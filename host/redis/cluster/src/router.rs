@@ -11,8 +11,8 @@ use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
 use nokv_redis::internal::gateway::{
-    self, Bus, Cancellation, ClusterTotals, DueKey, Fence, KeyFeed, LateRegions, Lease, Loader, Location,
-    Router, Target, Transaction,
+    self, Bus, Cancellation, ClusterTotals, DueKey, Expiries, Fence, KeyFeed, LateRegions, Lease, Loader,
+    Location, Router, Target, Transaction,
 };
 use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Clock, Table};
@@ -241,6 +241,17 @@ impl<N: BlockingNet> Router for Gateway<N> {
         self.unpin();
     }
 
+    fn expiries(&self) -> &dyn Expiries {
+        self
+    }
+
+    fn drain(&self) {
+        self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
+        self.shared.cluster().net().block_on(self.shared.event_bus.drain());
+    }
+}
+
+impl<N: BlockingNet> Expiries for Gateway<N> {
     fn take_new_expiries(&self) -> Vec<(u8, u64)> {
         self.shared.expiry_index.take_earliest()
     }
@@ -268,11 +279,6 @@ impl<N: BlockingNet> Router for Gateway<N> {
             let (due, next) = unindexed.scan_due(from.into()).await;
             (due, next.map(Vec::from))
         })
-    }
-
-    fn drain(&self) {
-        self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
-        self.shared.cluster().net().block_on(self.shared.event_bus.drain());
     }
 }
 

@@ -237,7 +237,7 @@ impl Task {
     /// deferred.
     pub(super) async fn expire_step(&self, due: &[DueKey], wait_ms: u64) -> usize {
         let steps = self.by_region(due).into_iter().map(async |(region, keys)| {
-            let is_late = self.router.late_regions().contains(region);
+            let is_late = self.router.expiries().late_regions().contains(region);
             if !is_late {
                 match self.expire_in_region(region, &keys, wait_ms).await {
                     Ok(done) => return done,
@@ -246,7 +246,7 @@ impl Task {
                 }
             }
             let count = keys.len();
-            self.router.late_regions().defer(region, keys, self.router.now_ms());
+            self.router.expiries().late_regions().defer(region, keys, self.router.now_ms());
             count
         });
         join_all(steps).await.into_iter().sum()
@@ -265,7 +265,9 @@ impl Frontend {
     }
 
     fn is_in_late_region(&self, space: u8, key: &[u8]) -> bool {
-        self.router.locate(space, key).is_some_and(|route| self.router.late_regions().contains(route.region))
+        self.router
+            .locate(space, key)
+            .is_some_and(|route| self.router.expiries().late_regions().contains(route.region))
     }
 }
 

@@ -48,7 +48,7 @@ impl Task {
         let next = self.conclude_batch(client, Sent { units, count }, region, deadline_ms, result, started);
         if sets_expiry && self.backlog.slows_writers() {
             Box::pin(self.yield_to_expiry()).await;
-        } else if sets_expiry && self.router.late_regions().slows_writers(region) {
+        } else if sets_expiry && self.router.expiries().late_regions().slows_writers(region) {
             self.router.sleep(THROTTLE_MS_MAX).await;
         }
         next

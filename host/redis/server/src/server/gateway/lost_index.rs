@@ -38,7 +38,7 @@ impl Task {
         let positions =
             Vec::from_iter(self.server().keys.due_positions(now_ms).into_iter().map(|(_, row)| row));
         for _ in 0..PROBES {
-            if !self.router.is_index_unavailable(positions.clone()).await {
+            if !self.router.expiries().is_index_unavailable(positions.clone()).await {
                 return false;
             }
         }
@@ -52,7 +52,7 @@ impl Task {
             && self.backlog.blocked_since.get().is_some()
         {
             let began_ms = self.router.now_ms();
-            let (due, next) = self.router.scan_for_due_keys(from).await;
+            let (due, next) = self.router.expiries().scan_for_due_keys(from).await;
             rest = next;
 
             // The cluster may have become a replica; its master then controls expiry.

@@ -88,7 +88,7 @@ impl Task {
         }
         self.meet_peers().await;
         if self.server().state.remote_status.peers().is_empty() {
-            self.router.index_recent_expiries(RESTART_MS);
+            self.router.expiries().index_recent_expiries(RESTART_MS);
         }
 
         self.spawn(|task| async move {
@@ -153,7 +153,7 @@ impl Frontend {
         if let Some(peers) = &peers
             && let Some(ms) = self.members.departures.borrow_mut().on_list(peers, self.router.now_ms())
         {
-            self.router.index_recent_expiries(ms);
+            self.router.expiries().index_recent_expiries(ms);
         }
 
         // True if a gateway has left.
@@ -200,7 +200,8 @@ impl Frontend {
 
         // Report the expiry lag for `INFO`: the worst of the cleanup's backlog, the regions that are late,
         // and the time for which the cleanup has been blocked.
-        let late_ms = self.router.late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
+        let late_ms =
+            self.router.expiries().late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
         if keys.next_due() > clock.unix_ms() || state.is_replica() || !state.config.active_expire {
             // No cleanup will run, so none would reset the time.
             self.backlog.blocked_since.set(None);
@@ -215,18 +216,21 @@ impl Frontend {
         let passed_ms = (due_ms > keys.next_due()).then(|| clock.unix_ms().saturating_sub(due_ms));
         state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms).or(passed_ms);
 
-        let rewinds = self.router.late_regions().take_rewinds();
-        for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {
+        let rewinds = self.router.expiries().late_regions().take_rewinds();
+        for (space, time) in self.router.expiries().take_new_expiries().into_iter().chain(rewinds) {
             keys.expect_expiry(space, time);
         }
 
         // Restart the expiry scans periodically (rule 3). Do so rarely while a late region's queue has
         // overflowed: a scan from the start would pass all its keys again, while newer keys wait.
-        let poll_ms =
-            if self.router.late_regions().has_overflow() { RARE_EXPIRY_POLL_MS } else { EXPIRY_POLL_MS };
+        let poll_ms = if self.router.expiries().late_regions().has_overflow() {
+            RARE_EXPIRY_POLL_MS
+        } else {
+            EXPIRY_POLL_MS
+        };
         if is_due(&self.members.expiries_polled, now_ms, poll_ms) {
             if state.config.active_expire {
-                self.router.index_overdue_expiries();
+                self.router.expiries().index_overdue_expiries();
             }
             for space in 0..SPACES as u8 {
                 keys.expect_expiry(space, 0);

@@ -44,18 +44,18 @@ struct Progress {
 impl Frontend {
     /// Whether one of the keys is in a late region that slows its writers.
     pub(super) fn touches_overflow(&self, keys: &[SpaceKey]) -> bool {
-        let has_overflow = self.router.late_regions().has_overflow();
+        let has_overflow = self.router.expiries().late_regions().has_overflow();
         let mut routes = keys.iter().filter_map(|(space, key)| self.router.locate(*space, key));
-        has_overflow && routes.any(|route| self.router.late_regions().slows_writers(route.region))
+        has_overflow && routes.any(|route| self.router.expiries().late_regions().slows_writers(route.region))
     }
 
     /// Starts the tasks of the regions that have become late.
     pub(super) fn serve_late_regions(&self) {
-        let new = self.router.late_regions().take_new();
+        let new = self.router.expiries().late_regions().take_new();
         for region in new {
             self.spawn(|task| async move {
                 task.drain_queue(region).await;
-                task.router.late_regions().rejoin(region, task.router.now_ms());
+                task.router.expiries().late_regions().rejoin(region, task.router.now_ms());
             });
         }
     }
@@ -67,7 +67,7 @@ impl Task {
         let mut is_reachable = false;
         while may_expire_actively(&self.server()) {
             let began_ms = self.router.now_ms();
-            let step = self.router.late_regions().next_step(region, LATE_STEP_KEYS, began_ms);
+            let step = self.router.expiries().late_regions().next_step(region, LATE_STEP_KEYS, began_ms);
             let keys = match step {
                 Step::Delete(keys) => keys,
                 Step::Wait => {
@@ -87,14 +87,14 @@ impl Task {
             // The requests' own deadlines end the wait, so that they do not pile up.
             match self.expire_in_region(region, &keys, 2 * self.router.timeout_ms()).await {
                 Ok(handled) => {
-                    let mut late = self.router.late_regions();
+                    let mut late = self.router.expiries().late_regions();
                     late.finish_step(region, &keys, began_ms, self.router.now_ms());
                     if handled < keys.len() {
                         late.note_declined(region);
                     }
                 }
                 Err(Failure::Silent) => is_reachable = false,
-                Err(Failure::Refused) => return self.router.late_regions().note_declined(region),
+                Err(Failure::Refused) => return self.router.expiries().late_regions().note_declined(region),
             }
         }
     }

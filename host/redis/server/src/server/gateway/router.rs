@@ -120,6 +120,15 @@ pub trait Router: Send + Sync {
     /// Releases the snapshot of the last blocking transaction.
     fn release_snapshot(&self);
 
+    /// What the gateway knows about the keys that expire.
+    fn expiries(&self) -> &dyn Expiries;
+
+    /// Blocks briefly until outstanding expiry index entries and messages are written.
+    fn drain(&self);
+}
+
+/// Finds the keys that expire, with the cluster's expiry index or without it.
+pub trait Expiries {
     /// Returns the spaces that gained expiry index entries since the last call, each with the earliest time.
     fn take_new_expiries(&self) -> Vec<(u8, u64)>;
 
@@ -138,9 +147,6 @@ pub trait Router: Send + Sync {
     /// Reads one page of the available regions, without the index. Returns its due keys, and the `from` of
     /// the next page. The first page has an empty one.
     fn scan_for_due_keys(&self, from: Vec<u8>) -> Later<(Vec<DueKey>, Option<Vec<u8>>)>;
-
-    /// Blocks briefly until outstanding expiry index entries are written.
-    fn drain(&self);
 }
 
 /// Where a key is stored.
