@@ -164,7 +164,7 @@ impl Vfs for StdFs {
         let lock = StdLock::take(&name)?;
         sys::recover_names(&name)?;
         if let Some(root) = root {
-            root.watch_lock(&lock.file, name);
+            root.watch_lock(&lock, name);
         }
         Ok(lock)
     }

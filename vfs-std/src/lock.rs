@@ -41,6 +41,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct StdLock {
     pub(crate) file: Arc<File>,
+    pub(crate) id: sys::FileId,
 }
 
 impl StdLock {
@@ -62,12 +63,13 @@ impl StdLock {
             }
 
             // The name may have been removed, or made anew, between opening and locking.
-            if sys::is_named(&file, path)? {
+            let id = sys::FileId::of(&file)?;
+            if sys::is_named(id, path)? {
                 // On a full disk the id stays unknown; the lock holds all the same.
                 if file.set_len(0).is_ok() {
                     let _ = write_all(&file, format!("{}\n", std::process::id()).as_bytes(), 0);
                 }
-                return Ok(Self { file: Arc::new(file) });
+                return Ok(Self { file: Arc::new(file), id });
             }
         }
         Err(IoError::new(IoErrorKind::WouldBlock))

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use nokv_core::vfs::{Anchor, IoError, IoErrorKind, IoResult};
 
+use crate::lock::StdLock;
 use crate::sys;
 
 /// An open directory.
@@ -23,7 +24,7 @@ pub(crate) struct Root {
     /// The root of the file system that opened it. A checkpoint, for example, works in two directories.
     outer: Option<Arc<Root>>,
     /// The first lock file taken in it.
-    lock: OnceLock<(Weak<File>, sys::NameBuf)>,
+    lock: OnceLock<(Weak<File>, sys::FileId, sys::NameBuf)>,
 }
 
 impl Root {
@@ -39,14 +40,14 @@ impl Root {
             .map(|(rest, root)| (root.dir.join(rest), root.clone()))
     }
 
-    pub(crate) fn watch_lock(&self, file: &Arc<File>, name: sys::NameBuf) {
-        self.lock.get_or_init(|| (Arc::downgrade(file), name));
+    pub(crate) fn watch_lock(&self, lock: &StdLock, name: sys::NameBuf) {
+        self.lock.get_or_init(|| (Arc::downgrade(&lock.file), lock.id, name));
     }
 
     /// Fails if a lock file that is still held was deleted or replaced.
     pub(crate) fn check(&self) -> IoResult<()> {
-        match self.lock.get().and_then(|(file, name)| Some((file.upgrade()?, name))) {
-            Some((file, name)) if !sys::is_named(&file, name)? => Err(IoError::new(IoErrorKind::Stale)),
+        match self.lock.get().and_then(|(file, id, name)| Some((file.upgrade()?, *id, name))) {
+            Some((_open, id, name)) if !sys::is_named(id, name)? => Err(IoError::new(IoErrorKind::Stale)),
             _ => Ok(()),
         }
     }

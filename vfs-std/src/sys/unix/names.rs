@@ -190,11 +190,24 @@ pub(crate) fn disk_space(name: &Name) -> IoResult<DiskSpace> {
     Ok(DiskSpace { free_bytes, total_bytes: total_blocks.saturating_mul(stat.f_frsize) })
 }
 
+/// Identifies a file for as long as it is open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FileId(i128, i128);
+
+impl FileId {
+    pub(crate) fn of(file: &File) -> IoResult<Self> {
+        fs::fstat(file).map(|stat| Self::from_stat(&stat)).map_err(from_errno)
+    }
+
+    fn from_stat(stat: &fs::Stat) -> Self {
+        Self(stat.st_dev.into(), stat.st_ino.into())
+    }
+}
+
 /// Returns whether `name` leads to `file`.
-pub(crate) fn is_named(file: &File, name: &Name) -> IoResult<bool> {
-    let ours = fs::fstat(file).map_err(from_errno)?;
+pub(crate) fn is_named(file: FileId, name: &Name) -> IoResult<bool> {
     match name.stat() {
-        Ok(there) => Ok((there.st_dev, there.st_ino) == (ours.st_dev, ours.st_ino)),
+        Ok(there) => Ok(FileId::from_stat(&there) == file),
         Err(Errno::NOENT | Errno::STALE) => Ok(false),
         Err(errno) => Err(from_errno(errno)),
     }

@@ -283,10 +283,19 @@ pub(crate) fn unlock(file: &File) -> IoResult<()> {
     api::unlock_byte(file, LOCK_AT).map_err(from_io)
 }
 
+/// Identifies a file for as long as it is open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FileId([u32; 5]);
+
+impl FileId {
+    pub(crate) fn of(file: &File) -> IoResult<Self> {
+        api::information(file).map(|information| Self(information.id)).map_err(from_io)
+    }
+}
+
 /// Returns whether `path` names `file`.
-pub(crate) fn is_named(file: &File, path: &str) -> IoResult<bool> {
-    let ours = api::information(file).map_err(from_io)?;
-    Ok(names::information(&native(path)).is_ok_and(|there| there.id == ours.id))
+pub(crate) fn is_named(file: FileId, path: &str) -> IoResult<bool> {
+    Ok(names::information(&native(path)).is_ok_and(|there| FileId(there.id) == file))
 }
 
 /// Completes or undoes the deletions and renames that a crash interrupted beside and below a lock file.
