@@ -84,6 +84,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::CopiesConfirm => cases::a_copy_of_a_node_confirms_no_leader,
         Bug::StoppedStoresConfirm => cases::a_store_that_has_stopped_confirms_no_leader,
         Bug::SendersConfirmSnapshots => cases::a_sender_confirms_no_snapshot_that_begins_after_its_terms,
+        Bug::EarlierTimeAnswersCount => cases::a_get_takes_no_timestamp_that_an_earlier_run_has_fetched,
         Bug::SendersConfirmExpiries => cases::a_sender_confirms_nothing_that_depends_on_a_later_time,
         _ => return None,
     })

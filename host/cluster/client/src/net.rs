@@ -58,6 +58,13 @@ pub trait Net: Send + Sync + 'static {
 
     /// Runs `job` in the background until it completes or the process exits.
     fn spawn(&self, job: BoxedTask);
+
+    /// Like [`Net::spawn`], but the job and its requests may use the caller's thread, and end with its event
+    /// loop. That thread must not block on the job.
+    #[doc(hidden)]
+    fn spawn_here(&self, job: BoxedTask) {
+        self.spawn(job);
+    }
 }
 
 /// A transport error: no response was received from a store.

@@ -21,13 +21,15 @@ pub enum Feature {
     Receipts,
     /// Snapshot files that several transfers have written. An earlier release would misread one.
     ContinuedSnapshots,
+    /// A leader fetches the timestamp of a get. An earlier release would not answer its question.
+    FetchedTimestamps,
 }
 
 impl Feature {
     /// The first cluster version with this feature.
     pub const fn since(self) -> u32 {
         match self {
-            Self::Receipts | Self::ContinuedSnapshots => 9,
+            Self::Receipts | Self::ContinuedSnapshots | Self::FetchedTimestamps => 9,
         }
     }
 

@@ -27,6 +27,16 @@ pub fn key_of(row: &[u8]) -> Option<(u8, &[u8])> {
     attached::split(row).is_none().then_some(named)
 }
 
+/// Appends the row key of a Redis key, without validating its name. The inverse of [`key_of`].
+pub fn push_key(row: &mut Vec<u8>, space: u8, name: &[u8]) {
+    if space == 0 {
+        row.push(DEFAULT);
+    } else {
+        row.extend([KEYS, space]);
+    }
+    row.extend_from_slice(name);
+}
+
 /// One kind of row in some spaces.
 #[derive(Debug, Clone, Copy)]
 pub struct Selection {

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use nokv_client::{Bytes, ClusterError};
+use nokv_db::core::prefetch::KEYS_MAX;
 use nokv_proto::v1::{RedisBatch, RedisCommand, RedisProgram, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
@@ -21,6 +22,9 @@ use crate::batcher::PROGRAM_BYTES_MAX;
 use crate::layout::key_of;
 use crate::region::Region;
 use crate::{messages, units};
+
+/// A longer first argument is probably a script.
+const PREFETCHED_KEY_BYTES_MAX: usize = 256;
 
 thread_local! {
     /// Kept between requests only because compiling scripts is expensive.
@@ -121,6 +125,26 @@ fn commands_of(units: &[RedisCommand]) -> impl Iterator<Item = &[Bytes]> {
     commands.filter(|args| !args.is_empty())
 }
 
+/// Prefetches the keys of enough of the first batches to fill the engine's lookahead, and returns their number.
+/// A command's first argument is taken for its key: a wrong guess costs little.
+fn prefetch(region: &Region, batches: &[RedisBatch]) -> usize {
+    let mut units = 0;
+    let is_needed = |batch: &&RedisBatch| {
+        let has_room = units < KEYS_MAX;
+        units += batch.commands.len();
+        has_room
+    };
+    let count = batches.iter().take_while(is_needed).count();
+    if count > 1 || batches.first().is_some_and(|batch| batch.commands.len() > 1) {
+        region.prefetch_keys(batches[..count].iter().flat_map(|batch| {
+            let keys = commands_of(&batch.commands).filter_map(|args| args.get(1));
+            let keys = keys.filter(|key| key.len() <= PREFETCHED_KEY_BYTES_MAX);
+            keys.filter_map(|key| Some((messages::space(batch.space)?, &key[..])))
+        }));
+    }
+    count
+}
+
 fn run_batches(
     runner: &mut Runner,
     program: RedisProgram,
@@ -136,7 +160,15 @@ fn run_batches(
     let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
     runner.begin_request();
 
-    for batch in program.batches {
+    let mut batches = program.batches.into_iter();
+    let mut prefetched = 0;
+    loop {
+        if prefetched == 0 {
+            prefetched = prefetch(&region, batches.as_slice());
+        }
+        let Some(batch) = batches.next() else { break };
+        prefetched -= 1;
+
         let (mut batch, count) = units::read_batch(batch)?;
         batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;

@@ -19,7 +19,6 @@ use nokv_redis::store::backend::{Backend, Clock, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
 use parking_lot::MutexGuard;
 
-use crate::batcher::Wake;
 use crate::counts;
 use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
@@ -36,20 +35,6 @@ fn of_client(spans: &[gateway::Span]) -> Vec<Span> {
     let convert =
         |span: gateway::Span| Span { start: span.start.into(), end: span.end.into(), ..Span::default() };
     spans.iter().cloned().map(convert).collect()
-}
-
-impl<N: BlockingNet> Gateway<N> {
-    pub(crate) fn send(
-        &self,
-        target: Target<'_>,
-        batch: UnitBatch<Cow<'_, Unit>>,
-        wake: Wake,
-    ) -> Later<Result<UnitReport>> {
-        match key_of(Table::Keys(target.key.0), target.key.1) {
-            Ok(key) => self.shared.batcher.send(target, key, batch, wake),
-            Err(error) => Box::pin(std::future::ready(Err(error))),
-        }
-    }
 }
 
 impl<N: BlockingNet> Router for Gateway<N> {
@@ -124,7 +109,10 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>> {
-        self.send(target, batch, Wake::AfterTurn)
+        match key_of(Table::Keys(target.key.0), target.key.1) {
+            Ok(key) => self.shared.batcher.send(target, key, batch),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
     }
 
     fn begin(

@@ -23,6 +23,8 @@ mod continued_snapshots;
 mod copies;
 #[path = "fence.rs"]
 mod fence;
+#[path = "fetched_timestamps.rs"]
+mod fetched_timestamps;
 #[path = "latest_reads.rs"]
 mod latest_reads;
 #[path = "leaders.rs"]
@@ -61,6 +63,7 @@ pub use self::catch_up::*;
 pub use self::continued_snapshots::*;
 pub use self::copies::*;
 pub use self::fence::*;
+pub use self::fetched_timestamps::*;
 pub use self::latest_reads::*;
 pub use self::leaders::*;
 pub use self::log_writer::*;

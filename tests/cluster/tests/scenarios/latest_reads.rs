@@ -28,10 +28,11 @@ impl Lab {
     /// Reads `KEY` several times, and returns how many timestamps that has requested.
     fn timestamps_of_gets(&mut self, reader: &Cluster<Tap>, gets: usize) -> Result<usize, String> {
         reader.net().take_sent();
+        reader.net().take_stamped();
         for _ in 0..gets {
             self.must(reader, get)?;
         }
-        Ok(count(&reader.net().take_sent(), is_time))
+        Ok(count(&reader.net().take_sent(), is_time) + reader.net().take_stamped())
     }
 }
 
@@ -80,10 +81,16 @@ pub fn gets_request_timestamps_only_while_their_region_is_written() -> Outcome {
     lab.must(&client, async |c| c.write(vec![put(KEY, "2")]).await)?;
     same("after a write", lab.timestamps_of_gets(&client, 3)?, 3)?;
 
-    let mut lab = Lab::with_leaders(true)?;
-    let client = lab.tapped();
-    lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
-    same("at the oracle's store", lab.timestamps_of_gets(&client, 3)?, 0)
+    // Wherever the oracle is, the leader obtains them.
+    for is_together in [false, true] {
+        let mut lab = Lab::with_leaders(is_together)?;
+        let client = lab.tapped();
+        lab.must(&client, async |c| c.write(vec![put(KEY, "1")]).await)?;
+        client.net().take_sent();
+        lab.must(&client, get)?;
+        same("requests of a get", client.net().take_sent().len(), 1)?;
+    }
+    Ok(())
 }
 
 pub fn a_get_needs_no_timestamp_oracle_once_its_region_is_quiet() -> Outcome {

@@ -91,6 +91,10 @@ scenarios! {
     a_store_that_has_stopped_confirms_no_leader
     a_sender_confirms_no_snapshot_that_begins_after_its_terms
     a_sender_confirms_nothing_that_depends_on_a_later_time
+    one_exchange_fetches_a_timestamp_and_confirms_both_leaders
+    a_deposed_leader_shows_nothing_at_a_fetched_timestamp
+    a_get_returns_to_its_client_if_its_leader_cannot_reach_the_oracle
+    a_get_takes_no_timestamp_that_an_earlier_run_has_fetched
     a_snapshot_brings_all_rows_and_leaves_no_others
     an_uninstalled_snapshot_is_deleted
     a_snapshot_continues_from_any_store_after_restarts_of_both_sides

@@ -157,7 +157,11 @@ pub fn readers_do_not_starve_a_validating_transaction() -> Outcome {
     let (cluster, other) = (lab.tapped(), lab.tapped());
     for _ in 0..20 {
         let other = other.clone();
-        lab.0.spawn(async move { while other.get(key("a")).await.is_ok() {} });
+        lab.0.spawn(async move {
+            while let Ok(at) = other.timestamps(1).await
+                && other.get_many_at(at, &[key("a")]).await.is_ok()
+            {}
+        });
         lab.0.run(1);
     }
     let txn = lab.must(&cluster, |c| checking(c, range()))?;

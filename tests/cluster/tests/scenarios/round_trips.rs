@@ -136,6 +136,7 @@ fn operations_take_a_bounded_number_of_round_trips() {
     // Each request takes two round trips: one from the client to a leader, and one from there to a majority.
     let bounds = [
         (Operation::Timestamp, 2),
+        // Also if the leaders are apart: the data's leader then fetches the timestamp.
         (Operation::Read, 2),
         // A timestamp and the write.
         (Operation::Write, 4),

@@ -19,6 +19,8 @@ struct State {
     held: usize,
     /// The commands that leave late, and by how many milliseconds.
     delay: Option<(Filter, u64)>,
+    /// The requests whose leader was to take or fetch timestamps.
+    stamped: usize,
 }
 
 #[derive(Clone)]
@@ -55,6 +57,11 @@ impl Tap {
         self.state().held
     }
 
+    /// Returns how many requests have left their timestamps to a leader since the last call.
+    pub fn take_stamped(&self) -> usize {
+        std::mem::take(&mut self.state().stamped)
+    }
+
     /// Returns the commands sent since the last call.
     pub fn take_sent(&self) -> Vec<Command> {
         std::mem::take(&mut self.state().sent)
@@ -70,6 +77,7 @@ impl Net for Tap {
 
         let trap = self.state().trap.filter(|(filter, _)| request.command.as_ref().is_some_and(filter));
         self.state().sent.extend(request.command.clone());
+        self.state().stamped += usize::from(request.take_timestamps > 0);
         let Some((_, is_sent_first)) = trap else { return self.net.call(address, request).await };
         if is_sent_first {
             let response = self.net.call(address, request.clone()).await?;

@@ -46,8 +46,8 @@ fn a_leader_colocated_with_the_tso_reads_in_one_round_trip_and_writes_in_two() {
 }
 
 #[test]
-fn a_leader_apart_from_the_tso_needs_two_round_trips_and_two_requests() {
-    assert_eq!(round_trips(2, CASES), [(2, 4), (2, 4), (2, 4), (8, 16)]);
+fn a_leader_apart_from_the_tso_needs_two_requests_unless_it_can_fetch_the_timestamp() {
+    assert_eq!(round_trips(2, CASES), [(2, 4), (1, 2), (2, 4), (7, 14)]);
 }
 
 #[test]

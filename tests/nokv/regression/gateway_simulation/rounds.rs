@@ -108,7 +108,7 @@ fn a_unit_in_one_region_takes_a_timestamp_and_one_request() {
          GET: 2 rounds, 1 Run, 1 Time
          SET: 2 rounds, 1 Run, 1 Time
          MULTI: 2 rounds, 1 Run, 1 Time
-         WATCH: 2 rounds, 1 Get, 1 Time
+         WATCH: 1 rounds, 1 Get
          MULTI after WATCH: 2 rounds, 1 Run, 1 Time
          script: 2 rounds, 1 Run, 1 Time
          function: 2 rounds, 1 Run, 1 Time
@@ -124,8 +124,8 @@ fn a_unit_in_one_region_takes_a_timestamp_and_one_request() {
 
 #[test]
 fn a_push_serves_one_of_any_number_of_blocked_clients() {
-    // The push and the pop. With more clients the next one is tried too: after the push, and after the pop.
-    for (count, requests) in [(1, 2), (2, 4), (50, 4)] {
+    // The push and the pop share a request. With more clients, the next one is tried too.
+    for (count, requests) in [(1, 1), (2, 2), (50, 2)] {
         let mut meter = Meter::new();
         let pop = [format!("BLPOP b:{count} 0")];
         let waiting = RefCell::new(VecDeque::new());
@@ -140,7 +140,7 @@ fn a_push_serves_one_of_any_number_of_blocked_clients() {
             meter.prepare(&[format!("RPUSH b:{count} 1")]);
             assert!(meter.lab.wait(first).expect("an answer").0[0].is_ok());
         });
-        assert_table(&meter, &format!("push and pop: 4 rounds, {requests} Run, {requests} Time"));
+        assert_table(&meter, &format!("push and pop: 2 rounds, {requests} Run, {requests} Time"));
     }
 }
 

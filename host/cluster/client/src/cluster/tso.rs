@@ -9,7 +9,6 @@
 
 use std::mem;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Waker};
 
 use futures_channel::oneshot;
 use nokv_proto::v1::request::Command;
@@ -94,16 +93,11 @@ impl<N: Net> Cluster<N> {
     /// Joins the next TSO request. With a `count` of 0, it only waits until all future timestamps exceed
     /// `above`.
     async fn ask_tso(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
-        let (sender, receiver) = oneshot::channel();
-        let is_first = {
-            let mut state = self.inner.tso.0.lock();
-            state.waiting.push(Waiter { count, above, sender });
-            !mem::replace(&mut state.in_flight, true)
+        let answer = match backoff.left_ms(&self.inner.net) {
+            0 => None,
+            left_ms => within(&self.inner.net, left_ms, self.join_tso_request(count, above)).await,
         };
-        if is_first {
-            self.inner.net.spawn(self.tso_job());
-        }
-        match within(&self.inner.net, backoff.left_ms(&self.inner.net), receiver).await {
+        match answer {
             Some(Ok(result)) => result,
             Some(Err(oneshot::Canceled)) => Err(ClusterError::Closed),
             None => {
@@ -117,19 +111,27 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    fn join_tso_request(&self, count: u32, above: u64) -> oneshot::Receiver<Result<u64>> {
+        let (sender, receiver) = oneshot::channel();
+        let is_first = {
+            let mut state = self.inner.tso.0.lock();
+            state.waiting.push(Waiter { count, above, sender });
+            !mem::replace(&mut state.in_flight, true)
+        };
+        if is_first {
+            self.inner.net.spawn(self.tso_job());
+        }
+        receiver
+    }
+
     /// Calls `poll`, and then sends one TSO request for all the timestamps that `poll` has asked for, unless
-    /// a request is in flight. That request reaches the transport before this returns, so it can share a
-    /// message with the other requests of `poll`.
+    /// a request is in flight.
     #[doc(hidden)]
     pub fn sharing_timestamps<T>(&self, poll: impl FnOnce() -> T) -> T {
         let is_first = !mem::replace(&mut self.inner.tso.0.lock().in_flight, true);
         let result = poll();
         if is_first && self.inner.tso.keep_if_wanted() {
-            let mut job = self.tso_job();
-            // The first poll of the spawned task replaces the waker.
-            if job.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-                self.inner.net.spawn(job);
-            }
+            self.inner.net.spawn(self.tso_job());
         }
         result
     }

@@ -3,6 +3,9 @@
 //! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after
 //! it ends. The requests that are ready together leave in one write. Inside a node, the stream to the node's
 //! own store bypasses the network: see [`LocalStore`].
+//!
+//! A job of [`Net::spawn_here`] has streams and timers on its own runtime. No other caller uses those, so none
+//! depends on that runtime's thread.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -27,7 +30,7 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{Refusal, Request, Response, Sender, response};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Id};
 
 use crate::net::{BoxedTask, Net, Unreachable};
 
@@ -40,7 +43,13 @@ const ANSWER_BYTES_MAX: usize = 128 << 20;
 /// Idle time after which a store is sent a keepalive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-type Streams = Mutex<BTreeMap<String, Arc<Stream>>>;
+/// The open streams by address, each with the runtime that drives it.
+type Streams = Mutex<BTreeMap<String, Vec<(Id, Arc<Stream>)>>>;
+
+tokio::task_local! {
+    /// The runtime of a job of [`Net::spawn_here`].
+    static HERE: Handle;
+}
 
 /// Takes a batch of responses from a [`LocalStore`], and leaves it empty.
 #[doc(hidden)]
@@ -115,14 +124,23 @@ impl Wire {
         request
     }
 
+    /// Returns the runtime for the calling task's streams and timers.
+    fn runtime(&self) -> Handle {
+        HERE.try_with(Handle::clone).unwrap_or_else(|_| self.runtime.clone())
+    }
+
     /// Returns the stream to a store, opening it if necessary.
     fn stream(&self, address: &str) -> Arc<Stream> {
+        let runtime = self.runtime();
         let stream = {
             let mut streams = self.streams.lock();
-            if let Some(stream) = streams.get(address) {
+            let mut open = streams.get(address).into_iter().flatten();
+            if let Some((_, stream)) = open.find(|(id, _)| *id == runtime.id()) {
                 return stream.clone();
             }
-            streams.entry(address.to_owned()).or_default().clone()
+            let stream = Arc::<Stream>::default();
+            streams.entry(address.to_owned()).or_default().push((runtime.id(), stream.clone()));
+            stream
         };
 
         let open = Open { streams: self.streams.clone(), stream: stream.clone(), last: Err(closed(true)) };
@@ -132,7 +150,7 @@ impl Wire {
         let own = stream.clone();
 
         // ORDER: spawn after releasing the lock, because a runtime that has shut down drops the task at once.
-        self.runtime.spawn(open.run(async move {
+        runtime.spawn(open.run(async move {
             let requests = Requests::new(own.clone());
             match local {
                 Some(store) => {
@@ -163,7 +181,10 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.streams.lock().retain(|_, stream| !Arc::ptr_eq(stream, &self.stream));
+        self.streams.lock().retain(|_, open| {
+            open.retain(|(_, stream)| !Arc::ptr_eq(stream, &self.stream));
+            !open.is_empty()
+        });
         self.stream.close(&self.last);
     }
 }
@@ -244,7 +265,8 @@ impl Net for Wire {
             );
         }
         let timer = {
-            let _here = self.runtime.enter();
+            let runtime = self.runtime();
+            let _entered = runtime.enter();
             tokio::time::sleep(Duration::from_millis(ms))
         };
         timer.await;
@@ -256,5 +278,12 @@ impl Net for Wire {
 
     fn spawn(&self, job: BoxedTask) {
         self.runtime.spawn(job);
+    }
+
+    fn spawn_here(&self, job: BoxedTask) {
+        match Handle::try_current() {
+            Ok(here) => drop(here.spawn(HERE.scope(here.clone(), job))),
+            Err(_) => self.spawn(job),
+        }
     }
 }

@@ -48,7 +48,9 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (1, Field::Numbers),
                 (2, Field::Numbers),
                 (3, Field::Numbers),
-                (4, Field::Numbers),])),] },
+                (4, Field::Numbers),])),
+            (26, Field::Items(size_of::<crate::v1::TimeQuestion>(), &[])),
+            (27, Field::Items(size_of::<crate::v1::TimeAnswer>(), &[])),] },
         "/nokv.v1.Store/Transfer" => const { &[] },
         "/nokv.v1.Store/Resume" => const { &[] },
         "/nokv.v1.Store/Calls" => const { &[

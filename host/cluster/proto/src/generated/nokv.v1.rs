@@ -376,6 +376,11 @@ pub struct RaftBatch {
     /// The newest fence that the sender knows; unset if it was never closed.
     #[prost(message, optional, tag = "25")]
     pub fence: ::core::option::Option<Fence>,
+    /// From cluster version 9.
+    #[prost(message, repeated, tag = "26")]
+    pub time_questions: ::prost::alloc::vec::Vec<TimeQuestion>,
+    #[prost(message, repeated, tag = "27")]
+    pub time_answers: ::prost::alloc::vec::Vec<TimeAnswer>,
 }
 /// One ReadIndex round trip for many regions. The lists are columns of equal length, with one row for each region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -687,6 +692,59 @@ pub struct SnapshotProgress {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Received {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeRange {
+    /// The first of `count` consecutive timestamps.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
+    /// Wall time minus cluster time (the physical part of a timestamp). It is 0 unless most stores' wall clocks have been
+    /// adjusted.
+    #[prost(sint64, tag = "3")]
+    pub clock_offset_ms: i64,
+    /// The highest version that an Announce had stored when these timestamps were issued.
+    #[prost(uint64, tag = "70")]
+    pub shared_version: u64,
+    /// `Fence.version` when these timestamps were issued.
+    #[prost(uint64, tag = "71")]
+    pub fence_version: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerTerm {
+    #[prost(uint64, tag = "1")]
+    pub peer: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+}
+/// A region's leader asks the control region's leader for the timestamps of a get, and to confirm it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeQuestion {
+    /// Unique within the region's term.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub region: u64,
+    /// The term in which the sender leads the region.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+    /// The sender's replica of the control region.
+    #[prost(message, optional, tag = "5")]
+    pub control: ::core::option::Option<PeerTerm>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeAnswer {
+    #[prost(message, optional, tag = "1")]
+    pub question: ::core::option::Option<TimeQuestion>,
+    /// Unset if the sender has issued none.
+    #[prost(message, optional, tag = "2")]
+    pub time: ::core::option::Option<TimeRange>,
+    /// The sender's replica of the question's region, after it has issued the timestamps.
+    #[prost(message, optional, tag = "3")]
+    pub confirmation: ::core::option::Option<PeerTerm>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RaftEntryKind {
@@ -1533,6 +1591,7 @@ pub struct Request {
     pub uses_reserve: bool,
     /// For Get and Run, from cluster version 8: the store takes this many timestamps from its own TSO. A Get reads at the
     /// last one, and a Run runs at the first. The answer is `stamped`, or `time_range` if the client has to send the command again.
+    /// From version 9, a store that does not have the TSO fetches the timestamps of a Get.
     #[prost(uint32, tag = "180")]
     pub take_timestamps: u32,
     /// For a Run that writes, from cluster version 8: the timestamp that orders it. `start` is then only its id.
@@ -2203,24 +2262,6 @@ pub struct Time {
     pub above: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TimeRange {
-    /// The first of `count` consecutive timestamps.
-    #[prost(uint64, tag = "1")]
-    pub first: u64,
-    #[prost(uint32, tag = "2")]
-    pub count: u32,
-    /// Wall time minus cluster time (the physical part of a timestamp). It is 0 unless most stores' wall clocks have been
-    /// adjusted.
-    #[prost(sint64, tag = "3")]
-    pub clock_offset_ms: i64,
-    /// The highest version that an Announce had stored when these timestamps were issued.
-    #[prost(uint64, tag = "70")]
-    pub shared_version: u64,
-    /// `Fence.version` when these timestamps were issued.
-    #[prost(uint64, tag = "71")]
-    pub fence_version: u64,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ids {
     #[prost(uint32, tag = "1")]
     pub count: u32,
@@ -2572,13 +2613,6 @@ pub struct Sender {
     /// Its replica of the control region, if the request takes timestamps.
     #[prost(message, optional, tag = "4")]
     pub control: ::core::option::Option<PeerTerm>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PeerTerm {
-    #[prost(uint64, tag = "1")]
-    pub peer: u64,
-    #[prost(uint64, tag = "2")]
-    pub term: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -231,6 +231,10 @@ impl Data for CachedRows {
 }
 
 impl Applied for CachedRows {
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.shared.db.prefetch(keys);
+    }
+
     fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
         match self.fetched(key) {
             Some(head) => Ok(head.clone()),

@@ -235,6 +235,8 @@ bugs! {
     SendersConfirmSnapshots,
     /// Injected bug: the sender's term confirms that a value has expired at a later time.
     SendersConfirmExpiries,
+    /// Injected bug: a get takes the timestamp that an earlier run of its store has asked for.
+    EarlierTimeAnswersCount,
 }
 
 #[cfg(feature = "planted")]

@@ -7,6 +7,7 @@
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{
     Beat as StoreHeartbeat, GroupMessage, LeaderCheck, Order, Peer, RaftBatch, Region, Settings, StoreInfo,
+    TimeAnswer,
 };
 
 use crate::limits::BOUNDARY_BYTES_MAX;
@@ -29,6 +30,7 @@ pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
         (batch.clock.is_none_or(|clock| clock.time_ms <= AMOUNT_MAX), "invalid cluster time in Raft batch"),
         (batch.messages.iter().all(is_message), "invalid message in Raft batch"),
         (batch.question.iter().chain(&batch.answer).all(is_check), "invalid leader check in Raft batch"),
+        (batch.time_answers.iter().all(is_time_answer), "invalid timestamps in Raft batch"),
         (batch.orders.iter().all(is_operator), "invalid operator in Raft batch"),
         (batch.beat.iter().all(is_heartbeat), "invalid node heartbeat in Raft batch"),
     ];
@@ -37,6 +39,10 @@ pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
 
 fn is_id(id: u64) -> bool {
     (1..=NUMBER_MAX).contains(&id)
+}
+
+fn is_time_answer(answer: &TimeAnswer) -> bool {
+    answer.time.is_none_or(|time| time.first <= NUMBER_MAX)
 }
 
 fn is_store(store: &StoreInfo) -> bool {

@@ -7,7 +7,8 @@
 //! 3. A write batch that encounters a lock waits outside its queue. The server then sends it again.
 //! 4. Every batch has its own deadline, also while it is queued.
 //! 5. A batch is queued when it is sent, and leaves whether or not any future is polled.
-//! 6. The connection thread wakes the task once for all batches of one of its turns.
+//! 6. The task runs on the connection thread, so a request changes no thread in the gateway, and the batches of
+//!    one turn of that thread share a round.
 //! 7. If a client leaves before its write commits, the whole request fails as a conflict. The server sends
 //!    the others again.
 
@@ -81,11 +82,17 @@ struct State {
     waker: Option<Waker>,
     /// The task has a timer for the age of rounds.
     is_pacing: bool,
-    /// A [`Flush`] was created since the last check of the deadlines, and still exists.
-    will_flush: bool,
 }
 
 impl State {
+    const fn new() -> Self {
+        let lanes = [
+            Lane::new(READ_ROUNDS_MAX, lane::READS_IN_FLIGHT_MAX),
+            Lane::new(WRITE_ROUNDS_MAX, lane::WRITES_IN_FLIGHT_MAX),
+        ];
+        Self { lanes, is_running: false, waker: None, is_pacing: false }
+    }
+
     const fn lane(&mut self, writes: bool) -> &mut Lane {
         let [read_lane, write_lane] = &mut self.lanes;
         if writes { write_lane } else { read_lane }
@@ -108,26 +115,23 @@ pub(crate) struct Batcher<N: Net> {
     pub(crate) watched: Watched,
 }
 
-/// When the task learns of a new batch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wake {
-    Now,
-    /// After the thread's other ready tasks have sent their batches, so that all share a round. If the first
-    /// one's future is neither awaited nor dropped, they leave at the next check of the deadlines.
-    AfterTurn,
+/// The batcher's task. If its runtime drops it early, the queues are emptied, so that a later server can use
+/// the gateway.
+struct Running<N: Net>(Option<Arc<Batcher<N>>>);
+
+impl<N: Net> Running<N> {
+    async fn drive(mut self) {
+        if let Some(batcher) = &self.0 {
+            batcher.drive().await;
+        }
+        self.0 = None;
+    }
 }
 
-/// Tells the task about new batches when it is dropped.
-struct Flush<N: Net>(Arc<Batcher<N>>);
-
-impl<N: Net> Drop for Flush<N> {
+impl<N: Net> Drop for Running<N> {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.will_flush = false;
-        let waker = state.take_waker();
-        drop(state);
-        if let Some(waker) = waker {
-            waker.wake();
+        if let Some(batcher) = &self.0 {
+            *batcher.state.lock() = State::new();
         }
     }
 }
@@ -136,31 +140,13 @@ fn malformed() -> Error {
     Error::OutcomeUnknown("the leader's reply is malformed".to_owned())
 }
 
-/// Lets the tasks of this thread run that are ready now.
-async fn yield_to_ready_tasks() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 impl<N: Net> Batcher<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>, expiry_index: ExpiryIndex<N>) -> Arc<Self> {
-        let lanes = [
-            Lane::new(READ_ROUNDS_MAX, lane::READS_IN_FLIGHT_MAX),
-            Lane::new(WRITE_ROUNDS_MAX, lane::WRITES_IN_FLIGHT_MAX),
-        ];
-        let state = State { lanes, is_running: false, waker: None, is_pacing: false, will_flush: false };
         Arc::new(Self {
             cluster,
             layout,
             expiry_index,
-            state: Mutex::new(state),
+            state: Mutex::new(State::new()),
             paused_until_ms: AtomicU64::new(0),
             watched: Watched::new(),
         })
@@ -179,7 +165,6 @@ impl<N: Net> Batcher<N> {
         target: Target<'_>,
         key: Bytes,
         mut batch: UnitBatch<U>,
-        wake: Wake,
     ) -> Later<Result<UnitReport>> {
         let (sender, receiver) = oneshot::channel();
         let db = (batch.caller.db, batch.caller.spaces[usize::from(batch.caller.db) % SPACES]);
@@ -206,22 +191,18 @@ impl<N: Net> Batcher<N> {
         let mut state = self.state.lock();
         state.lane(writes).push(region, waiter);
         let starts = !std::mem::replace(&mut state.is_running, true);
-        let is_first = wake == Wake::AfterTurn && !std::mem::replace(&mut state.will_flush, true);
-        let waker = if wake == Wake::Now { state.take_waker() } else { None };
+        let waker = state.take_waker();
         drop(state);
 
         if let Some(waker) = waker {
             waker.wake();
         }
         if starts {
-            self.cluster.net().spawn(Box::pin(self.clone().drive()));
+            let running = Running(Some(self.clone()));
+            self.cluster.net().spawn_here(Box::pin(running.drive()));
         }
 
-        let flush = is_first.then(|| Flush(self.clone()));
         Box::pin(async move {
-            if let Some(_flush) = flush {
-                yield_to_ready_tasks().await;
-            }
             units::read_report(receiver.await.unwrap_or(Err(Error::Closed))?, db).ok_or_else(malformed)
         })
     }
@@ -233,7 +214,7 @@ impl<N: Net> Batcher<N> {
 
     /// Sends the rounds and runs their requests. Its two timers outlive many rounds, because a new timer can
     /// cost a system call.
-    async fn drive(self: Arc<Self>) {
+    async fn drive(&self) {
         let mut requests = pin!(FuturesUnordered::new());
         let mut reap = self.timer(REAP_MS);
         let mut pace = None::<BoxedTask>;
@@ -291,8 +272,6 @@ impl<N: Net> Batcher<N> {
         for (region, waiter) in state.lanes.iter_mut().flat_map(|lane| lane.take_late(now_ms)) {
             waiter.answer(Err(self.cluster.queue_timeout(region).into()));
         }
-        // A future that nobody polls may hold the `Flush`. Later batches must not rely on it.
-        state.will_flush = false;
         state.is_running = !state.lanes.iter().all(Lane::is_idle);
         state.is_running
     }

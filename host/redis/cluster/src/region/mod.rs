@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use nokv_client::{Bytes, Mutation, MutationKind, Value};
 use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, collection_prefix};
+use nokv_db::core::prefetch::KEYS_MAX;
 use nokv_db::{Error, Result};
 use nokv_proto::v1::RedisIndexEntry;
 use nokv_proto::{attached, spaces};
@@ -21,6 +22,7 @@ use nokv_redis::store::backend::{
 };
 use nokv_redis::store::changes::Changes;
 use nokv_redis::store::ranks::RankIndex;
+use nokv_redis_executor::executor::borrowed;
 use parking_lot::Mutex;
 
 use crate::cursor::PageCursor;
@@ -99,6 +101,27 @@ impl Region {
     pub(crate) fn finish(&self) -> Option<(CoprocessorRows, Vec<RedisIndexEntry>)> {
         let mut state = self.state.lock();
         Some((state.rows.take()?, std::mem::take(&mut state.index_entries)))
+    }
+
+    /// Prefetches Redis keys, each given with its space.
+    pub(crate) fn prefetch_keys<'k>(&self, keys: impl Iterator<Item = (u8, &'k [u8])>) {
+        let mut bytes = Vec::with_capacity(KEYS_MAX * 32);
+        let mut lengths = Vec::with_capacity(KEYS_MAX);
+        for (space, key) in keys {
+            let before = bytes.len();
+            spaces::push_key(&mut bytes, space, key);
+            lengths.push(bytes.len() - before);
+        }
+        let mut rest = &bytes[..];
+        self.prefetch_rows(&Vec::from_iter(lengths.into_iter().filter_map(|len| rest.split_off(..len))));
+    }
+
+    fn prefetch_rows(&self, keys: &[&[u8]]) {
+        if keys.len() > 1
+            && let Some(rows) = &self.state.lock().rows
+        {
+            rows.prefetch(keys);
+        }
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut CoprocessorRows) -> Access<T>) -> Result<T> {
@@ -250,6 +273,15 @@ impl Backend for Region {
 
     /// Does nothing: reads always see the newest rows, and the unit continues.
     fn catch_up(&self) {}
+
+    fn prefetch(&self, table: Table, keys: &[&[u8]]) {
+        // A key that has no cluster key fails when it is read.
+        let keys: Vec<Bytes> = match table {
+            Table::Keys(space) => return self.prefetch_keys(keys.iter().map(|key| (space, *key))),
+            _ => keys.iter().filter_map(|key| self.layout.key(table, key).ok()).collect(),
+        };
+        self.prefetch_rows(&borrowed(&keys));
+    }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         let stored = self.with(|rows| {

@@ -1,4 +1,5 @@
-//! Lets a region's leader take the timestamps of a request, if its store leads the control region too.
+//! Lets a region's leader take the timestamps of a request, if its store leads the control region too. For a
+//! get, any other leader fetches them from that store.
 //!
 //! 1. Only a first attempt does so. After any failure, the caller asks the TSO and sends the command as
 //!    usual.
@@ -6,6 +7,7 @@
 //!    nothing.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -28,12 +30,17 @@ const ID_AGE_MS_MAX: u64 = 1000;
 /// The maximum number of keys that are read together with timestamps. For a read of more keys, a leader
 /// returns only the timestamps.
 const KEYS_MAX: usize = 16;
+/// After a leader has failed to fetch timestamps, the client asks the TSO itself for this long. The nodes may
+/// be too old, or unable to reach each other.
+const FETCH_PAUSE_MS: u64 = 5000;
 
-/// The client's state for requests whose timestamps the leader takes: spare ids.
+/// The client's state for requests whose timestamps the leader takes.
 #[derive(Default)]
 pub(in crate::cluster) struct Stamps {
     /// Spare timestamps, oldest first, each with the time at which it was requested.
     ids: Mutex<VecDeque<(u64, u64)>>,
+    /// The time before which no leader is asked to fetch timestamps.
+    fetches_from_ms: AtomicU64,
 }
 
 impl Stamps {
@@ -97,11 +104,21 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// The route of `key`, if its leader is likely to fetch timestamps.
+    fn route_that_fetches(&self, key: &[u8]) -> Option<Route> {
+        let is_paused = self.inner.net.now_ms() < self.inner.stamps.fetches_from_ms.load(Ordering::Relaxed);
+        if is_paused || !self.reads_at_leader() {
+            return None;
+        }
+        self.inner.region_cache.lock().find(key).filter(|route| !route.has_failed)
+    }
+
     pub(in crate::cluster) fn route_of_read(&self, keys: &[Bytes]) -> Option<Route> {
         if keys.len() > KEYS_MAX {
             return None;
         }
-        let route = self.route_with_tso(keys.first()?)?;
+        let first = keys.first()?;
+        let route = self.route_with_tso(first).or_else(|| self.route_that_fetches(first))?;
         keys.iter().all(|key| route.covers(key)).then_some(route)
     }
 
@@ -143,7 +160,11 @@ impl<N: Net> Cluster<N> {
                 Some((first, Some(found)))
             }
             Attempt::Stamped(first, _) => Some((first, None)),
-            Attempt::Failed { .. } => None,
+            Attempt::Failed { .. } => {
+                let from_ms = self.inner.net.now_ms() + FETCH_PAUSE_MS;
+                self.inner.stamps.fetches_from_ms.store(from_ms, Ordering::Relaxed);
+                None
+            }
         }
     }
 }

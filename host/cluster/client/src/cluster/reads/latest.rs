@@ -7,7 +7,7 @@
 //! | State | Route |
 //! |---|---|
 //! | The region is read but not written, as its leader has reported | The read has no timestamp. |
-//! | The leader issues the timestamps too | One request returns the timestamp and the values. |
+//! | The leader issues the timestamps, or can fetch one | One request returns the timestamp and the values. |
 //! | Otherwise | The timestamp comes first. While the oracle is silent, the first route is tried too. |
 
 use std::pin::pin;
@@ -55,7 +55,7 @@ impl<N: Net> Cluster<N> {
         Box::pin(self.wait_for_timestamp(keys, backoff)).await
     }
 
-    pub(super) fn reads_at_leader(&self) -> bool {
+    pub(in crate::cluster) fn reads_at_leader(&self) -> bool {
         self.inner.options.read_from == ReadFrom::Leader
     }
 

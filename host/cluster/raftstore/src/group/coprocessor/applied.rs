@@ -1,6 +1,8 @@
 //! A coprocessor request's read access to the engine. No entry is applied while a request runs.
 
+use nokv_db::core::formats::KeyRef;
 use nokv_db::core::formats::cluster::decode_outcome;
+use nokv_db::core::prefetch::KEYS_MAX;
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::FinalStatus;
 use nokv_proto::Bytes;
@@ -20,6 +22,9 @@ pub trait Applied: Data + Send + Sync {
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
     fn value(&self, key: &[u8]) -> Result<Option<Value>>;
+
+    /// Moves what the lookups of `keys` will read into the CPU's cache, so that their misses overlap.
+    fn prefetch(&self, keys: &[&[u8]]);
 
     /// Like [`Applied::value`], but may omit the end of a string. Also returns the number of omitted bytes.
     fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
@@ -80,6 +85,12 @@ fn between((start, end): (&[u8], &[u8])) -> IterOptions {
 }
 
 impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
+    fn prefetch(&self, keys: &[&[u8]]) {
+        for keys in keys.chunks(KEYS_MAX) {
+            self.engine().prefetch(keys.iter().map(|key| KeyRef::new(CfId::DEFAULT, key)));
+        }
+    }
+
     fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
         value_head(self, None, key)
     }

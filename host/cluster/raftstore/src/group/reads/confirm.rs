@@ -81,12 +81,17 @@ impl Group {
             && (self.leader_term() == Some(term) || planted::is(Bug::SendersConfirmAnyTerm))
     }
 
+    /// This replica's id and its term in memory.
+    pub(crate) fn peer_term(&self) -> PeerTerm {
+        PeerTerm { peer: self.peer(), term: self.raft.term() }
+    }
+
     /// Returns this replica's term if it has changed since the last call.
     pub(crate) fn take_new_term(&mut self) -> Option<PeerTerm> {
         let term = self.raft.term();
         let published = std::mem::replace(&mut self.role.published_term, term);
         let is_new = term != published && (published == 0 || !planted::is(Bug::LaterTermsAreNotPublished));
-        is_new.then(|| PeerTerm { peer: self.peer(), term })
+        is_new.then(|| self.peer_term())
     }
 
     /// Starts a ReadIndex round if requests wait for one.

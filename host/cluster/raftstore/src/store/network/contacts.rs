@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use nokv_proto::v1::LeaderCheck;
+use nokv_proto::v1::{LeaderCheck, TimeAnswer, TimeQuestion};
 
 use super::copies::Copies;
 use super::failover::Suspects;
@@ -41,6 +41,8 @@ impl Contacts {
 pub(in crate::store) struct Checks {
     pub questions: Vec<LeaderCheck>,
     pub answers: Vec<LeaderCheck>,
+    pub time_questions: Vec<TimeQuestion>,
+    pub time_answers: Vec<TimeAnswer>,
 }
 
 /// The [`Checks`] by store. The mutex is never contended: it lets `Store::take_raft_batches` take them

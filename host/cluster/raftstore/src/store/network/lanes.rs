@@ -140,6 +140,8 @@ pub(in crate::store) const fn is_bare(batch: &RaftBatch) -> bool {
         && batch.orders.is_empty()
         && batch.question.is_none()
         && batch.answer.is_none()
+        && batch.time_questions.is_empty()
+        && batch.time_answers.is_empty()
 }
 
 #[cfg(test)]

@@ -107,6 +107,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(answer) = &batch.answer {
                 self.on_answer(now, sender, answer);
             }
+            for question in batch.time_questions {
+                self.on_time_question(now, sender, question, out);
+            }
+            for answer in batch.time_answers {
+                self.on_time_answer(now, answer, out);
+            }
         }
 
         for operator in &batch.orders {

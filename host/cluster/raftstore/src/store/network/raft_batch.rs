@@ -68,9 +68,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             open[at].1.get_or_insert_with(|| empty(store)).orders.push(operator);
         }
 
-        for (store, Checks { questions, answers }) in checks {
+        for (store, Checks { questions, answers, time_questions, time_answers }) in checks {
             let Some(at) = index(&open, store) else { continue };
             let batch = open[at].1.get_or_insert_with(|| empty(store));
+            batch.time_questions = time_questions;
+            batch.time_answers = time_answers;
+
             let mut questions = questions.into_iter();
             let mut answers = answers.into_iter();
             batch.question = questions.next();

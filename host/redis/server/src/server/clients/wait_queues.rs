@@ -85,6 +85,12 @@ impl Waiting {
         !by_key.is_empty() && by_key.contains_key(&(db, key.to_vec()))
     }
 
+    /// Returns whether clients are blocked on this key, and all of them take the elements that they get.
+    #[cfg(feature = "gateway")]
+    pub(crate) fn has_only_consumers(&self, key: &Key) -> bool {
+        self.by_key.borrow().get(key).is_some_and(|classes| !classes.contains_key(&Class::Each))
+    }
+
     /// Registers a blocked client, which is retried after every write to its keys.
     pub fn add(&self, client: u64, blocked: &Blocked) {
         self.add_in(client, blocked, Class::Each);

@@ -172,14 +172,21 @@ impl Task {
     /// Tries the clients of a key until it has not been written since they were last tried.
     async fn serve(&self, key: &Key, first_turn: Ticket) {
         let mut first_turn = Some(first_turn);
-        while self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take) {
+        let take_write = || self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take);
+        while take_write() {
             let turn = first_turn.take().unwrap_or_else(|| self.server().wake_turn(&self.scheduler, key));
             turn.granted().await;
 
             let may_yield = !self.server().state.take_overdue(key);
             let mut progress = Progress::default();
+            let mut has_served_all = true;
             loop {
+                // If every client so far has left the queue, this pass can also stand for the next one.
+                if has_served_all && take_write() {
+                    progress = Progress::default();
+                }
                 let Some(client) = self.server().next_blocked(key, &mut progress) else { break };
+                let had_served_all = std::mem::take(&mut has_served_all);
                 if may_yield && self.server().state.yields_to_peer(&client, key) {
                     progress.found_nothing();
                     continue;
@@ -197,6 +204,8 @@ impl Task {
                 let outcome = self.run(&client, vec![unit]).await;
                 if client.borrow().blocked.is_some() && client.borrow().unblocked.is_none() {
                     progress.found_nothing();
+                } else {
+                    has_served_all = had_served_all;
                 }
                 flight.end(self, outcome);
             }

@@ -40,7 +40,10 @@ impl Task {
     ) -> Next {
         let started = Instant::now();
         let (target, batch) = batch(&self.server(), client, &units[..count], region, deadline_ms);
-        let result = self.router.evaluate(target, batch).await;
+        let report = self.router.evaluate(target, batch);
+        wake_consumer(&mut self.server(), &units[count - 1]);
+        let result = report.await;
+
         let sets_expiry = result.as_ref().is_ok_and(|report| !report.expiries.is_empty());
         if sets_expiry {
             self.backlog.add(units[..count].iter().filter(|unit| unit.writes()).count());
@@ -104,6 +107,19 @@ impl Task {
                 Next::Any
             }
         }
+    }
+}
+
+/// Retries the client that waits for the element which `unit` is about to add. Its pop joins the same request,
+/// so that both commit in one Raft entry. If it finds nothing, the report of `unit` wakes it again.
+fn wake_consumer(server: &mut Server, unit: &Pending) {
+    let waiting = &server.state.clients.common.waiting;
+    if matches!(unit.entry.command.name, "lpush" | "rpush" | "zadd" | "xadd")
+        && let [key] = &unit.keys[..]
+        && waiting.has_only_consumers(key)
+    {
+        waiting.note_ready([key.clone()]);
+        server.serve_waiting();
     }
 }
 

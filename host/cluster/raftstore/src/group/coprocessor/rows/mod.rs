@@ -11,10 +11,10 @@ use std::sync::Arc;
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::internal::ClientKeys;
 use nokv_percolator::{Lock, unix_ms};
-use nokv_proto::internal::Arena;
 use nokv_proto::v1::{self, Mutation, MutationKind, PeerState, Value};
 use nokv_proto::{Bytes, attached};
 
+use self::reads::Reads;
 use super::applied::Applied;
 use super::cache::LeaderCache;
 use super::touched::Touched;
@@ -28,6 +28,7 @@ use crate::refusal::lock_of;
 
 mod parts;
 mod ranges;
+mod reads;
 
 /// The budget of one unit, in bytes of keys and values. The largest one holds up its store for about as long
 /// as its distributed transaction would.
@@ -128,10 +129,7 @@ pub struct CoprocessorRows {
     clock_offset_ms: i64,
     deadline_ms: Option<u64>,
     depends_on_time: bool,
-    /// The newest version, from before the request, of each key of a point read.
-    reads: BTreeMap<Bytes, Option<Value>>,
-    /// Holds the short values of `reads`.
-    arena: Arena,
+    reads: Reads,
     writes: BTreeMap<Bytes, Write>,
     /// The bytes that the request has spent, and the total at which the running unit fails.
     spent: usize,
@@ -172,8 +170,7 @@ impl CoprocessorRows {
             clock_offset_ms,
             deadline_ms: None,
             depends_on_time: false,
-            reads: BTreeMap::new(),
-            arena: Arena::default(),
+            reads: Reads::new(timestamp),
             writes: BTreeMap::new(),
             spent: 0,
             spent_max: BUDGET_BYTES,
@@ -327,7 +324,7 @@ impl CoprocessorRows {
         }
         let is_unlocked = match self.cache.locked() {
             Some(locked) => !locked.contains(key),
-            None => self.reads.contains_key(key) || self.writes.contains_key(key),
+            None => self.reads.get(key).is_some() || self.writes.contains_key(key),
         };
         if is_unlocked { Ok(()) } else { self.check_lock(key) }
     }
@@ -343,6 +340,11 @@ impl CoprocessorRows {
         // The reply may include the lock, so charge for its size.
         self.spend(key.len() + lock.primary.len())?;
         Err(NeedsTransaction)
+    }
+
+    /// Hints that `keys` are about to be read. It changes no result, and charges nothing.
+    pub fn prefetch(&self, keys: &[&[u8]]) {
+        self.applied.prefetch(keys);
     }
 
     /// Reads the value of a key. An expired value is returned too.
@@ -408,9 +410,7 @@ impl CoprocessorRows {
             self.see(value);
         }
         if head.as_ref().is_none_or(|(_, unread)| *unread == 0) {
-            let kept =
-                head.as_ref().map(|(read, _)| Value { value: self.arena.duplicate(&read.value), ..*read });
-            self.reads.insert(key, kept);
+            self.reads.insert(key, head.as_ref().map(|(value, _)| value));
         }
         Ok(head)
     }

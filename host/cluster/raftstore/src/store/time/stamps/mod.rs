@@ -1,5 +1,5 @@
 //! Requests for which the store takes the timestamps itself, because it leads the control region too.
-//! Decision 21 has the safety argument.
+//! Decision 21 has the safety argument. For a get, any other leader fetches them: see `fetch`.
 //!
 //! ```text
 //! read    take timestamps -> run the command, and confirm both leaders in one round -> reply
@@ -21,12 +21,14 @@ use nokv_percolator::unix_ms;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Request, Sender, Stamped, Time, TimeRange, Value, stamped};
+use nokv_proto::v1::{Request, Sender, Stamped, Time, TimeQuestion, TimeRange, Value, stamped};
 
 use crate::group::{Now, Reply, Ticket, control};
 use crate::planted::{self, Bug};
 use crate::refusal::refused;
 use crate::store::{Outbox, Store};
+
+mod fetch;
 
 /// The store's own tickets start here. Each request has an even one for its command, and the next for the
 /// TSO.
@@ -39,7 +41,16 @@ const GET_TICKS_MAX: u64 = 4;
 pub(in crate::store) struct Stamps {
     /// The requests in progress, by the ticket of their command.
     pending: BTreeMap<Ticket, Pending>,
+    /// The questions of other stores that wait for the TSO, each with its store, by ticket.
+    asked: BTreeMap<Ticket, (u64, TimeQuestion)>,
     started: u64,
+}
+
+impl Stamps {
+    const fn new_ticket(&mut self) -> Ticket {
+        self.started += 1;
+        FIRST_TICKET + 2 * (self.started - 1)
+    }
 }
 
 struct Pending {
@@ -54,6 +65,8 @@ struct Pending {
 enum Step {
     /// The command waits for confirmed timestamps.
     Queued(Box<Request>),
+    /// The get waits for the answer to this question to another store.
+    Fetching(Box<Request>, TimeQuestion),
     /// A read runs at timestamps that the control region's leader of `term` has yet to confirm.
     Unconfirmed {
         time: TimeRange,
@@ -138,7 +151,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
-        let Some((term, leader)) = leader else { return refuse(Why::retry_after_ms(0)) };
+        let Some((term, leader)) = leader else { return self.fetch_timestamps(client, request, out) };
 
         let has_sender = request.sender.is_some_and(|sender| sender.region.is_some());
         let sender = request.sender.map(|sender| Sender { region: sender.control, ..sender });
@@ -146,8 +159,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let count = request.take_timestamps;
         let region_version = leader.region().version;
         let early = only_reads.then(|| leader.unconfirmed_timestamps(count, now)).flatten();
-        let ticket = FIRST_TICKET + 2 * self.stamps.started;
-        self.stamps.started += 1;
+        let ticket = self.stamps.new_ticket();
 
         let (step, question) = match early.filter(|time| fits(&request, time)) {
             Some(time) => {
@@ -174,7 +186,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_log_stalled = self.log.ticks_in_flight() >= GET_TICKS_MAX;
         let is_late = |_: &Ticket, pending: &mut Pending| {
             let waits_for_log = match pending.step {
-                Step::Queued(_) => true,
+                Step::Queued(_) | Step::Fetching(..) => true,
                 Step::Unconfirmed { .. } => is_log_stalled,
                 Step::Running(_) => false,
             };
@@ -201,6 +213,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn on_own_reply(&mut self, now: Now, ticket: Ticket, reply: Reply, out: &mut Outbox<V, I>) {
+        if let Some((store, question)) = self.stamps.asked.remove(&ticket) {
+            let time = if let Reply::Answer(Answer::TimeRange(time)) = reply { Some(time) } else { None };
+            return self.answer_time_question(store, question, time);
+        }
+
         let is_of_command = ticket.is_multiple_of(2);
         let ticket = ticket & !1;
         let Some(Pending { client, has_sender, release_tick, step }) = self.stamps.pending.remove(&ticket)
