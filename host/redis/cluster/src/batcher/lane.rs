@@ -8,6 +8,8 @@
 //!    regions would give nearly every batch a request and a message of its own.
 //! 2. A round that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
 //! 3. A region has a limited number of requests in flight, and a few more while they are small.
+//! 4. A round follows one in flight only once it is as large. Otherwise the first client to send again would
+//!    get a round, and its syncs, for itself.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -56,6 +58,7 @@ struct Round {
     id: u64,
     begun_ms: u64,
     running: usize,
+    commands: usize,
 }
 
 /// The per-region queues of a gateway's reads, or of its writes. The module describes when batches leave.
@@ -68,6 +71,8 @@ pub(super) struct Lane {
     last_round: u64,
     /// The commands that were queued since the last round.
     arrived: usize,
+    /// The commands in all queues.
+    queued: usize,
     /// Whether a round might take a batch that the last one could not.
     has_work: bool,
 }
@@ -81,6 +86,7 @@ impl Lane {
             in_flight_max,
             last_round: 0,
             arrived: 0,
+            queued: 0,
             has_work: false,
         }
     }
@@ -91,17 +97,19 @@ impl Lane {
     }
 
     /// Returns whether batches wait only for a round to end or to grow old.
-    pub(super) const fn is_held_back(&self) -> bool {
-        self.has_work && self.rounds.len() >= self.rounds_max && self.arrived < FULL_ROUND
+    pub(super) fn is_held_back(&self) -> bool {
+        let is_small = self.rounds.last().is_some_and(|last| self.queued < last.commands.min(FULL_ROUND));
+        self.has_work && self.arrived < FULL_ROUND && (self.rounds.len() >= self.rounds_max || is_small)
     }
 
     /// Returns whether the next round can leave.
-    pub(super) const fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         self.has_work && !self.is_held_back()
     }
 
     pub(super) fn push(&mut self, region: u64, waiter: Waiter) {
         self.arrived += waiter.commands;
+        self.queued += waiter.commands;
         self.has_work = true;
         self.queues.entry(region).or_default().waiting.push_back(waiter);
     }
@@ -116,6 +124,7 @@ impl Lane {
         queue.running -= 1;
         queue.commands -= commands;
         for waiter in again.into_iter().rev() {
+            self.queued += waiter.commands;
             queue.waiting.push_front(waiter);
         }
         self.has_work |= !queue.waiting.is_empty();
@@ -134,6 +143,7 @@ impl Lane {
             all.extend(late.into_iter().map(|waiter| (*region, waiter)));
             queue.running > 0 || !queue.waiting.is_empty()
         });
+        self.queued -= all.iter().map(|(_, waiter)| waiter.commands).sum::<usize>();
         all
     }
 
@@ -157,7 +167,14 @@ impl Lane {
             }
         }
         if !programs.is_empty() {
-            self.rounds.push(Round { id: self.last_round, begun_ms: now_ms, running: programs.len() });
+            let commands = programs.iter().map(|program| program.commands).sum();
+            self.queued -= commands;
+            self.rounds.push(Round {
+                id: self.last_round,
+                begun_ms: now_ms,
+                running: programs.len(),
+                commands,
+            });
         }
         programs
     }
@@ -226,6 +243,16 @@ mod tests {
 
         let later: usize = (2..100).map(|step| send(&mut lane, 1, step * PACE_MS)).sum();
         assert_eq!(3 + later, SMALL_IN_FLIGHT_MAX);
+    }
+
+    #[test]
+    fn a_second_round_waits_until_it_is_as_large_as_the_first_or_that_has_ended() {
+        let mut lane = Lane::new(WRITE_ROUNDS_MAX, WRITES_IN_FLIGHT_MAX);
+        assert_eq!([3, 1, 1, 1].map(|commands| send(&mut lane, commands, 0)), [1, 0, 0, 3]);
+        lane.end(1, 1, 3, Vec::new());
+        assert_eq!(send(&mut lane, 1, 0), 0);
+        lane.end(1, 2, 3, Vec::new());
+        assert_eq!(lane.next_round(0).len(), 1);
     }
 
     #[test]
