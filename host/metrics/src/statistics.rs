@@ -162,7 +162,7 @@ nokv_flushes_completed_total 18446744073709551615
     fn counters_by_name_are_metrics_of_their_own() {
         let text = rendered(&json!({"engine": {"counters": {"reads": 3, "odd name": 1}}}));
         let expected = "\
-# HELP nokv_reads_total Point reads; each key of a multi_get counts.
+# HELP nokv_reads_total Point reads; a read of several keys counts each.
 # TYPE nokv_reads_total counter
 nokv_reads_total 3
 ";

@@ -197,20 +197,22 @@ fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
     let served = served + &timed;
     let mut served: BTreeSet<&str> =
         served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
-    // No key is busy here. The test in `diagnostics` checks this metric.
-    served.insert("nokv_cluster_key_accesses_per_second");
+    let assert_served = |file: &str, served: &BTreeSet<&str>| {
+        let text = fs::read_to_string(format!("{FILES}/{file}")).expect("a file");
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let named: BTreeSet<&str> = words.filter(|word| word.starts_with("nokv_")).collect();
+        assert!(named.len() >= 10 && named.is_subset(served), "{file}: {:?}", &named - served);
+    };
+    // The processes have default settings, so no panel stays empty for lack of an option.
+    assert_served("dashboard.json", &served);
+
     // No condition holds here.
     served.insert("nokv_conditions");
     // No backup runs here.
     served.extend(["nokv_backup_age_seconds", "nokv_backup_base_failing", "nokv_backup_prune_failing"]);
     // Only a process with TLS serves this one.
     served.insert("nokv_certificate_expires_in_seconds");
-    for file in ["alerts.yaml", "dashboard.json"] {
-        let text = fs::read_to_string(format!("{FILES}/{file}")).expect("a file");
-        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let named: BTreeSet<&str> = words.filter(|word| word.starts_with("nokv_")).collect();
-        assert!(named.len() >= 10 && named.is_subset(&served), "{file}: {:?}", &named - &served);
-    }
+    assert_served("alerts.yaml", &served);
 }
 
 #[test]

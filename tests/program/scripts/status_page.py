@@ -5,114 +5,37 @@ Arguments: the program, a Chromium, a directory for data, and maybe one for pict
 
 import contextlib
 import http.server
-import json
 import os
+import re
 import socket
 import subprocess
 import sys
 import threading
 import time
-import urllib.request
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+from cluster_pages import look_at_cluster, look_at_nodes
+from page_viewer import (
+    CHROMIUM,
+    DATA,
+    DESKTOP,
+    HIDDEN,
+    MARKUP,
+    NOKV,
+    PHONE,
+    Load,
+    assert_fits,
+    hot_key_flags,
+    open_page,
+    picture,
+    running,
+    wait_for_rate,
+)
 from playwright.sync_api import expect, sync_playwright
 from resp import Client
-from servers import Process
-
-NOKV, CHROMIUM, DATA = sys.argv[1], sys.argv[2], Path(sys.argv[3]).absolute()
-SHOTS = Path(sys.argv[4]) if len(sys.argv) > 4 else None
-MARKUP = '<img src=x onerror="document.title=1">&amp;'
-HIDDEN = "not-for-the-page"
-PHONE = {"width": 360, "height": 740}
-DESKTOP = {"width": 1280, "height": 900}
-# A slow machine takes a while for the next answer.
-expect.set_options(timeout=15_000)
-
-
-@contextlib.contextmanager
-def running(name, *args):
-    """Runs the program until the `with` block ends."""
-    with contextlib.ExitStack() as stack:
-        process = Process(stack, [NOKV, *args], DATA / f"{name}.log")
-        stack.callback(process.stop)
-        yield process
-
-
-class Load:
-    """Clients' commands, until the `with` block ends."""
-
-    def __init__(self, at):
-        self.client = Client(int(at.rsplit(":", 1)[1]))
-        self.go = True
-        self.thread = threading.Thread(target=self.run)
-
-    def run(self):
-        self.client.must("CONFIG", "SET", "slowlog-log-slower-than", "0")
-        while self.go:
-            self.client.must("SET", MARKUP, HIDDEN)
-            self.client.must("GET", MARKUP)
-            time.sleep(0.002)
-
-    def __enter__(self):
-        self.thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.go = False
-        self.thread.join()
-        self.client.close()
-
-
-def number(page, name):
-    """The number of a curve, by its name in the legend; None while it is not known."""
-    text = page.locator("#load li", has_text=name).locator("b").inner_text()
-    return None if text == "–" else float(text.replace(",", ""))
-
-
-def wait_for_rate(page, name):
-    end = time.monotonic() + 20
-    while not number(page, name):
-        assert time.monotonic() < end, f"{name} does not move"
-        page.wait_for_timeout(100)
-
-
-def open_page(browser, url, complaints, **how):
-    page = browser.new_context(**how).new_page()
-
-    def asked(request):
-        if not request.url.startswith(url + "/"):
-            complaints.append(f"asked {request.url}")
-
-    page.on("request", asked)
-    page.on("console", lambda message: complaints.append(f"console: {message.text}"))
-    page.on("pageerror", lambda error: complaints.append(f"error: {error}"))
-    page.goto(url + "/")
-    return page
-
-
-def assert_fits(page):
-    """Nothing is wider than the screen, nor cut by the card that it is in."""
-    wide = page.evaluate(
-        """() => [document.documentElement, ...document.querySelectorAll("header, .health, .card, .card *:not(svg *)")]
-            .filter((element) => element.scrollWidth > element.clientWidth + 1
-                && getComputedStyle(element).display !== "inline")
-            .map((element) => `${element.localName}#${element.id} ${element.textContent.slice(0, 40)}`)"""
-    )
-    assert not wide, f"too wide: {wide}"
-
-
-def picture(page, name):
-    if SHOTS:
-        SHOTS.mkdir(parents=True, exist_ok=True)
-        page.screenshot(path=SHOTS / f"{name}.png", full_page=True)
-
-
-def hot_key_flags():
-    config = DATA / "hot.toml"
-    config.write_text("hot_ring_enabled = true\n")
-    return ["--config", str(config)]
+from servers import Process, free_port
 
 
 def look_at_server(browser):
@@ -129,7 +52,7 @@ def look_at_server(browser):
                 wait_for_rate(page, name)
             expect(page.locator("#rows")).to_contain_text("counts rows, not commands")
             expect(page.locator("#work")).to_contain_text("of 1 GiB")
-            expect(page.locator("#copies")).to_contain_text("No continuous backup runs")
+            expect(page.locator("#copies")).to_contain_text("and restart the server")
             # The keys are there as text, and made no element.
             for card in ["#hot", "#slow"]:
                 expect(page.locator(card).get_by_text(MARKUP).first).to_be_visible()
@@ -152,7 +75,7 @@ def look_at_server(browser):
             before = page.locator("#load").inner_text()
             page.wait_for_timeout(2_500)
             assert page.locator("#load").inner_text() == before, "it moves while it is paused"
-            page.get_by_role("button", name="Pause").click()
+            page.get_by_role("button", name="Resume").click()
         assert complaints == [], complaints
     # The server is gone: the browser itself complains now.
     expect(page.locator("#health")).to_contain_text("does not answer")
@@ -210,6 +133,28 @@ def look_at_keys(browser):
                 page.wait_for_timeout(100)
             expect(page.locator("#slow code").first).to_have_text(f"SET {spelled}")
 
+        # Each time of expiry is a row of its own in the engine.
+        written = page.locator("#hot table", has_text="Most written").locator("code")
+        end = time.monotonic() + 20
+        while written.all_inner_texts() != ["db 3: k"]:
+            assert time.monotonic() < end, written.all_inner_texts()
+            client.pipeline([["SET", "k", "v", "EX", 100]] * 20)
+            page.wait_for_timeout(100)
+
+
+def look_at_cache(browser):
+    """The hits of the block cache cover all levels."""
+    keys = [f"key:{n}" for n in range(5000)]
+    with served(browser, "cache") as (page, client, _):
+        expect(page.locator("#work")).to_contain_text("no lookups yet")
+        client.pipeline([["SET", key, "v" * 100] for key in keys])
+        client.must("BGREWRITEAOF")
+        expect(page.locator("#space tbody td").nth(1)).to_contain_text("B")
+        for _ in range(4):
+            client.pipeline([["GET", key] for key in keys])
+        hits = page.locator("#work div", has_text="Block cache hits").locator("dd")
+        expect(hits).to_have_text(re.compile(r"^(9[5-9](\.\d)?|100) %$"))
+
 
 def look_at_statistics(browser):
     """The page has each number of the Redis server, with the unit and help of its declaration."""
@@ -228,6 +173,19 @@ def look_at_statistics(browser):
         assert {f"counters.{name}" for name in counters} | {"engine.counters.reads"} <= set(shown), shown
         assert_fits(page)
         picture(page, "statistics-phone")
+        assert not [path for path in shown if re.search("raft|^region|^transport", path)], shown
+
+        names = page.locator("#statistics code")
+        for words, found in [
+            ("TOTAL_NET_INPUT", "counters.bytes_in"),
+            ("connected_clients", "redis.connections_active"),
+            ("nokv_redis_keyspace_hits_total", "keyspace.hits"),
+            ("failed logins", "counters.auth_denied"),
+        ]:
+            page.get_by_role("searchbox").fill(words)
+            expect(names).to_have_text([found])
+        page.get_by_role("searchbox").fill("no such figure")
+        expect(page.locator("#statistics")).to_contain_text("No figure matches")
 
         def redeclare(route):
             statistics = route.fetch().json()
@@ -249,8 +207,52 @@ def look_at_backup(browser):
         expect(page.locator("#copies")).to_contain_text("failing")
         assert_fits(page)
         picture(page, "conditions-phone")
+
+        page.get_by_role("button", name="Pause").click()
+        expect(page.locator("#health p")).to_contain_text(["the backup is", "too few replicas", "Paused"])
+        page.get_by_role("button", name="Resume").click()
         target.unlink()
         expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"], timeout=60_000)
+
+
+def look_at_full_backup_disk(browser):
+    """The server has a small disk for its backup, in a mount namespace of its own."""
+    disk = DATA / "small-disk"
+    disk.mkdir()
+    mounted = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        'mount -t tmpfs -o size=1m tmpfs "$0" && exec "$@"',
+        disk,
+    ]
+    if subprocess.run([*mounted, "true"], capture_output=True).returncode != 0:
+        print("a full backup disk was NOT looked at: this user cannot mount one")
+        return
+
+    port, metrics = free_port(), free_port()
+    flags = [
+        "--workdir",
+        DATA / "full",
+        "--addr",
+        f"127.0.0.1:{port}",
+        "--metrics-addr",
+        metrics,
+        "--nokv-backup",
+        disk / "backup",
+    ]
+    with contextlib.ExitStack() as stack:
+        server = Process(stack, [*mounted, NOKV, "redis", *flags], DATA / "full.log")
+        server.find(r"(serves) .* at 127")
+        page = open_page(browser, f"http://127.0.0.1:{metrics}", [], viewport=PHONE)
+        with Client(port) as client:
+            client.pipeline([["SET", n, os.urandom(10_000)] for n in range(300)])
+        expect(page.locator("#health p")).to_have_count(1)
+        expect(page.locator("#health")).to_contain_text("Next: free some space on the backup's disk", timeout=60_000)
+        expect(page.locator("#health")).to_contain_text("needs a restart")
+        page.close()
 
 
 class ReadOnlyBucket(http.server.BaseHTTPRequestHandler):
@@ -338,54 +340,6 @@ def assert_named(page):
             assert name.strip(), f"a {role} has no name"
 
 
-def wait_for_written_key(page):
-    """Only the key's leader counts it, so this looks at each node in turn."""
-    key = page.locator("#hot table", has_text="Most written").get_by_text(MARKUP)
-    for attempt in range(60):
-        page.get_by_role("button", name=f"Node {attempt % 3 + 1}").click()
-        page.wait_for_timeout(250)
-        if key.count():
-            return
-    raise AssertionError("no node shows the written key")
-
-
-def look_at_cluster(browser):
-    complaints = []
-    directory = DATA / "cluster"
-    flags = ["--redis-addr", "127.0.0.1:0", "--metrics-addr", "0", *hot_key_flags()]
-    with running("cluster", "cluster", "--workdir", str(directory), *flags) as cluster:
-        url = cluster.find(r"(http://127\.0\.0\.1:\d+)")
-        told = json.loads((directory / "cluster.json").read_text())
-        with Load(told["redis"]):
-            page = open_page(browser, url, complaints, viewport=DESKTOP)
-            phone = open_page(browser, url, complaints, viewport=PHONE)
-            expect(page.locator("#health")).to_have_text("Healthy: all 3 nodes answer")
-            wait_for_rate(page, "Redis commands")
-            expect(page.locator("#regions tbody tr")).to_have_count(2)
-            page.get_by_role("button", name="Node 2").click()
-            expect(page.locator("#space-title")).to_have_text("Space on disk of node 2")
-            wait_for_written_key(page)
-            assert_fits(phone)
-            assert_fits(page)
-            picture(page, "cluster")
-            picture(phone, "cluster-phone")
-            # A node that hangs is shown as down, and comes back.
-            node = told["nodes"][2]["pid"]
-            os.kill(node, 19)
-            expect(page.locator("#health")).to_contain_text("node 3 is down")
-            expect(page.locator("#health p", has_text="does not answer")).to_contain_text("start the nodes")
-            expect(page.get_by_role("button", name="Node 3")).to_contain_text("down")
-            with urllib.request.urlopen(url + "/health") as answer:
-                assert json.load(answer)["writable"], "two of three nodes are enough"
-            picture(page, "cluster-down")
-            os.kill(node, 18)
-            expect(page.locator("#health")).to_have_text("Healthy: all 3 nodes answer")
-            follow = ["cluster", "backup", "--follow", str(DATA / "cluster-backup"), "--workdir", str(directory)]
-            with running("follower", *follow):
-                expect(page.locator("#copies dd")).to_contain_text(["working", "s ago"], timeout=60_000)
-        assert complaints == [], complaints
-
-
 def has_s3():
     # No build gets as far as the network without the name of a bucket.
     restore = [NOKV, "restore", "s3://", "--workdir", str(DATA / "none")]
@@ -404,13 +358,16 @@ def main():
         look_at_pair(browser)
         look_at_keys(browser)
         look_at_statistics(browser)
+        look_at_cache(browser)
         look_at_backup(browser)
+        look_at_full_backup_disk(browser)
         look_at_troubled_replica(browser)
         if has_s3():
             look_at_s3_backup(browser)
         print("page of nokv redis: all checks")
         if has_cluster:
             look_at_cluster(browser)
+            look_at_nodes(browser)
             print("page of nokv cluster: all checks")
         browser.close()
 

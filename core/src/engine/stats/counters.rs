@@ -66,7 +66,7 @@ macro_rules! counters {
 
 counters! {
     summed {
-        /// Point reads; each key of a `multi_get` counts.
+        /// Point reads; a read of several keys counts each.
         reads: Count;
         /// Write operations.
         writes: Count;

@@ -18,11 +18,11 @@ statistics! {
     pub struct RedisCommands {
         /// Commands executed since the server started.
         calls: u64 = Count.plain(),
-        /// Total execution time of all commands, in nanoseconds.
+        /// Total execution time of all commands.
         busy_ns: u64 = Nanos.plain(),
         /// The most frequently called commands, in descending order of calls.
         top: Vec<CommandTimes>,
-        /// The slow log threshold in microseconds; `None` if the slow log is disabled.
+        /// The slow log threshold. Absent if the slow log is disabled.
         slow_from_micros: Option<u64> = Micros.plain(),
         /// The latest slow commands, newest first.
         slow: Vec<SlowCommand>,
@@ -36,9 +36,9 @@ statistics! {
         command: String,
         /// Calls since the server started.
         calls: u64 = Count.plain(),
-        /// The median latency in nanoseconds.
+        /// The median latency.
         p50_ns: u64 = Nanos.plain(),
-        /// The 99th percentile latency in nanoseconds.
+        /// The 99th percentile latency.
         p99_ns: u64 = Nanos.plain(),
     }
 
@@ -46,9 +46,9 @@ statistics! {
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
     pub struct SlowCommand {
-        /// When the command finished, in seconds since the Unix epoch.
+        /// When the command finished.
         at_unix: u64 = Moment.plain(),
-        /// The command's execution time in microseconds.
+        /// The command's execution time.
         micros: u64 = Micros.plain(),
         /// The command name, such as `get` or `config|set`.
         command: String,
@@ -67,7 +67,7 @@ statistics! {
         commands_total: u64 = Count.counter("nokv_redis_commands_total").info("total_commands_processed"),
         /// Redis commands that returned an error.
         errors_total: u64 = Count.counter("nokv_redis_errors_total").info("total_error_replies"),
-        /// Open Redis client connections.
+        /// Open Redis client connections: `connected_clients` in `INFO`.
         connections_active: i64 = Count.gauge("nokv_redis_connections_active"),
         /// Accepted Redis client connections.
         connections_accepted: u64 =

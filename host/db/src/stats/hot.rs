@@ -76,7 +76,9 @@ statistics! {
         sample_drops: u64 = Count.counter("nokv_hot_ring_sample_drops_total"),
         /// Decays of the hot-key counts.
         decay_runs: u64 = Count.counter("nokv_hot_ring_decays_total"),
-        /// Unix time of the last decay of the hot-key counts; 0 if never.
+        /// When the hot-key counts last decayed.
+        ///
+        /// In seconds since the Unix epoch; 0 if never.
         last_decay_unix: i64 = Moment.gauge("nokv_hot_ring_last_decay_timestamp_seconds"),
     }
 }

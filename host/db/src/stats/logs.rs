@@ -28,7 +28,7 @@ statistics! {
         segments_with_raft_records: i64 = Count.gauge("nokv_wal_raft_segments"),
         /// WAL segments with Raft records that no memtable or Raft group needs any more.
         removable_raft_segments: i64 = Count.gauge("nokv_wal_removable_raft_segments"),
-        /// Fraction of the records in the live WAL that are Raft records, from 0 to 1.
+        /// Fraction of the records in the live WAL that are Raft records.
         typed_record_ratio: f64 = Share.gauge("nokv_wal_typed_record_ratio"),
         /// Whether `typed_record_ratio` is at least `wal_typed_record_warn_ratio`, or more than
         /// `wal_typed_record_warn_segments` segments hold Raft records. Always false if the watchdog is
@@ -41,7 +41,9 @@ statistics! {
         auto_gc_runs: u64 = Count.counter("nokv_wal_auto_gc_runs_total"),
         /// WAL segments deleted by the WAL watchdog.
         auto_gc_removed: u64 = Count.counter("nokv_wal_auto_gc_segments_removed_total"),
-        /// Unix time at which the WAL watchdog last deleted a segment; 0 if never.
+        /// When the WAL watchdog last deleted a segment.
+        ///
+        /// In seconds since the Unix epoch; 0 if never.
         auto_gc_last_unix: i64 = Moment.gauge("nokv_wal_auto_gc_last_timestamp_seconds"),
     }
 

@@ -68,7 +68,9 @@ statistics! {
         retry_exhausted as "RetryExhausted": u64 = Count.counter("nokv_transport_retries_exhausted_total"),
         /// Nodes that are unreachable from this node, including decommissioned ones.
         blocked_peers as "BlockedPeers": u64 = Count.gauge("nokv_transport_blocked_peers"),
-        /// Unix time of the last Raft transport failure; 0 if never.
+        /// When the Raft transport last failed.
+        ///
+        /// In seconds since the Unix epoch; 0 if never.
         last_failure_unix as "LastFailureUnix": i64 =
             Moment.gauge("nokv_transport_last_failure_timestamp_seconds"),
         /// Whether any store is currently unreachable.

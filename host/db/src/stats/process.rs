@@ -44,7 +44,7 @@ statistics! {
         /// Why the status is `err`. JSON has it among the conditions.
         #[serde(skip)]
         error: Option<String> = Statistic::GROUP.info("nokv_backup_error"),
-        /// Unix time of the oldest moment that the backup can restore.
+        /// The oldest moment that the backup can restore.
         oldest_unix: Option<f64> = Moment.gauge("nokv_backup_oldest_timestamp_seconds"),
         /// 1 while bases fail, or the latest moment lacks a file.
         is_base_failing: bool = Count.gauge("nokv_backup_base_failing"),

@@ -15,9 +15,9 @@ statistics! {
     #[derive(Debug, Clone, Copy, Default, PartialEq)]
     #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(default))]
     pub struct CacheStatsSnapshot {
-        /// Block cache hit ratio for level 0 since the database was opened, from 0 to 1.
+        /// Block cache hit ratio for level 0 since the database was opened.
         block_l0_hit_rate: f64 = Share.gauge("nokv_cache_block_l0_hit_ratio"),
-        /// Block cache hit ratio for level 1 and deeper since the database was opened, from 0 to 1.
+        /// Block cache hit ratio for level 1 and deeper since the database was opened.
         block_l1_hit_rate: f64 = Share.gauge("nokv_cache_block_l1_hit_ratio"),
         /// Fraction of Bloom filter lookups that found the filter in memory; low if `bloom_cache_bytes` is
         /// too small.
@@ -93,15 +93,15 @@ statistics! {
         sampled_one_in: u64 = Count.gauge("nokv_operation_latency_sampled_one_in").heading("one in"),
         /// The number of timed operations.
         count: u64 = Count.exported(Export::Count).essential(),
-        /// The total duration of the timed operations, in nanoseconds.
+        /// The total duration of the timed operations.
         sum_ns: u64 = Nanos.exported(Export::Sum),
-        /// The median latency, in nanoseconds.
+        /// The median latency.
         p50_ns: u64 = Nanos.exported(Export::Quantile("0.5")),
-        /// The 90th percentile latency, in nanoseconds.
+        /// The 90th percentile latency.
         p90_ns: u64 = Nanos.exported(Export::Quantile("0.9")),
-        /// The 99th percentile latency, in nanoseconds.
+        /// The 99th percentile latency.
         p99_ns: u64 = Nanos.exported(Export::Quantile("0.99")),
-        /// The 99.9th percentile latency, in nanoseconds.
+        /// The 99.9th percentile latency.
         p999_ns: u64 = Nanos.exported(Export::Quantile("0.999")),
         /// Highest sampled latency of the operation. Unlike the quantiles, it is exact.
         max_ns: u64 = Nanos.gauge("nokv_operation_latency_max_seconds"),
@@ -131,7 +131,7 @@ statistics! {
         owner: String,
         /// The sequence number of the last write visible to the reader.
         seq: u64 = Identifier.plain(),
-        /// How long the snapshot or iterator has been open, in milliseconds.
+        /// How long the snapshot or iterator has been open.
         age_ms: u64 = Millis.plain().essential(),
         /// Bytes that the reader retains. For an iterator: the obsolete SSTables, memtables and value-log
         /// segments that it holds, possibly shared with other readers. For a snapshot: an upper bound on the

@@ -19,9 +19,9 @@ statistics! {
         levels: Vec<LsmLevelStats>,
         /// Value-log bytes referenced by all SSTables.
         value_bytes_total: i64 = Bytes.gauge("nokv_lsm_value_bytes"),
-        /// Highest value density of any level or ingest set, from 0 to 1.
+        /// Highest value density of any level or ingest set, as a fraction.
         value_density_max: f64 = Share.gauge("nokv_lsm_value_density_max_ratio"),
-        /// Whether `value_density_max` exceeds `Options::compaction_value_alert_threshold`. Always false if
+        /// Whether `value_density_max` exceeds `compaction_value_alert_threshold`. Always false if
         /// that option is 0.
         value_density_alert: bool = Count.gauge("nokv_lsm_value_density_alert"),
         /// Read and write counts of every existing column family, by name.

@@ -12,7 +12,7 @@
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
-use nokv_core::engine::statistic::{Label, Statistic};
+use nokv_core::engine::statistic::{Export, Label, Statistic};
 use nokv_db::stats::{
     BackupStatistics, ProcessStatistics, RedisCommands, RedisStatistics, Statistics, StatsSnapshot,
 };
@@ -63,7 +63,13 @@ fn parts(statistics: &[Statistic]) -> Map<String, Json> {
             by_name.extend(parts(statistic.parts));
             continue;
         }
+        let metric = match statistic.export {
+            Export::Gauge(name) | Export::Counter(name) => Some(name),
+            _ => None,
+        };
         let declaration = json!({
+            "info": statistic.info,
+            "metric": metric,
             "unit": format!("{:?}", statistic.unit),
             "help": help_line(statistic.help),
             "is_map": matches!(statistic.label, Label::Key(_)),
@@ -115,6 +121,23 @@ mod tests {
             for statistic in group["parts"].as_object().expect("parts").values() {
                 let unit = statistic["unit"].as_str().expect("a unit");
                 assert!(PARTS[0].text.contains(&format!("\n  {unit}: ")), "{unit}");
+                groups.push(statistic);
+            }
+        }
+    }
+
+    /// The page and Prometheus each convert a value to their own unit.
+    #[test]
+    fn no_help_of_a_number_names_a_unit_or_a_rust_item() {
+        let phrases =
+            ["in nanosec", "in microsec", "in millisec", "in seconds", "from 0 to 1", "Unix", "::", "["];
+        let root = declarations();
+        let mut groups = vec![&root];
+        while let Some(group) = groups.pop() {
+            for statistic in group["parts"].as_object().expect("parts").values() {
+                let help = statistic["help"].as_str().expect("a help");
+                let is_number = statistic["parts"].as_object().expect("parts").is_empty();
+                assert!(!is_number || phrases.iter().all(|phrase| !help.contains(phrase)), "{help}");
                 groups.push(statistic);
             }
         }

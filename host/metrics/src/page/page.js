@@ -149,13 +149,16 @@ function show(group, name, value = group[name]) {
 /** A row for `facts`, with the help of a statistic. */
 const fact = (label, group, name, text = show(group, name)) => [label, text, statisticOf(group, name).help];
 
-/** The path, value and help of each declared number in `group`, except those in lists. */
+/** Each declared number in `group`, except those in lists: its path, value and help, and its names in `INFO` and Prometheus. */
 function statisticsOf(group, path) {
   return Object.entries(group).flatMap(([name, value]) => {
     const statistic = statisticOf(group, name);
     if (!statistic || value === null || Array.isArray(value) || typeof value === "string") return [];
     if (typeof value === "object") return statisticsOf(value, `${path}${name}.`);
-    return [[path + name, show(group, name), statistic.help]];
+    const { help, metric } = statistic;
+    // INFO has one field for each key of a map.
+    const info = statistic.info && statistic.info + (group[STATISTIC].is_map ? name : "");
+    return [{ path: path + name, value: show(group, name), help, info, metric }];
   });
 }
 
@@ -272,48 +275,54 @@ const SEVERITIES = {
   degraded: ["warn", "Degraded"], warning: ["warn", "Warning"],
 };
 
-/** A tone and a line for each thing that is wrong, the worst first; or one line that all is well. */
-function health() {
-  const { vars, missed } = state;
-  // The text stays the same while nothing changes: a screen reader says it again whenever it does.
-  const from = vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "";
-  if (state.paused) return [["wait", `Paused.${from}`]];
-  if (missed) return [["bad", missed + from]];
-  if (!vars) return [["wait", "Connecting to the server"]];
-
-  const { hindrance: transientError, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
-  const cluster = vars["NoKV.Cluster"];
+/** The conditions of the process and its cluster, one for each cause, the worst first. */
+function causes(vars) {
+  const own = vars["NoKV.Health"]?.conditions ?? [];
+  const { outage = null, conditions = [], implied = [] } = vars["NoKV.Cluster"] ?? {};
   // A node reports its own conditions to the cluster too, after its name.
-  const isNew = ({ name, cause }) => !conditions.some((own) => own.name === name && cause.endsWith(own.cause));
+  const isNew = ({ name, cause }) => !own.some((known) => known.name === name && cause.endsWith(known.cause));
+  // The cluster's view of the links leaves out the nodes that are down.
+  const isOwnCause = ({ name }) => name !== "outage" && name !== "heartbeats";
   const order = Object.keys(SEVERITIES);
-  const lines = [...conditions, ...(cluster?.conditions ?? []).filter(isNew)]
-    .sort((a, b) => order.indexOf(a.severity) - order.indexOf(b.severity))
-    .map(({ severity, cause, action }) => [SEVERITIES[severity][0], `${SEVERITIES[severity][1]}: ${cause}. Next: ${action}`]);
-  if (cluster?.unavailable && !conditions.some(({ name }) => name === "outage")) {
-    lines.unshift(["bad", `Unavailable: ${cluster.unavailable}. Next: run nokv cluster status`]);
-  }
-  // A process without a database sums up its cluster.
-  if (transientError && !vars["NoKV.Stats"].engine) {
-    lines.splice(lines.filter(([tone]) => tone === "bad").length, 0, ["warn", `Degraded: ${transientError}. Next: run nokv cluster status`]);
-  }
-  const well = `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`;
-  return lines.length ? lines : [["good", well]];
+  return [...(outage ? [{ ...outage, severity: "unavailable" }] : []), ...own.filter(isOwnCause), ...conditions.filter(isNew)]
+    .filter(({ name }) => !implied.includes(name))
+    .sort((a, b) => order.indexOf(a.severity) - order.indexOf(b.severity));
 }
 
-function backup(backup, isCluster) {
-  if (!backup) {
-    return empty("No continuous backup runs. ", ...(isCluster ? ["Start ", h("code", null, "nokv cluster backup --follow")] : ["Set ", h("code", null, "nokv-backup")]), ".");
-  }
+/** A tone and a line for each thing that is wrong; or one line that all is well. */
+function health() {
+  const { vars, missed, paused } = state;
+  // The text stays the same while nothing changes: a screen reader says it again whenever it does.
+  const from = vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "";
+  const pause = paused ? [["wait", `Paused.${from}`]] : [];
+  if (missed) return [["bad", missed + (paused ? "" : from)], ...pause];
+  if (!vars) return paused ? pause : [["wait", "Connecting to the server"]];
+
+  const { hindrance: transientError, read_only } = vars["NoKV.Health"] ?? {};
+  const lines = causes(vars).map(({ severity, cause, action }) => [SEVERITIES[severity][0], `${SEVERITIES[severity][1]}: ${cause}. Next: ${action}`]);
+  if (lines.length || paused) return [...lines, ...pause];
+  // A process without a database may know of a node's error before the node reports it as a condition.
+  if (transientError && !vars["NoKV.Stats"].engine) return [["warn", `Degraded: ${transientError}. Next: run nokv cluster status`]];
+  const cluster = vars["NoKV.Cluster"];
+  return [["good", `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`]];
+}
+
+function backup(backup, cluster) {
+  if (!backup && cluster && !cluster.knows_backups) return empty("The state of a backup is not known until the cluster is available.");
+  if (!backup && cluster) return empty("No continuous backup runs. Start ", h("code", null, "nokv cluster backup --follow"), ".");
+  if (!backup) return empty("No continuous backup runs. Set ", h("code", null, "nokv-backup"), " in the configuration, and restart the server.");
+
   const states = { ok: ["good", "working"], starting: ["warn", "starting"], standby: ["good", "left to the master"], err: ["bad", "failing"] };
   const [tone, text] = states[backup.status];
+  const isOld = cluster && !cluster.knows_backups;
   const age = backup.age_seconds === null ? "none yet" : `${show(backup, "age_seconds")} ago`;
   return [
-    facts([["State", h("span", { class: "badge", "data-state": tone }, text)]]),
-    backup.status !== "standby" && facts([fact("Last moment that can be restored", backup, "age_seconds", age)]),
+    facts([[isOld ? "Last known state" : "State", h("span", { class: "badge", "data-state": isOld && tone === "good" ? "warn" : tone }, text)]]),
+    backup.status !== "standby" && facts([fact(`Last moment that ${isOld ? "is known to be restorable" : "can be restored"}`, backup, "age_seconds", age)]),
   ];
 }
 
-function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown) {
+function cluster({ nodes, regions, tolerated_failures: spare, may_stop, own_node: own }, shown) {
   const badge = (tone, text) => h("span", { class: "badge", "data-state": tone }, text);
   const condition = ({ is_up, behind, state }) =>
     (!is_up ? badge("bad", "down") : behind ? badge("warn", "catching up") : state === "good" ? badge("good", "up") : badge("warn", state));
@@ -324,11 +333,11 @@ function cluster({ nodes, regions, tolerated_failures: spare, may_stop }, shown)
     const { writes } = state.curves.get(node.id)?.points.at(-1) ?? {};
     return h("button", { type: "button", class: "node", "data-node": node.id, disabled: !node.vars && "", "aria-pressed": node.vars ? node.id === shown : null },
       h("strong", null, `Node ${node.id}`, condition(node)),
-      h("span", { class: "quiet" }, node.addr),
+      h("span", { class: "quiet" }, node.addr, node.id === own && " (this node)"),
       h("span", null, node.is_up ? `Leads ${node.leads.length} of ${node.regions.length} regions` : `Does not answer: ${node.why_down}`),
       engine && h("span", { class: "quiet" }, `${writes == null ? "–" : count(writes)} writes/s, ${show(engine.space, "table_bytes", disk(engine.space))}`));
   }));
-  const border = (text, otherwise) => (text ? h("code", null, text) : otherwise);
+  const border = (text, otherwise) => (text ? h("code", null, name({ key: text })) : otherwise);
   const urgent = (region) => Number(!region.leader) * 2 + Number(region.behind.length > 0);
   const busiest = [...regions].sort((a, b) => urgent(b) - urgent(a) || b.commands_per_second - a.commands_per_second).slice(0, REGIONS_MAX);
   const caption = regions.length > busiest.length && `${busiest.length} of ${count(regions.length)} regions: those with a problem, then the busiest`;
@@ -454,7 +463,10 @@ function hot({ read_keys, write_keys, read_ring, write_ring }, countsLookups) {
     return empty("Hot keys are not counted: start with ", h("code", null, "hot_ring_enabled = true"), " in a .toml file. Name that file with ",
       h("code", null, "--config"), ", or with ", h("code", null, "nokv-options"), " in a redis.conf.");
   }
-  const list = (title, keys, tone, none) => {
+  // The other families of a Redis server hold its own rows, such as one for each time at which a key expires.
+  const isOfClient = ({ cf }) => cf === "redis.keys" || !cf?.startsWith("redis.");
+  const list = (title, rows, tone, none) => {
+    const keys = rows?.filter(isOfClient);
     if (!keys?.length) return h("div", null, h("h3", null, title), empty(none));
     const most = keys[0].count;
     return table(null, [[title, "wrap"], ["accesses"], ["", "bars"]], keys.slice(0, 8).map((hot) =>
@@ -516,14 +528,16 @@ function slowest(redis) {
   h("p", { class: "quiet" }, `Commands that took ${limit} or longer. Values are left out, and keys unless hot_ring_enabled is set (+1: one argument); `, h("code", null, "SLOWLOG GET"), " shows them.")];
 }
 
-function work({ cache, compaction, engine, flush, redis }, process) {
+function work({ compaction, engine, flush, redis }, process) {
   const { memory, pins: { list: pins }, stall } = engine;
   const writers = { none: "not slowed down", slow: "slowed down", stop: "wait" }[stall.state] ?? "–";
   const use = (label, group, used, budget) => fact(label, group, used, `${show(group, used)} of ${show(group, budget)}`);
+  const hits = engine.cache.l0_hits + engine.cache.l1_hits;
+  const lookups = hits + engine.cache.l0_misses + engine.cache.l1_misses;
   return facts([
     process.memory_budget_bytes && use("Memory of the process", process, "heap_bytes", "memory_budget_bytes"),
     use("Engine caches and memtables", memory, "used_bytes", "budget_bytes"),
-    fact("Block cache hits", cache, "block_l1_hit_rate"),
+    ["Block cache hits", lookups > 0 ? share(hits / lookups) : "no lookups yet", "The share of the lookups in tables that found their block in the cache, since the start."],
     fact("Writers", stall, "state", writers),
     fact("Pending flushes", flush, "pending"),
     fact("Compactions", compaction, "runs", `${show(compaction, "runs")} done, ${show(stall, "debt_bytes")} of debt`),
@@ -532,15 +546,33 @@ function work({ cache, compaction, engine, flush, redis }, process) {
   ]);
 }
 
-/** Every declared statistic of this process. The statistics are those of the selected node. */
-function all(vars, shown, of) {
+/** The paths of the statistics that say something only on a node of a cluster. */
+const OF_NODES = /raft|typed_record|^region\.|^transport\./;
+
+/** The declared statistics of this process that have all words of `filter`. The engine's are those of the selected node. */
+function all(vars, shown, of, filter) {
+  const words = filter.toLowerCase().split(/\s+/);
+  const applies = ({ path }) => vars["NoKV.Cluster"] || !OF_NODES.test(path);
+  const matches = ({ path, help, info, metric }) => words.every((word) => [path, help, info, metric].join(" ").toLowerCase().includes(word));
   const groups = [
     ["Redis server", vars["NoKV.Redis"]], ["Backup", vars["NoKV.Backup"]], ["Process", vars["NoKV.Process"]],
     [of("Statistics"), shown["NoKV.Stats"]],
   ];
-  return groups.filter(([, group]) => group).map(([title, group]) =>
-    table(null, [[title, "wrap"], ["value"]], statisticsOf(group, "").map(([path, value, help]) =>
-      [[h("code", null, path), h("p", { class: "quiet" }, help)], value])));
+  const tables = groups.flatMap(([title, group]) => {
+    const rows = statisticsOf(group ?? {}, "").filter(applies).filter(matches).map(({ path, value, help, info }) =>
+      [[h("code", null, path), h("p", { class: "quiet" }, help, info && ` INFO: ${info}`)], value]);
+    return rows.length ? [table(null, [[title, "wrap"], ["value"]], rows)] : [];
+  });
+  return tables.length ? tables : empty("No figure matches.", vars["NoKV.Redis"] && [" Some fields are only in the reply of ", h("code", null, "INFO everything"), "."]);
+}
+
+/** What this process is, for the heading. */
+function title(vars) {
+  const cluster = vars["NoKV.Cluster"];
+  if (!cluster) return "NoKV";
+  if (vars["NoKV.Stats"].engine) return cluster.own_node ? `NoKV node ${cluster.own_node}` : "NoKV node";
+  // Only the process that has started the nodes knows their process ids.
+  return cluster.nodes.some(({ pid }) => pid) ? "NoKV cluster" : vars["NoKV.Redis"] ? "NoKV gateway" : "NoKV client";
 }
 
 /** Shows the state. */
@@ -549,8 +581,9 @@ function render() {
   const [[tone]] = lines;
   place("health").dataset.state = tone;
   fill(place("health"), lines.map(([tone, said]) => h("p", { class: "health", "data-state": tone }, said)));
-  document.title = `${{ good: "", wait: "", warn: "! ", bad: "✕ " }[tone]}NoKV`;
+  fill(place("pause"), state.paused ? "Resume" : "Pause");
   const { vars } = state;
+  document.title = { good: "", wait: "", warn: "! ", bad: "✕ " }[tone] + (vars ? title(vars) : "NoKV");
   if (!vars) return;
   const about = vars["NoKV.Process"];
   const nodes = vars["NoKV.Cluster"]?.nodes ?? [];
@@ -558,9 +591,9 @@ function render() {
   const shown = node?.vars ?? vars;
   const stats = shown["NoKV.Stats"];
   const of = (title) => (node ? `${title} of node ${node.id}` : title);
-  fill(place("name"), vars["NoKV.Stats"].engine ? "NoKV" : "NoKV cluster");
+  fill(place("name"), title(vars));
   fill(place("about"), `${about.work_dir}, version ${about.version}, process ${about.pid}, up ${show(about, "served_ms")}`);
-  place("cluster").hidden = place("activity").hidden = !vars["NoKV.Cluster"];
+  place("cluster").hidden = place("activity").hidden = nodes.length === 0;
   if (vars["NoKV.Cluster"]) {
     cluster(vars["NoKV.Cluster"], node?.id);
     fill(place("stages"), activity(vars["NoKV.Cluster"]));
@@ -574,7 +607,7 @@ function render() {
   place("keyspace").hidden = !redis?.keyspace;
   fill(place("keys"), redis?.keyspace && keyspace(redis.keyspace));
   place("backup").hidden = !redis && !vars["NoKV.Cluster"];
-  fill(place("copies"), backup(vars["NoKV.Backup"], Boolean(vars["NoKV.Cluster"])));
+  fill(place("copies"), backup(vars["NoKV.Backup"], vars["NoKV.Cluster"]));
   place("rows").hidden = !redis;
   const curves = (front, ...names) => [
     ...(redis ? [{ name: front, points: own }] : []),
@@ -587,7 +620,8 @@ function render() {
   chart("latency", "Latency", vars["NoKV.Cluster"] ? curves("command", "get") : curves("command", "get", "set"));
   const titles = { space: "Space on disk", hot: "Hot keys", work: "Memory and background work" };
   Object.entries(titles).forEach(([id, title]) => fill(place(`${id}-title`), of(title)));
-  const none = empty("No node reports statistics.");
+  const none = title(vars) === "NoKV cluster" ? empty("No node reports statistics.") :
+    empty("This process stores no data. Each node shows these figures on its own page, at its ", h("code", null, "--metrics-addr"), ".");
   fill(place("percentiles"), stats.engine ? percentiles(stats.engine.latency) : none);
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
   // A standalone server counts in the engine, where a Redis write first reads its key.
@@ -597,7 +631,7 @@ function render() {
   // A cluster always counts its busiest keys, in a card of their own.
   place("hot").parentElement.hidden = Boolean(vars["NoKV.Cluster"]) && !hotKeys?.read_ring && !hotKeys?.write_ring;
   fill(place("work"), stats.engine ? work(stats, shown["NoKV.Process"] ?? {}) : none);
-  fill(place("statistics"), place("all").open && all(vars, shown, of));
+  fill(place("statistics"), place("all").open && all(vars, shown, of, place("filter").value));
 }
 
 // ---- Polling
@@ -646,11 +680,10 @@ async function watch() {
   }
 }
 
-place("pause").addEventListener("click", ({ currentTarget: button }) => {
+place("pause").addEventListener("click", () => {
   state.paused = !state.paused;
-  button.setAttribute("aria-pressed", state.paused);
-  if (state.paused) render();
-  else ask().then(render);
+  render();
+  if (!state.paused) ask().then(render);
 });
 place("nodes").addEventListener("click", ({ target }) => {
   state.node = Number(target.closest("[data-node]")?.dataset.node ?? state.node);
@@ -668,6 +701,7 @@ for (const box of document.querySelectorAll(".chart")) {
   });
 }
 place("all").addEventListener("toggle", render);
+place("filter").addEventListener("input", render);
 addEventListener("resize", render);
 render();
 watch();

@@ -23,6 +23,13 @@ impl BackupTarget {
     }
 
     pub fn fail(&self, error: &DbError) -> Error {
+        // A restore also fails for the files that it writes.
+        let kind_here = match error {
+            DbError::Io { source, file, .. } if Path::new(file).starts_with(&self.address) => {
+                Some(source.kind)
+            }
+            _ => None,
+        };
         let (what, next) = match error {
             DbError::InvalidArgument(what) => (what.clone(), ""),
             DbError::Unsupported { what, .. } if what == ENCRYPTED => {
@@ -39,6 +46,12 @@ impl BackupTarget {
                 if source.kind == IoErrorKind::NotFound && *file == self.address =>
             {
                 (error.to_string(), "check the address, and whether its disk is mounted")
+            }
+            _ if kind_here == Some(IoErrorKind::PermissionDenied) => {
+                (error.to_string(), "give this process's user access to the backup's directory")
+            }
+            _ if kind_here == Some(IoErrorKind::NoSpace) => {
+                (error.to_string(), "free some space on the backup's disk, or keep fewer backups")
             }
             DbError::Busy(what) => ((*what).to_owned(), "try again later"),
             error if nokv_backup_embedded::files::is_damage(error) => (

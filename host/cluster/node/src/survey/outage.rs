@@ -4,10 +4,12 @@ use nokv_client::ClusterError;
 use nokv_db::internal::conditions::{Condition, Severity};
 use nokv_db::internal::units::plural;
 
+use super::conditions::{FREE_SPACE, START_NODES};
 use super::text::stores;
 use super::{StoreView, Survey};
 
 pub(super) const UNKNOWN_REGIONS: &str = "some regions were not heard of yet";
+const INIT: &str = "run nokv cluster init; if the cluster exists already, check this node's --join";
 
 impl Survey {
     /// Names the nodes that are down, as in `node 2 is down` or `nodes 1, 2 are down`.
@@ -66,6 +68,47 @@ impl Survey {
             return Some(Condition::new("outage", Severity::Unavailable, cause, action));
         }
         let severity = if self.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
-        Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))
+        let cause = self.why_unavailable()?;
+        let action = if self.lacks_init() {
+            INIT
+        } else if self.lacks_a_majority() {
+            START_NODES
+        } else if self.full_text().as_ref() == Some(&cause) {
+            FREE_SPACE
+        } else {
+            "run nokv cluster status"
+        };
+        Some(Condition::new("outage", severity, cause, action))
+    }
+
+    /// Whether nodes answer, but belong to no cluster.
+    fn lacks_init(&self) -> bool {
+        self.cluster == 0 && self.stores.iter().any(StoreView::is_up)
+    }
+
+    fn lacks_a_majority(&self) -> bool {
+        !self.has_majority() || self.regions.iter().any(|view| !view.is_reachable())
+    }
+
+    /// Names the conditions that only repeat the cause of the [outage](Self::outage), or follow from it. The
+    /// outage names the nodes that are down.
+    pub fn implied_by_outage(&self) -> &'static [&'static str] {
+        const WITHOUT_CONTROL: [&str; 8] = [
+            "membership",
+            "gateway",
+            "cut_off",
+            "node_down",
+            "no_majority",
+            "no_leader",
+            "unknown_regions",
+            "under_replicated",
+        ];
+        match self.why_unavailable() {
+            None => &[],
+            Some(_) if self.lacks_init() || !self.has_majority() => &WITHOUT_CONTROL,
+            Some(_) if self.lacks_a_majority() => &["no_majority"],
+            cause if cause == self.full_text() => &["disks_full"],
+            Some(_) => &["no_leader", "unknown_regions"],
+        }
     }
 }

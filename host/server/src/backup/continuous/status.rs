@@ -20,6 +20,7 @@ use crate::backup::{BackupTarget, describe_rivalry, now_unix_ms};
 const LOG_TARGET: &str = "nokv::backup";
 /// A longer lag is a warning, even without an error.
 const LAG_MS_MAX: u64 = 20_000;
+const CHECK_DESTINATION: &str = "check the backup's destination";
 /// The progress of a base is logged this often.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
@@ -40,9 +41,9 @@ struct Facts {
     base_progress: Option<(u64, u64)>,
     /// The last error, until something is stored again.
     failure: Option<Error>,
-    base_failure: Option<String>,
-    prune_failure: Option<String>,
-    loss: Option<String>,
+    base_failure: Option<Error>,
+    prune_failure: Option<Error>,
+    loss: Option<Error>,
     suspension: Option<&'static str>,
     /// Why a restore without a flag would not give this server's data, and the step that changes it.
     rivalry: Option<(String, String)>,
@@ -73,15 +74,14 @@ impl Facts {
     }
 
     fn report(&self) {
-        let warning = |name, cause| {
-            Condition::new(name, Severity::Warning, cause, "check the backup's destination").measured()
-        };
-        let lag = self.lag_warning().map(|cause| {
-            // A failure that needs another step is logged again.
-            let next = self.failure.as_ref().map(|failure| &failure.next);
-            warning("backup", cause).about(format_args!("{next:?} {:?}", self.exclusion))
+        let warning =
+            |name, Problem { cause, next }| Condition::new(name, Severity::Warning, cause, &next).measured();
+        let lag = self.lag_problem().map(|problem| {
+            // A problem that needs another step is logged again.
+            let subject = format!("{} {:?}", problem.next, self.exclusion);
+            warning("backup", problem).about(subject)
         });
-        let retention = self.prune_failure.clone().map(|cause| warning("backup_retention", cause));
+        let retention = self.prune_problem().map(|problem| warning("backup_retention", problem));
         let rivalry = self
             .rivalry
             .clone()
@@ -90,27 +90,58 @@ impl Facts {
     }
 
     fn error(&self) -> Option<String> {
-        self.lag_warning().or_else(|| self.prune_failure.clone())
+        let Problem { cause, next } = self.lag_problem().or_else(|| self.prune_problem())?;
+        Some(format!("{cause}: {next}"))
     }
 
-    fn lag_warning(&self) -> Option<String> {
+    fn prune_problem(&self) -> Option<Problem> {
+        Some(Problem::of_failure("old backups cannot be removed", self.prune_failure.as_ref()?))
+    }
+
+    fn lag_problem(&self) -> Option<Problem> {
         if let Some(exclusion) = &self.exclusion {
-            return Some(format!("this server is not backed up: {exclusion}"));
+            let cause = format!("this server is not backed up: {exclusion}");
+            return Some(Problem {
+                cause,
+                next: "wait, and stop that server if it should not back up there".into(),
+            });
         }
 
-        let failure = self.failure.as_ref().map(Error::to_string);
-        let failure = self.loss.as_ref().or(failure.as_ref()).or(self.base_failure.as_ref());
-        let why = match (failure, self.base_progress) {
-            (Some(failure), _) => format!("it fails: {failure}"),
-            _ if self.age_ms() < LAG_MS_MAX => return None,
-            (None, Some((done, all))) => {
-                format!("{} of a base of {} are stored", exact_bytes(done), exact_bytes(all))
-            }
-            (None, None) => {
-                self.suspension.unwrap_or("its destination is slow or does not answer").to_owned()
-            }
+        let behind = format!("the backup is {} behind", whole_seconds(self.age_ms() / 1000));
+        if let Some(failure) = self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref()) {
+            return Some(Problem::of_failure(&format!("{behind}; it fails"), failure));
+        }
+        if self.age_ms() < LAG_MS_MAX {
+            return None;
+        }
+
+        let (why, next) = match (self.base_progress, self.suspension) {
+            (Some((done, all)), _) => (
+                format!("{} of a base of {} are stored", exact_bytes(done), exact_bytes(all)),
+                "wait for the base",
+            ),
+            (None, Some(suspension)) => (suspension.to_owned(), "wait for the next base"),
+            (None, None) => ("its destination is slow or does not answer".to_owned(), CHECK_DESTINATION),
         };
-        Some(format!("the backup is {} behind; {why}", whole_seconds(self.age_ms() / 1000)))
+        Some(Problem { cause: format!("{behind}; {why}"), next: next.to_owned() })
+    }
+}
+
+/// What is wrong with the backup, and what the operator should do.
+struct Problem {
+    cause: String,
+    next: String,
+}
+
+impl Problem {
+    fn of_failure(effect: &str, failure: &Error) -> Self {
+        let next = if failure.next.is_empty() { CHECK_DESTINATION } else { &failure.next };
+        Self {
+            cause: format!("{effect}: {}", Error::new(&failure.what, &failure.place, "")),
+            next: format!(
+                "{next}. The server tries again by itself, but a new setting or variable needs a restart"
+            ),
+        }
     }
 }
 
@@ -245,9 +276,11 @@ impl Status {
         }
         facts.written_bytes = writer.written_bytes();
 
-        facts.base_failure = writer.base_failure().map(|error| place.fail(error).what);
-        facts.loss =
-            writer.loss().map(|error| format!("a file is lost, and a new base is not finished: {error}"));
+        facts.base_failure = writer.base_failure().map(|error| place.fail(error));
+        facts.loss = writer.loss().map(|error| {
+            let what = format!("a file is lost, and a new base is not finished: {error}");
+            Error::new(what, "", "wait for the new base, and find out what has removed the file")
+        });
         facts.suspension = writer.suspension();
         facts.restorable_ms = writer.restorable_ms();
         facts.oldest_ms = writer.oldest_ms();
@@ -260,11 +293,7 @@ impl Status {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
         }
 
-        facts.prune_failure = writer
-            .pruned()
-            .as_ref()
-            .err()
-            .map(|error| format!("old backups cannot be removed: {}", place.fail(error).what));
+        facts.prune_failure = writer.pruned().as_ref().err().map(|error| place.fail(error));
     }
 }
 

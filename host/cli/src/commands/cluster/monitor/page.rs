@@ -21,7 +21,7 @@ use nokv_server::monitor::{WithCertificates, not_served};
 use serde_json::{Value as Json, json};
 
 use super::diagnostics;
-use super::view::{GLANCE, View, hot};
+use super::view::{GLANCE, OwnNode, View, hot};
 use crate::process::service::ServiceArgs;
 use crate::store::{Failure, Result};
 
@@ -172,12 +172,16 @@ impl Source for NodeSource {
             .into_iter()
             .find(|(role, left)| *role == "node" && *left < 0 && !has_gateway);
         let expired = expired.and_then(|(role, left)| nokv_net::expiry::warning(role, left));
-        let membership = self.view.last_report().and_then(|report| self.why_unready_in(&report.0));
+        let membership = self.view.last_report().and_then(|report| {
+            let action = report.0.outage().map(|outage| outage.action);
+            let action = action.as_deref().unwrap_or("run nokv cluster status");
+            Some(Condition::new("membership", Severity::Unready, self.why_unready_in(&report.0)?, action))
+        });
         let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
         let mut all = self.own.conditions();
         all.extend(expired.map(|cause| unready("connections", cause, "renew it")));
         all.extend(self.view.unfinished_restore());
-        all.extend(membership.map(|cause| unready("membership", cause, "run nokv cluster status")));
+        all.extend(membership);
         all.extend(lacks_gateway.then(|| {
             unready("gateway", "the Redis gateway of this node is not serving".to_owned(), "see the log")
         }));
@@ -230,8 +234,11 @@ impl Source for NodeSource {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let hot = self.own.stats().map(|stats| hot(&stats));
-        self.own.more().into_iter().chain(self.view.vars(hot)).collect()
+        let own = OwnNode {
+            id: self.progress.id.load(Ordering::Acquire),
+            hot: self.own.stats().map(|stats| hot(&stats)),
+        };
+        self.own.more().into_iter().chain(self.view.vars(Some(own))).collect()
     }
 }
 

@@ -17,8 +17,8 @@ const CLOCK: &str = "clock";
 /// The names of the conditions that the survey derives itself, from fields that earlier releases send too. A
 /// node's own reports of them are skipped.
 const DERIVED: [&str; 5] = ["certificate", "disk", "disk_space", "heartbeats", "shared_ca"];
-const START_NODES: &str = "start the nodes that are down, and check the network between them";
-const FREE_SPACE: &str = "delete data, add a node or enlarge the disks";
+pub(super) const START_NODES: &str = "start the nodes that are down, and check the network between them";
+pub(super) const FREE_SPACE: &str = "delete data, add a node or enlarge the disks";
 
 fn degraded(name: &str, cause: impl Into<String>, action: &str) -> Condition {
     Condition::new(name, Severity::Degraded, cause, action)

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
@@ -41,6 +41,14 @@ pub(super) const GLANCE: Duration = Duration::from_millis(500);
 /// They are asked besides those that the cluster names, and the page shows their other keys.
 type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
 
+/// What only the process of a node knows about it.
+pub(crate) struct OwnNode {
+    /// 0 until it has joined a cluster.
+    pub id: u64,
+    /// The result of [`hot`].
+    pub hot: Option<Json>,
+}
+
 /// A cluster and the result of its last survey.
 pub(crate) struct View {
     surveyor: Surveyor<Wire>,
@@ -60,6 +68,8 @@ pub(crate) struct View {
     summary: Mutex<Json>,
     /// From the last survey of any kind that found a leader of the control region.
     backup_warnings: Mutex<Vec<Condition>>,
+    /// From the same survey: the age of the last moment that a `backup --follow` had stored, and when that was.
+    backup_age: Mutex<Option<(Duration, Instant)>>,
     /// The `/debug/vars` of each node whose metrics address is known.
     vars: Mutex<BTreeMap<u64, Json>>,
 }
@@ -133,6 +143,7 @@ impl View {
             report: Mutex::default(),
             summary: Mutex::default(),
             backup_warnings: Mutex::default(),
+            backup_age: Mutex::default(),
             vars: Mutex::default(),
         })
     }
@@ -142,6 +153,10 @@ impl View {
             (self.members)().iter().filter_map(|member| member["addr"].as_str().map(str::to_owned)).collect();
         let report = Report(self.surveyor.survey_until(hints, is_enough).await);
         report.0.update_backup_warnings(&mut self.backup_warnings.lock());
+        if report.0.has_overview {
+            *self.backup_age.lock() =
+                report.0.backup_age_ms.map(|ms| (Duration::from_millis(ms), Instant::now()));
+        }
         report
     }
 
@@ -263,15 +278,16 @@ impl View {
         shown
     }
 
-    /// Returns the cluster's keys of `/debug/vars`. `hot` is that section of this process, if it is a node.
-    pub(crate) fn vars(&self, hot: Option<Json>) -> impl Iterator<Item = (&'static str, Json)> {
+    /// Returns the cluster's keys of `/debug/vars`. During an outage, the backup has its last known state.
+    pub(crate) fn vars(&self, own: Option<OwnNode>) -> impl Iterator<Item = (&'static str, Json)> {
         let mut cluster = self.to_json();
-        if let Some(hot) = hot {
-            cluster["hot"] = hot;
+        if let Some(OwnNode { id, hot }) = own {
+            cluster["own_node"] = id.into();
+            cluster["hot"] = hot.into();
         }
         let status = if self.backup_warnings().is_empty() { "ok" } else { "err" };
-        let backup =
-            self.report().0.backup_age_ms.map(|ms| json!({"status": status, "age_seconds": ms / 1000}));
+        let age = self.backup_age.lock().map(|(age, at)| age + at.elapsed());
+        let backup = age.map(|age| json!({"status": status, "age_seconds": age.as_secs()}));
         [(CLUSTER_KEY, cluster)].into_iter().chain(backup.map(|backup| (BACKUP_KEY, backup)))
     }
 
@@ -285,9 +301,12 @@ impl View {
             .map(|busy| with_key(json!({"region": busy.region, "per_second": busy.per_second}), &busy.key));
         json!({
             "regions": survey.regions.iter().map(|view| region_json(view, self.shows_keys)).collect::<Vec<_>>(),
-            "nodes": survey.members().map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
+            "nodes": survey.members().filter(|store| store.id() != 0).map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
             "busy_keys": self.shows_keys.then(|| busy_keys.collect::<Json>()),
             "unavailable": survey.why_unavailable(),
+            "outage": conditions_json(survey.outage().as_slice())[0],
+            "implied": survey.implied_by_outage(),
+            "knows_backups": survey.has_overview,
             "troubles": survey.problems(),
             "conditions": conditions_json(&survey.conditions()),
             "tolerated_failures": survey.tolerated_failures(),
