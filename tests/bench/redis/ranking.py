@@ -170,7 +170,7 @@ def main() -> None:
     parser.add_argument("nokv", metavar="NOKV", type=os.path.abspath, help="an optimized nokv")
     parser.add_argument("groups", metavar="GROUP", nargs="*", help="default: all of " + " ".join(GROUPS))
     parser.add_argument("--peer", metavar="PROGRAM", default="valkey-server", help="valkey-server or redis-server")
-    parser.add_argument("--cluster", action="store_true", help="measure three nodes and a gateway")
+    parser.add_argument("--cluster", action="store_true", help="measure three nodes, at a follower's gateway")
     parser.add_argument("--tsv", metavar="FILE", type=Path, help="also write the mean and the worst shape, in µs")
     args = parser.parse_intermixed_args()
     groups = args.groups or list(GROUPS)
@@ -181,18 +181,20 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         if args.cluster:
-            cluster = Cluster(stack, args.nokv, folder)
-            nokv, nodes = cluster.gateway("gateway"), list(cluster.nodes.values())
-            cluster.wait_healthy()
+            cluster = Cluster(stack, args.nokv, folder, has_gateways=True)
+            port = cluster.follower_port()
+            processes = list(cluster.nodes.values())
         else:
-            nokv, nodes = RedisServer(stack, [args.nokv, "redis", "--workdir", folder / "db"], folder / "nokv.log"), []
+            server = RedisServer(stack, [args.nokv, "redis", "--workdir", folder / "db"], folder / "nokv.log")
+            port = server.port
+            processes = [server]
         options = "--bind 127.0.0.1 --appendonly yes --auto-aof-rewrite-percentage 0".split()
         valkey = RedisServer(stack, [args.peer, *options, "--save", "", "--dir", folder], folder / "peer.log")
-        client = stack.enter_context(Client(nokv.port))
+        client = stack.enter_context(Client(port))
         if missing := commands_without_shape(client):
             raise SystemExit(f"commands without a shape: {' '.join(missing)}")
 
-        ours = load([nokv, *nodes], client, groups)
+        ours = load(processes, client, groups)
         if lacking := set(groups) - {group for group, _ in ours}:
             raise SystemExit(f"NoKV refused the data of: {' '.join(sorted(lacking))}")
         peers = load([valkey], stack.enter_context(Client(valkey.port)), groups)

@@ -4,7 +4,7 @@
 ROWS:
   table                the default: transactions, scripts, 16 regions, BullMQ, leaderboard, SUNIONSTORE, cold reads
   embedded             all command workloads on an embedded server; neither side syncs each write
-  cluster              the same on three nodes and a gateway, against one Valkey that syncs every write
+  cluster              the same on three nodes, at a follower's gateway, against one Valkey that syncs every write
   embedded:get,set     selected workloads; likewise cluster:multi,bullmq
   cold                 cold GETs on a slow disk; needs the example cold_reads
 """
@@ -118,9 +118,8 @@ def start_targets(
             targets.append(Target(name, server.port, [server]))
             workloads.fill(targets[-1], load)
             continue
-        cluster = Cluster(stack, nokv, folder)
-        server = cluster.gateway("gateway")
-        targets.append(Target(name, server.port, [server, *cluster.nodes.values()]))
+        cluster = Cluster(stack, nokv, folder, has_gateways=True)
+        targets.append(Target(name, cluster.follower_port(), list(cluster.nodes.values())))
         workloads.fill(targets[-1], load)
         for region in range(1, regions):
             cluster.admin("split", f"k:{region * load.keys // regions:012}")

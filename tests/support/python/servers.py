@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from resp import Client, Failure, Status
+from resp import Client, Failure, ReplyError, Status
 
 T = TypeVar("T")
 
@@ -154,7 +154,10 @@ def admin(nokv: str | Path, addresses: str, *words: str) -> str:
 
 
 class Cluster:
-    """Initialized nodes, with their data and logs in `folder`. `wrap` may change each node's command."""
+    """Initialized nodes, with their data and logs in `folder`. `wrap` may change each node's command.
+
+    With `has_gateways`, each node also serves Redis.
+    """
 
     def __init__(
         self,
@@ -163,14 +166,18 @@ class Cluster:
         folder: Path,
         wrap: Callable[[Sequence[object]], Sequence[object]] = list,
         nodes: int = 3,
+        has_gateways: bool = False,
     ) -> None:
         self.stack, self.nokv, self.folder = stack, nokv, folder
         addresses = {store: f"127.0.0.1:{free_port()}" for store in range(1, nodes + 1)}
         self.addresses = ",".join(addresses.values())
         self.nodes: dict[int, Process] = {}
+        self.redis_ports = {store: free_port() for store in addresses if has_gateways}
         for store, address in addresses.items():
             peers = [f"--peer={other}={at}" for other, at in addresses.items() if other != store]
             command = [nokv, "serve", "--workdir", folder / f"node{store}", "--store-id", store, "--addr", address]
+            if has_gateways:
+                command += ["--redis-addr", f"127.0.0.1:{self.redis_ports[store]}"]
             self.nodes[store] = Process(stack, wrap(command + peers), folder / f"node{store}.log")
         for node in self.nodes.values():
             time.sleep(0.1)
@@ -183,6 +190,25 @@ class Cluster:
 
     def gateway(self, name: str) -> RedisServer:
         return RedisServer(self.stack, [self.nokv, "redis", "--pd-addr", self.addresses], self.folder / f"{name}.log")
+
+    def follower_port(self) -> int:
+        """Waits until one node leads all regions, and returns the Redis port of another: most clients use such a one."""
+
+        def leader() -> int | None:
+            leaders = {region["leader"] for region in self.admin("regions")["regions"]}
+            time.sleep(0.2)
+            return leaders.pop() if len(leaders) == 1 else None
+
+        def answers() -> bool:
+            with contextlib.suppress(OSError, Failure, ReplyError), Client(port, timeout=10) as client:
+                return client.call("PING") == Status(b"PONG")
+            return False
+
+        self.wait_healthy()
+        leading = wait_for(leader, "the leaders to gather")
+        port = next(port for store, port in self.redis_ports.items() if store != leading)
+        wait_for(answers, "a node's gateway to answer")
+        return port
 
     def wait_healthy(self) -> None:
         for node in self.nodes.values():
