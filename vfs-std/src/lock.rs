@@ -63,13 +63,12 @@ impl StdLock {
             }
 
             // The name may have been removed, or made anew, between opening and locking.
-            let id = sys::FileId::of(&file)?;
-            if sys::is_named(id, path)? {
+            if sys::is_named(sys::FileId::of(&file)?, path)? {
                 // On a full disk the id stays unknown; the lock holds all the same.
                 if file.set_len(0).is_ok() {
                     let _ = write_all(&file, format!("{}\n", std::process::id()).as_bytes(), 0);
                 }
-                return Ok(Self { file: Arc::new(file), id });
+                return Ok(Self { id: sys::FileId::of(&file)?, file: Arc::new(file) });
             }
         }
         Err(IoError::new(IoErrorKind::WouldBlock))

@@ -46,10 +46,13 @@ impl Root {
 
     /// Fails if a lock file that is still held was deleted or replaced.
     pub(crate) fn check(&self) -> IoResult<()> {
-        match self.lock.get().and_then(|(file, id, name)| Some((file.upgrade()?, *id, name))) {
-            Some((_open, id, name)) if !sys::is_named(id, name)? => Err(IoError::new(IoErrorKind::Stale)),
-            _ => Ok(()),
+        let Some((file, id, name)) = self.lock.get() else { return Ok(()) };
+        let Some(file) = file.upgrade() else { return Ok(()) };
+        // The remembered id saves a system call. On FAT, the id of a file can change.
+        if sys::is_named(*id, name)? || sys::is_named(sys::FileId::of(&file)?, name)? {
+            return Ok(());
         }
+        Err(IoError::new(IoErrorKind::Stale))
     }
 }
 

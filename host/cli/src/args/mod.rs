@@ -351,8 +351,8 @@ Example:
     /// server's.
     ///
     /// After an interrupted repair, or one through the library, the Redis server finishes the Redis part at
-    /// startup and logs the keys. A missing chunk of a string reads as zeros, as in a sparse bitmap, so only
-    /// repair can detect one that is lost.
+    /// startup and logs the keys. In a sparse bitmap, a missing chunk can read as zeros, so the report of the
+    /// repair may be the only sign of its loss.
     Repair(Repair),
 
     /// Let a copy of a directory replace its original

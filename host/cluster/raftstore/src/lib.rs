@@ -42,7 +42,7 @@
 //! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/redis/flush.rs`, `group/redis/purge.rs` |
 //! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/reads/dead_ranges.rs` |
 //! | Timestamps | No timestamp is issued ahead of cluster time. | `group/control/tso.rs` |
-//! | Timestamps at the leader | A store that leads the control region too takes the timestamps of Redis requests itself. | `store/time/stamps.rs` |
+//! | Timestamps at the leader | A store that leads the control region too takes the timestamps of Redis requests itself. Another leader fetches those of a get. | `store/time/stamps/` |
 //! | Untimed reads | A rarely written region serves Redis reads while their timestamp is still being fetched. Its next write needs a fresh one. | `group/reads/untimed_reads.rs` |
 //! | Cluster time | Raft messages carry a clock estimate, from which a new leader continues. | `store/time/clock.rs` |
 //! | Restores and masters | Stores pass on a fence, and regions refuse everybody but the loader. | `fence/mod.rs` |

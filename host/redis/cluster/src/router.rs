@@ -244,6 +244,10 @@ impl<N: BlockingNet> Expiries for Gateway<N> {
         self.shared.expiry_index.take_earliest()
     }
 
+    fn awaits_entries(&self) -> bool {
+        self.shared.batcher.has_writes()
+    }
+
     fn late_regions(&self) -> MutexGuard<'_, LateRegions> {
         self.shared.late_regions.lock()
     }

@@ -77,6 +77,7 @@ const NO_STD: &[&str] = &["formats", "core", "core/flash", "index-skiplist", "in
 /// Dependencies that are part of the design: where each is used, and what for.
 const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("hashbrown", "core", "tables that nothing iterates"),
+    ("hashbrown", "host/cluster/raftstore", "the rows that a request has read, which nothing iterates"),
     ("hashbrown", "host/redis/lua", "tables of scripts, found by the hash of a value"),
     ("crc", "formats", "CRC-32C where no hardware does it, and the oracle of its tests"),
     ("crc", "host/redis/server", "the slots of Redis Cluster"),

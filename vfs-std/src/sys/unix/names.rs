@@ -190,7 +190,7 @@ pub(crate) fn disk_space(name: &Name) -> IoResult<DiskSpace> {
     Ok(DiskSpace { free_bytes, total_bytes: total_blocks.saturating_mul(stat.f_frsize) })
 }
 
-/// Identifies a file for as long as it is open.
+/// Tells a file from all others that exist at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileId(i128, i128);
 

@@ -283,7 +283,7 @@ pub(crate) fn unlock(file: &File) -> IoResult<()> {
     api::unlock_byte(file, LOCK_AT).map_err(from_io)
 }
 
-/// Identifies a file for as long as it is open.
+/// Tells a file from all others that exist at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileId([u32; 5]);
 

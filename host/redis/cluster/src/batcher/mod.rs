@@ -158,6 +158,11 @@ impl<N: Net> Batcher<N> {
         until_ms == 0 || until_ms <= self.cluster.net().now_ms()
     }
 
+    /// Returns whether a write is queued or in flight.
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.state.lock().lane(true).is_idle()
+    }
+
     /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is
     /// routed.
     pub(crate) fn send<U: Borrow<Unit>>(

@@ -102,6 +102,10 @@ impl Frontend {
         self.0
     }
 
+    pub(crate) fn has_writes_in_flight(&self) -> bool {
+        self.0
+    }
+
     pub(crate) fn close(&self) {
         self.0
     }

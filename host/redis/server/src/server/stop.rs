@@ -33,6 +33,7 @@ fn is_cleaning(state: &State) -> bool {
 
 fn has_commands_in_flight(state: &State) -> bool {
     state.clients.by_id.values().any(|client| client.borrow().is_in_flight())
+        || state.gateway.as_ref().is_some_and(|gateway| gateway.has_writes_in_flight())
 }
 
 /// Ends a server that accepts no more connections. Its replicas still need the stream from the offset

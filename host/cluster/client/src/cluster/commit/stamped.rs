@@ -63,6 +63,8 @@ pub(in crate::cluster) enum Attempt {
     Stamped(u64, Option<stamped::Result>),
     Failed {
         may_have_run: bool,
+        /// The leader has not answered, or has had no timestamps. Otherwise it has refused the command itself.
+        lacks_timestamps: bool,
     },
 }
 
@@ -89,18 +91,17 @@ impl<N: Net> Cluster<N> {
         let (time, result) = match self.try_commit(route, request, None, backoff).await {
             Ok(Answer::Stamped(Stamped { time: Some(time), result })) => (time, result),
             Ok(Answer::TimeRange(time)) => (time, None),
-            Ok(_) => return Attempt::Failed { may_have_run: true },
-            Err(error) => {
-                return Attempt::Failed {
-                    may_have_run: matches!(error, AttemptError::Retry(retry) if retry.lost),
-                };
+            Ok(_) => return Attempt::Failed { may_have_run: true, lacks_timestamps: true },
+            Err(AttemptError::Retry(retry)) => {
+                return Attempt::Failed { may_have_run: retry.lost, lacks_timestamps: !retry.is_redirect() };
             }
+            Err(_) => return Attempt::Failed { may_have_run: false, lacks_timestamps: false },
         };
 
         if time.count == count && self.accept_timestamps(&time, last) {
             Attempt::Stamped(time.first, result)
         } else {
-            Attempt::Failed { may_have_run: result.is_some() }
+            Attempt::Failed { may_have_run: result.is_some(), lacks_timestamps: true }
         }
     }
 
@@ -160,9 +161,11 @@ impl<N: Net> Cluster<N> {
                 Some((first, Some(found)))
             }
             Attempt::Stamped(first, _) => Some((first, None)),
-            Attempt::Failed { .. } => {
-                let from_ms = self.inner.net.now_ms() + FETCH_PAUSE_MS;
-                self.inner.stamps.fetches_from_ms.store(from_ms, Ordering::Relaxed);
+            Attempt::Failed { lacks_timestamps, .. } => {
+                if lacks_timestamps && self.route_with_tso(&route.region.start).is_none() {
+                    let from_ms = self.inner.net.now_ms() + FETCH_PAUSE_MS;
+                    self.inner.stamps.fetches_from_ms.store(from_ms, Ordering::Relaxed);
+                }
                 None
             }
         }

@@ -124,7 +124,7 @@ impl<N: Net> Cluster<N> {
             let first = match self.try_stamped(&route, Command::Run(run.clone()), count, backoff).await {
                 Attempt::Stamped(first, Some(stamped::Result::Ran(ran))) => return Ok((first, Some(ran))),
                 Attempt::Stamped(first, _) => first,
-                Attempt::Failed { may_have_run } => {
+                Attempt::Failed { may_have_run, .. } => {
                     run.repeated = may_have_run && run.writes;
                     self.get_timestamps(count, 0, backoff).await?
                 }

@@ -111,6 +111,10 @@ impl Retry {
         Self { after_ms: Some(0), ..Self::at_once(cause) }
     }
 
+    pub(in crate::cluster) const fn is_redirect(&self) -> bool {
+        self.after_ms.is_none()
+    }
+
     /// Backs off, or returns immediately for a redirect.
     pub(in crate::cluster) async fn wait<N: Net>(self, net: &N, backoff: &mut Backoff) -> Result<()> {
         match self.after_ms {

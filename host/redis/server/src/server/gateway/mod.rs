@@ -335,6 +335,11 @@ impl Frontend {
         }
     }
 
+    /// Returns whether a write is in flight, also if its client has left.
+    pub(crate) fn has_writes_in_flight(&self) -> bool {
+        self.router.expiries().awaits_entries()
+    }
+
     /// Waits briefly for outstanding writes, at shutdown.
     pub(crate) fn close(&self) {
         // Otherwise the peers could not tell this gateway from a frozen one.

@@ -132,6 +132,9 @@ pub trait Expiries {
     /// Returns the spaces that gained expiry index entries since the last call, each with the earliest time.
     fn take_new_expiries(&self) -> Vec<(u8, u64)>;
 
+    /// Returns whether a write waits for a leader's reply, which may name entries for the expiry index.
+    fn awaits_entries(&self) -> bool;
+
     /// The regions that expire their keys apart from the others.
     fn late_regions(&self) -> MutexGuard<'_, LateRegions>;
 
