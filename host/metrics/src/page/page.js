@@ -309,7 +309,7 @@ function health() {
 
 function backup(backup, cluster) {
   if (!backup && cluster && !cluster.knows_backups) return empty("The state of a backup is not known until the cluster is available.");
-  if (!backup && cluster) return empty("No continuous backup runs. Start ", h("code", null, "nokv cluster backup --follow"), ".");
+  if (!backup && cluster) return empty("No continuous backup runs. Start ", h("code", null, "nokv cluster backup --follow DIR --cluster HOST:PORT"), ".");
   if (!backup) return empty("No continuous backup runs. Set ", h("code", null, "nokv-backup"), " in the configuration, and restart the server.");
 
   const states = { ok: ["good", "working"], starting: ["warn", "starting"], standby: ["good", "left to the master"], err: ["bad", "failing"] };
@@ -563,7 +563,8 @@ function all(vars, shown, of, filter) {
       [[h("code", null, path), h("p", { class: "quiet" }, help, info && ` INFO: ${info}`)], value]);
     return rows.length ? [table(null, [[title, "wrap"], ["value"]], rows)] : [];
   });
-  return tables.length ? tables : empty("No figure matches.", vars["NoKV.Redis"] && [" Some fields are only in the reply of ", h("code", null, "INFO everything"), "."]);
+  return tables.length ? tables : empty("No figure matches. Further figures, such as those of a whole cluster, are in the ", h("a", { href: "metrics" }, "metrics"),
+    vars["NoKV.Redis"] && [" and in the reply of ", h("code", null, "INFO everything")], ".");
 }
 
 /** What this process is, for the heading. */
@@ -665,7 +666,7 @@ async function ask() {
     note("own", vars, state.at);
     vars["NoKV.Cluster"]?.nodes.filter((node) => node.vars).forEach((node) => note(node.id, node.vars, state.at));
   } catch {
-    state.missed = "The server does not answer.";
+    state.missed = "The server does not answer: check that its process runs.";
   }
 }
 
