@@ -192,7 +192,7 @@ class Cluster:
         return RedisServer(self.stack, [self.nokv, "redis", "--pd-addr", self.addresses], self.folder / f"{name}.log")
 
     def follower_port(self) -> int:
-        """Waits until one node leads all regions, and returns the Redis port of another: most clients use such a one."""
+        """Waits until one node leads all regions, and returns the Redis port of another, as most clients use."""
 
         def leader() -> int | None:
             leaders = {region["leader"] for region in self.admin("regions")["regions"]}
