@@ -52,6 +52,9 @@ pub const JOURNAL: u8 = 1;
 /// Blocks of a store on raw flash: see `core/flash/src/store/block.rs`. The flash file system has number 1.
 /// An exception to rules 3 and 4: firmware has no room for two writers, so the first write converts a store.
 pub const FLASH_STORE: u8 = 2;
+/// The notice that a chip is being erased: see `core/flash/src/erasure.rs`. It shares the numbers of
+/// [`FLASH_STORE`], so that an earlier release refuses a chip that is half erased.
+pub const FLASH_ERASURE: u8 = 3;
 /// Head of a Redis collection.
 pub const REDIS_HEAD: u8 = 1;
 /// Head of a small Redis collection, followed by its elements.

@@ -78,7 +78,6 @@ fn last_blank(chip: &mut Chip<impl Driver + ?Sized>, blocks: Range<u16>) -> IoRe
 /// Claims the blocks from `first` on.
 pub(crate) fn write(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool, first: u16) -> IoResult<()> {
     let geometry = chip.geometry;
-    let layout = Layout::of(chip.geometry);
     let is_free = |block: &u16| !pool.has(*block, USED | AVOIDED);
     let block = match first {
         _ if chip.is_multiwrite => last_blank(chip, first..pool.blocks().end)?,
@@ -89,8 +88,22 @@ pub(crate) fn write(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool, firs
     if !chip.is_multiwrite {
         pool.erase(chip, block)?;
         // ORDER: a torn claim may be noise, which only this unit tells from foreign data.
-        chip.program(block, geometry.block_bytes - layout.unit, &[0; CHUNK_BYTES][..layout.unit])?;
+        let unit = Layout::of(geometry).unit;
+        chip.program(block, geometry.block_bytes - unit, &[0; CHUNK_BYTES][..unit])?;
     }
     pool.flags[usize::from(block)] = OLDER | AVOIDED;
-    chip.program(block, 0, &BlockHeader::CLAIM.encode(geometry, block)[..layout.data_at])
+    program(chip, block)
+}
+
+/// Claims a chip that is blank, except for the notice of its erasure.
+pub(crate) fn write_on_erased_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> {
+    let scratch = scratch_blocks(chip.geometry);
+    let block = last_blank(chip, scratch.clone())?.unwrap_or(scratch.start);
+    chip.erase(block)?;
+    program(chip, block)
+}
+
+fn program(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<()> {
+    let claim = BlockHeader::CLAIM.encode(chip.geometry, block);
+    chip.program(block, 0, &claim[..Layout::of(chip.geometry).data_at])
 }

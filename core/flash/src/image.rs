@@ -101,13 +101,8 @@ impl Image {
         let memory = Memory(Shared::new(bytes));
         let erase_bytes = geometry.block_bytes;
         let driver = memory.clone();
-        let volume = Volume::mount(Box::new(Chip {
-            geometry,
-            read_bytes: 1,
-            erase_bytes,
-            is_multiwrite: true,
-            driver,
-        }))?;
+        let chip = Chip { geometry, read_bytes: 1, erase_bytes, is_multiwrite: true, driver };
+        let volume = Volume::mount(Box::new(chip), |_| false)?;
         Ok(Self { memory, vfs: FlashVfs::new(volume), write_bytes: geometry.unit_bytes })
     }
 

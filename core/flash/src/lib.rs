@@ -34,6 +34,7 @@ mod chip;
 mod claim;
 mod data;
 mod entry;
+mod erasure;
 mod error;
 mod files;
 mod format;

@@ -11,6 +11,7 @@ use nokv_core::vfs::IoResult;
 
 use crate::MountError;
 use crate::chip::{CHUNK_BYTES, Chip};
+use crate::erasure::{erase_chip, erase_faded_notices, is_interrupted};
 use crate::format::{self, ESCAPED, Header, Op, Record};
 use crate::journal::Cursor;
 use crate::pool::{AVOIDED, NEWER, OLDER, Pool, USED};
@@ -48,16 +49,28 @@ fn is_blank_after(chip: &mut Chip, header: &Header, at: Cursor) -> IoResult<bool
 }
 
 impl Volume {
+    /// Mounts the chip. If `should_erase` accepts the result of that, it erases the chip and mounts it again.
     // Inlined, its buffers would stay on the stack of `main` for good.
     #[inline(never)]
-    pub fn mount(chip: Box<Chip>) -> Result<Self, MountError> {
+    pub fn mount(
+        mut chip: Box<Chip>,
+        should_erase: impl FnOnce(Result<(), MountError>) -> bool,
+    ) -> Result<Self, MountError> {
+        let is_interrupted = is_interrupted(&mut chip)?;
         let mut volume = Self::new(chip);
-        volume.load()?;
+        let mut loaded = volume.load();
+        if is_interrupted || should_erase(loaded) {
+            erase_chip(&mut volume.chip, loaded.is_ok().then_some(&volume.pool))?;
+            volume = Self::new(volume.chip);
+            loaded = volume.load();
+        }
+        loaded?;
+        erase_faded_notices(&mut volume.chip, &mut volume.pool)?;
         Ok(volume)
     }
 
     /// Reads the chip into a new volume.
-    pub fn load(&mut self) -> Result<(), MountError> {
+    fn load(&mut self) -> Result<(), MountError> {
         let mut survey = Survey::of(&mut self.chip)?;
         let headers = core::mem::take(&mut survey.journals);
         self.open_journal(headers.clone(), survey.journal_floor)?;

@@ -11,7 +11,7 @@ use crate::format::{HEADER_BYTES, HEADER_CRC_AT, Header, MAGIC, number};
 use crate::pool::{AVOIDED, OLDER, Pool, STORE, USED};
 use crate::reserve::Reserves;
 use crate::store::block::{BlockHeader, Kind, Layout, Mark, correct};
-use crate::{MountError, claim};
+use crate::{MountError, claim, erasure};
 
 /// The number of claims at which a mount adds no more. A torn claim may read as whole at times, so the next
 /// mount adds a second one.
@@ -38,25 +38,6 @@ pub(crate) fn read_header(
         && resembles_header(&bytes)
         && chip.try_read(block, 4, &mut bytes[4..])?;
     Ok(is_header.then_some(bytes))
-}
-
-/// Erases all that is on the chip.
-pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> {
-    let last = chip.geometry.blocks as u16 - 1;
-    // ORDER: headers first, so that no power cut leaves a journal whose files are erased.
-    for block in 0..last {
-        if read_header(chip, block)?.is_some() {
-            chip.erase(block)?;
-        }
-    }
-    // The claim of a multiwrite chip goes here, so an earlier, torn erase must not count.
-    chip.erase(last)?;
-    for block in 0..last {
-        if !chip.is_blank(block, 0, chip.geometry.block_bytes)? {
-            chip.erase(block)?;
-        }
-    }
-    Ok(())
 }
 
 /// A block of a store and its sequence number. It sorts by seq first.
@@ -98,6 +79,10 @@ impl Survey {
                 refusal = MountError::Damaged { offset: chip.address(block, 0) };
             }
             let flipped = repair_header(&mut bytes).flatten();
+            if erasure::is_notice(&bytes, geometry, block) {
+                survey.flags[usize::from(block)] = AVOIDED;
+                continue;
+            }
             let Some((stored, _)) = Header::parse_location(&bytes)? else { continue };
             if !geometry.extends(stored) {
                 return Err(MountError::GeometryChanged);

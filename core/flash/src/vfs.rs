@@ -11,7 +11,6 @@ use crate::MountError;
 use crate::chip::{Chip, Geometry};
 use crate::shared::Shared;
 use crate::store::open_on_volume;
-use crate::survey::erase_chip;
 use crate::volume::Volume;
 
 fn boxed<F: NorFlash + Send + 'static>(driver: F, is_multiwrite: bool) -> Result<Box<Chip>, MountError> {
@@ -65,7 +64,7 @@ impl FlashVfs {
     /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`]
     /// discards its contents.
     pub fn mount(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, false)?).map(Self::new)
+        Volume::mount(boxed(flash, false)?, |_| false).map(Self::new)
     }
 
     /// As [`FlashVfs::mount`], for a chip whose words may be programmed twice. A reset then costs a store no
@@ -74,15 +73,16 @@ impl FlashVfs {
     /// # Errors
     /// As [`FlashVfs::mount`].
     pub fn mount_multiwrite(flash: impl MultiwriteNorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, true)?).map(Self::new)
+        Volume::mount(boxed(flash, true)?, |_| false).map(Self::new)
     }
 
-    /// Erases everything on the chip and makes an empty file system. Repeat it if a power cut interrupts it.
+    /// Erases everything on the chip and makes an empty file system. After a power cut, the next mount finds
+    /// all of the old contents or none.
     ///
     /// # Errors
     /// [`MountError::UnsupportedChip`] or [`MountError::Driver`].
     pub fn format(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Self::format_chip(boxed(flash, false)?)
+        Volume::mount(boxed(flash, false)?, |_| true).map(Self::new)
     }
 
     /// Mounts the chip, or else formats it if `may_discard` agrees. [`FlashStore`](crate::FlashStore) gives
@@ -94,16 +94,7 @@ impl FlashVfs {
         flash: impl NorFlash + Send + 'static,
         may_discard: impl FnOnce(MountError) -> bool,
     ) -> Result<Self, MountError> {
-        let mut volume = Volume::new(boxed(flash, false)?);
-        match volume.load() {
-            Err(error) if may_discard(error) => Self::format_chip(volume.chip),
-            loaded => loaded.map(|()| Self::new(volume)),
-        }
-    }
-
-    fn format_chip(mut chip: Box<Chip>) -> Result<Self, MountError> {
-        erase_chip(&mut chip)?;
-        Volume::mount(chip).map(Self::new)
+        Volume::mount(boxed(flash, false)?, |mounted| mounted.is_err_and(may_discard)).map(Self::new)
     }
 
     /// How often each block was erased since the chip was formatted. Erases just before a power cut may be

@@ -27,7 +27,7 @@ use nokv_core::vfs::IoResult;
 use crate::chip::{CHUNK_BYTES, Chip, Driver, ERASED, Geometry};
 use crate::format::{HEADER_BYTES, HEADER_CRC_AT, MAGIC, number};
 
-pub(super) const MARK: [u8; 4] = [0x00, 0x5a, 0x00, 0xa5];
+pub(crate) const MARK: [u8; 4] = [0x00, 0x5a, 0x00, 0xa5];
 pub(super) const FRAME_HEAD_BYTES: usize = 4;
 /// The overhead of a frame: its head and its checksum.
 pub(super) const FRAME_BYTES: usize = FRAME_HEAD_BYTES + 4;

@@ -16,8 +16,9 @@ use super::open::store_id;
 use super::segment::Device;
 use crate::MountError;
 use crate::chip::{Chip, Geometry};
+use crate::erasure::{erase_chip, erase_faded_notices, is_interrupted};
 use crate::pool::{Pool, Prefer};
-use crate::survey::{Survey, erase_chip};
+use crate::survey::Survey;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -43,6 +44,27 @@ impl<F: NorFlash> Device for Owned<F> {
     fn take(&self, prefer: Prefer) -> IoResult<u16> {
         self.with(|chip, pool| pool.take(chip, prefer))
     }
+}
+
+/// Finds the used and the free blocks.
+fn survey_chip<F: NorFlash>(chip: &mut Chip<F>) -> core::result::Result<Pool, MountError> {
+    let survey = Survey::of(chip)?;
+    if !survey.journals.is_empty() {
+        return Err(MountError::UnsupportedVersion(crate::format::VERSION));
+    }
+    let mut pool = Pool::new(chip.geometry.blocks);
+    survey.finish(chip, &mut pool)?;
+    Ok(pool)
+}
+
+fn mount_chip<F: NorFlash>(chip: &mut Chip<F>, mode: Mode) -> core::result::Result<Pool, MountError> {
+    if is_interrupted(chip)? || mode == Mode::Format {
+        let old = survey_chip(chip);
+        erase_chip(chip, old.as_ref().ok())?;
+    }
+    let mut pool = survey_chip(chip)?;
+    erase_faded_notices(chip, &mut pool)?;
+    Ok(pool)
 }
 
 /// Why a [`FlashStore`] was not opened, and its driver.
@@ -108,7 +130,8 @@ impl<F: NorFlash> FlashStore<F> {
         Self::open(driver, ram_bytes, Mode::MountMultiwrite)
     }
 
-    /// Erases the chip, and opens an empty store. Repeat it if a power cut interrupts it.
+    /// Erases the chip, and opens an empty store. After a power cut, the next mount finds all of the old keys or
+    /// none.
     ///
     /// # Errors
     /// As [`FlashStore::mount`].
@@ -129,20 +152,10 @@ impl<F: NorFlash> FlashStore<F> {
         };
 
         let mut chip = Chip::new(driver, geometry, mode == Mode::MountMultiwrite);
-        let mut pool = Pool::new(geometry.blocks);
-        let mut mount = || {
-            if mode == Mode::Format {
-                erase_chip(&mut chip)?;
-            }
-            let survey = Survey::of(&mut chip)?;
-            if !survey.journals.is_empty() {
-                return Err(MountError::UnsupportedVersion(crate::format::VERSION));
-            }
-            Ok(survey.finish(&mut chip, &mut pool)?)
+        let pool = match mount_chip(&mut chip, mode) {
+            Ok(pool) => pool,
+            Err(error) => return refuse(error, chip.driver),
         };
-        if let Err(error) = mount() {
-            return refuse(error, chip.driver);
-        }
 
         let mut store = Self(Tree::new(Owned(RefCell::new((chip, pool))), store_id("db"), limits));
         match store.0.open(false) {

@@ -3,6 +3,7 @@
 mod chip;
 mod damage;
 mod files;
+mod formatting;
 mod full;
 mod import;
 mod limits;
