@@ -108,6 +108,7 @@ impl<V: Vfs> Sampler<'_, V> {
     /// The bytes that `write` hides, times its weight.
     pub(super) fn hidden_by_write(&self, write: &SampledWrite) -> Result<u64> {
         let key = write.key.as_ref();
+        let counts_shrinkage = write.kind.has_value() && !self.counts_overwrites;
         let mut old = 0u64;
         'tables: for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
             let mut cursor = table.cursor(UNCACHED);
@@ -125,13 +126,18 @@ impl<V: Vfs> Sampler<'_, V> {
                         break 'tables;
                     }
                     old = old.saturating_add(entry_bytes(table, key, &entry));
+                    // A value shrinks only the one that it replaces. Otherwise a key that is overwritten all
+                    // the time would cost a read in every table, and look as if it had shrunk.
+                    if counts_shrinkage {
+                        break 'tables;
+                    }
                 }
                 cursor.next_entry()?;
             }
         }
 
-        Ok(if write.kind.has_value() && !self.counts_overwrites { shrinkage(old, write.bytes) } else { old }
-            .saturating_mul(write.weight))
+        let hidden = if counts_shrinkage { shrinkage(old, write.bytes) } else { old };
+        Ok(hidden.saturating_mul(write.weight))
     }
 
     /// The bytes that range deletes hide.
