@@ -11,6 +11,7 @@ use crate::backoff::Backoff;
 use crate::blocking::api::{entry_of, expires_at};
 use crate::blocking::snapshot::{plain, span_of};
 use crate::blocking::transaction::ATTEMPTS_MAX;
+use crate::cluster::swapped::Numbering;
 use crate::space::{cluster_key, redis_collection, user_key};
 use crate::{Cluster, ClusterError, ClusterOptions, Feed, Position, Txn, Wire, delete, put};
 
@@ -70,9 +71,7 @@ impl AsyncClient {
     /// # Errors
     /// [`Error::RedisCollection`] if the key holds one. [`Error::Unavailable`] after the deadline.
     pub async fn get(&self, cf: CfId, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        let key = cluster_key(cf, key.as_ref())?;
-        let found = plain(&key, self.cluster.get(key.clone()).await?)?;
-        Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
+        self.cluster.get_plain(cf, key.as_ref()).await?
     }
 
     /// Sets `key`, and returns the commit timestamp.
@@ -81,7 +80,7 @@ impl AsyncClient {
     /// As [`CoreApi::set`](nokv_db::CoreApi::set).
     pub async fn set(&self, cf: CfId, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Seq> {
         let mutation = put(cluster_key(cf, key.as_ref())?, value.as_ref().to_vec());
-        Ok(Seq(self.cluster.write(vec![mutation]).await?))
+        Ok(Seq(self.cluster.write_plain(Some(cf), |_| vec![mutation]).await?))
     }
 
     /// Sets `key` with an expiry time, and returns the commit timestamp.
@@ -100,7 +99,7 @@ impl AsyncClient {
             expires_at: expires_at(expiry, now_ms, self.cluster.clock_offset()),
             ..mutation
         };
-        Ok(Seq(self.cluster.write_with(|now_ms| vec![timed(now_ms)]).await?))
+        Ok(Seq(self.cluster.write_plain(Some(cf), |now_ms| vec![timed(now_ms)]).await?))
     }
 
     /// Removes `key`, and returns the commit timestamp.
@@ -108,7 +107,8 @@ impl AsyncClient {
     /// # Errors
     /// As [`AsyncClient::set`].
     pub async fn del(&self, cf: CfId, key: impl AsRef<[u8]>) -> Result<Seq> {
-        Ok(Seq(self.cluster.write(vec![delete(cluster_key(cf, key.as_ref())?)]).await?))
+        let mutation = delete(cluster_key(cf, key.as_ref())?);
+        Ok(Seq(self.cluster.write_plain(Some(cf), |_| vec![mutation]).await?))
     }
 
     /// Begins a serializable transaction. One that is never committed is a snapshot.
@@ -117,7 +117,8 @@ impl AsyncClient {
     /// [`Error::Unavailable`] after the deadline.
     pub async fn begin(&self) -> Result<AsyncTransaction> {
         let txn = Some(self.cluster.begin_serializable().await?);
-        Ok(AsyncTransaction { cluster: self.cluster.clone(), txn, lender: None })
+        let numbering = self.cluster.numbering().await?;
+        Ok(AsyncTransaction { cluster: self.cluster.clone(), numbering, txn, lender: None })
     }
 
     /// Runs `body` in a transaction and commits that. After a conflict it runs `body` again, up to 100 times.
@@ -160,7 +161,9 @@ impl AsyncClient {
     /// The kind [`NotFound`](nokv_db::ErrorKind::NotFound) if the position is from another or a restored cluster.
     pub async fn watch(&self, options: &IterOptions, from: Position) -> Result<Watch> {
         let feed = self.cluster.changes_since(&span_of(options)?, from).await?;
-        Ok(Watch { cluster: self.cluster.clone(), feed })
+        self.cluster.check_family(options.cf).await?;
+        let position = feed.position().clone();
+        Ok(Watch { cluster: self.cluster.clone(), cf: options.cf, feed, fetched: Vec::new(), position })
     }
 }
 
@@ -168,6 +171,7 @@ impl AsyncClient {
 /// discards the writes.
 pub struct AsyncTransaction {
     cluster: Cluster<Wire>,
+    numbering: Numbering,
     /// `None` only once it is committed or dropped.
     txn: Option<Txn<Wire>>,
     /// Gives the transaction back to [`AsyncClient::transaction`].
@@ -212,7 +216,7 @@ impl AsyncTransaction {
     /// # Errors
     /// As [`AsyncClient::get`].
     pub async fn get(&mut self, cf: CfId, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        let key = cluster_key(cf, key.as_ref())?;
+        let key = self.numbering.key(cf, key.as_ref())?;
         let found = plain(&key, self.txn().get(key.clone()).await?)?;
         Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
@@ -224,7 +228,7 @@ impl AsyncTransaction {
     /// [`Error::InvalidArgument`] after 4,096 separate ranges. [`Error::Unavailable`] after the deadline.
     pub async fn scan(&mut self, options: &IterOptions, limit: usize) -> Result<Vec<(Vec<u8>, Entry)>> {
         let mut rows = Vec::new();
-        let mut rest = Some(span_of(options)?);
+        let mut rest = Some(self.numbering.span(options)?);
         while rows.len() < limit
             && let Some(span) = rest
         {
@@ -246,7 +250,8 @@ impl AsyncTransaction {
     /// # Errors
     /// [`Error::InvalidArgument`] if the key is too long, or the family does not exist.
     pub fn set(&mut self, cf: CfId, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.txn().put(cluster_key(cf, key.as_ref())?, value.as_ref().to_vec().into());
+        let key = self.numbering.key(cf, key.as_ref())?;
+        self.txn().put(key, value.as_ref().to_vec().into());
         Ok(())
     }
 
@@ -262,8 +267,8 @@ impl AsyncTransaction {
         expiry: Expiry,
     ) -> Result<()> {
         let expires_at = expires_at(expiry, self.txn().now_ms(), self.cluster.clock_offset());
-        self.txn()
-            .write(Mutation { expires_at, ..put(cluster_key(cf, key.as_ref())?, value.as_ref().to_vec()) });
+        let key = self.numbering.key(cf, key.as_ref())?;
+        self.txn().write(Mutation { expires_at, ..put(key, value.as_ref().to_vec()) });
         Ok(())
     }
 
@@ -272,7 +277,8 @@ impl AsyncTransaction {
     /// # Errors
     /// As [`AsyncTransaction::set`].
     pub fn del(&mut self, cf: CfId, key: impl AsRef<[u8]>) -> Result<()> {
-        self.txn().delete(cluster_key(cf, key.as_ref())?);
+        let key = self.numbering.key(cf, key.as_ref())?;
+        self.txn().delete(key);
         Ok(())
     }
 
@@ -302,13 +308,18 @@ pub enum Event {
 /// The changes of a range, in commit order.
 pub struct Watch {
     cluster: Cluster<Wire>,
+    cf: CfId,
     feed: Feed<Wire>,
+    /// The changes that the feed has delivered and [`Watch::next`] has not yet returned.
+    fetched: Vec<Change>,
+    /// The position before them.
+    position: Position,
 }
 
 impl Watch {
     /// The position after the returned events. Keep its text to resume later.
     pub const fn position(&self) -> &Position {
-        self.feed.position()
+        &self.position
     }
 
     /// Waits for the next events. If the future is dropped, none is lost.
@@ -318,8 +329,15 @@ impl Watch {
     /// [`Error::Unavailable`], call it again.
     pub async fn next(&mut self) -> Result<Vec<Event>> {
         loop {
-            self.feed.wait(IDLE_MS).await;
-            let changes = self.feed.next().await?;
+            if self.fetched.is_empty() {
+                self.feed.wait(IDLE_MS).await;
+                self.fetched = self.feed.next().await?;
+            }
+            // ORDER: changes from after a `SWAPDB` have brought its shared-state version.
+            self.cluster.check_family(self.cf).await?;
+
+            self.position.clone_from(self.feed.position());
+            let changes = std::mem::take(&mut self.fetched);
             if !changes.is_empty() {
                 return Ok(changes.into_iter().map(|change| self.event_of(change)).collect());
             }

@@ -67,3 +67,47 @@ fn a_blocking_transaction_sets_a_ttl_on_a_directory_and_on_a_cluster() {
         assert!(db.get(b"lease").expect("a read").expect("the lease").expires_at.is_some());
     }
 }
+
+#[test]
+fn the_default_family_is_refused_while_swapdb_has_replaced_it() {
+    let world = World::for_redis(3);
+    let server = world.server();
+    let mut redis = server.connect();
+    let other = world.client.family("other").expect("a family");
+    let is_refused =
+        |error: Option<nokv::Error>| error.is_some_and(|error| error.to_string().contains("SWAPDB"));
+
+    // Each operation is the first after a swap, so it must learn of that by itself.
+    let db = &world.client;
+    let mut batch = nokv::WriteBatch::new();
+    batch.put(CF, b"k", b"lost").expect("a small batch");
+    let operations: [&dyn Fn() -> nokv::Result<()>; 8] = [
+        &|| db.set(b"k", b"lost"),
+        &|| db.del(b"k"),
+        &|| db.write_batch(batch.clone()).map(drop),
+        &|| db.get(b"k").map(drop),
+        &|| db.iter(IterOptions::default()).map(drop),
+        &|| db.snapshot()?.get(CF, b"k").map(drop),
+        &|| db.begin()?.set(CF, b"k", b"lost"),
+        &|| db.begin()?.iter(IterOptions::default()).map(drop),
+    ];
+    for (nth, operation) in operations.into_iter().enumerate() {
+        db.set(b"k", b"kept").expect("a write");
+        assert_eq!(redis.ask("SWAPDB 0 1"), "+OK");
+        assert!(is_refused(operation().err()), "operation {nth}");
+        db.set_cf(other, b"k", b"v").expect("a write to another family");
+        assert_eq!(redis.ask("SWAPDB 0 1"), "+OK");
+        assert_eq!(db.get(b"k").expect("a read").expect("a value").value[..], *b"kept");
+    }
+
+    block_on(async {
+        let db = AsyncClient::new(&world.addresses, client_options(30_000)).expect("a client");
+        let from = db.begin().await.expect("a snapshot").position();
+        let mut watch = db.watch(&IterOptions::default(), from).await.expect("a watch");
+        assert_eq!(redis.pipeline("SWAPDB 0 1\nSELECT 1\nSET k of-database-1"), ["+OK"; 3]);
+        assert!(is_refused(watch.next().await.err()));
+        assert!(is_refused(db.set(CF, "k", "lost").await.err()));
+        assert!(is_refused(db.get(CF, "k").await.err()));
+        assert!(is_refused(db.begin().await.expect("a transaction").del(CF, "k").err()));
+    });
+}

@@ -136,8 +136,8 @@ fn a_transaction_sees_its_own_changes_and_a_failed_one_leaves_none() {
     let changes = "MULTI\nACL SETUSER u on nopass ~* +get\nCONFIG SET stream-node-max-entries 7\nSCRIPT LOAD \"return 1\"";
     let shown = format!("ACL USERS\nCONFIG GET stream-node-max-entries\nSCRIPT EXISTS {RETURN_1}");
     // Together the values exceed the size of a transaction, which only the commit finds out.
-    assert_eq!(one.ask("SETRANGE sparse 7000000 x"), ":7000001");
-    let too_large = (0..10).map(|nth| format!("BITOP NOT big{nth} sparse")).collect::<Vec<_>>().join("\n");
+    let set = "redis.call('SET', KEYS[1], string.rep('x', 7000000))";
+    let too_large = (0..10).map(|nth| format!("EVAL \"{set}\" 1 big{nth}")).collect::<Vec<_>>().join("\n");
     let failed = one.pipeline(&format!("{changes}\n{too_large}\nAUTH u x\nEXEC")).pop().expect("a reply");
     assert!(failed.starts_with("-ERR"), "{failed}");
     for redis in [&mut one, &mut two] {

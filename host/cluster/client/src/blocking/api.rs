@@ -14,7 +14,7 @@ use nokv_db::{
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use super::snapshot::{ClusterSnapshot, plain, span_of};
+use super::snapshot::ClusterSnapshot;
 use super::transaction::ClusterTransaction;
 use crate::cluster::ClockOffset;
 use crate::space::cluster_key;
@@ -72,8 +72,9 @@ impl Client {
         expires_at(expiry, now_ms, self.cluster.clock_offset())
     }
 
-    fn write_one(&self, mutation: Mutation) -> Result<()> {
-        Ok(self.wait(self.cluster.write(vec![mutation])).map(|_| ())?)
+    fn write_one(&self, cf: CfId, build: impl FnOnce(u64) -> Mutation + Send) -> Result<()> {
+        self.wait(self.cluster.write_plain(Some(cf), |now| vec![build(now)]))?;
+        Ok(())
     }
 }
 
@@ -83,12 +84,8 @@ impl CoreApi for Client {
     }
 
     fn set_with_ttl(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
-        let mut mutation = put(cluster_key(CfId::DEFAULT, key)?, value.to_vec());
-        let write = self.cluster.write_with(|now| {
-            mutation.expires_at = self.expires_at(expiry, now);
-            vec![mutation]
-        });
-        Ok(self.wait(write).map(|_| ())?)
+        let mutation = put(cluster_key(CfId::DEFAULT, key)?, value.to_vec());
+        self.write_one(CfId::DEFAULT, |now| Mutation { expires_at: self.expires_at(expiry, now), ..mutation })
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
@@ -100,27 +97,27 @@ impl CoreApi for Client {
     }
 
     fn set_cf(&self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write_one(put(cluster_key(cf, key)?, value.to_vec()))
+        let mutation = put(cluster_key(cf, key)?, value.to_vec());
+        self.write_one(cf, |_| mutation)
     }
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
-        let key = cluster_key(cf, key)?;
-        let found = plain(&key, self.wait(self.cluster.get(key.clone()))?)?;
-        Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
+        self.wait(self.cluster.get_plain(cf, key))?
     }
 
     fn del_cf(&self, cf: CfId, key: &[u8]) -> Result<()> {
-        self.write_one(delete(cluster_key(cf, key)?))
+        let mutation = delete(cluster_key(cf, key)?);
+        self.write_one(cf, |_| mutation)
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        let span = span_of(&options)?;
-        Ok(ClusterSnapshot::take(self)?.pairs(span))
+        ClusterSnapshot::take(self)?.iter(options)
     }
 
     fn write_batch(&self, batch: WriteBatch) -> Result<Seq> {
         let mut mutations = mutations_of(&batch)?;
-        let write = self.cluster.write_with(|now| {
+        let has_default = batch.iter().any(|op| op.key.cf == CfId::DEFAULT);
+        let write = self.cluster.write_plain(has_default.then_some(CfId::DEFAULT), |now| {
             for mutation in mutations.iter_mut().filter(|mutation| mutation.expires_at != 0) {
                 mutation.expires_at = self.expires_at(Expiry::At(mutation.expires_at), now);
             }

@@ -6,8 +6,9 @@ use nokv_proto::v1;
 
 use super::Client;
 use crate::Wire;
+use crate::cluster::swapped::Numbering;
 use crate::cluster::{Page, SnapshotPin, Span};
-use crate::space::{cluster_key, family_span, redis_collection, user_key};
+use crate::space::{family_span, redis_collection, user_key};
 
 /// Passes on the value of the cluster key `key`, unless it is the header of a Redis collection.
 pub(crate) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
@@ -27,28 +28,30 @@ pub(crate) fn span_of(options: &IterOptions) -> Result<Span> {
 pub(super) struct ClusterSnapshot {
     client: Client,
     at: u64,
+    pub(super) numbering: Numbering,
     _pin: SnapshotPin<Wire>,
 }
 
 impl ClusterSnapshot {
     pub(super) fn take(client: &Client) -> Result<Self> {
-        Ok(Self::at(client, client.wait(client.cluster.timestamps(1))?))
+        Self::at(client, client.wait(client.cluster.timestamps(1))?)
     }
 
-    pub(super) fn at(client: &Client, at: u64) -> Self {
-        Self { client: client.clone(), at, _pin: client.cluster.pin_snapshot(at) }
+    pub(super) fn at(client: &Client, at: u64) -> Result<Self> {
+        let numbering = client.wait(client.cluster.numbering())?;
+        Ok(Self { client: client.clone(), at, numbering, _pin: client.cluster.pin_snapshot(at) })
     }
 
     /// Another handle to the same timestamp.
     pub(super) fn again(&self) -> Self {
-        Self::at(&self.client, self.at)
+        Self { client: self.client.clone(), _pin: self.client.cluster.pin_snapshot(self.at), ..*self }
     }
 
     pub(super) fn rows(self, span: Span) -> Rows {
         Rows { snapshot: self, rest: Some(span), page: Vec::new().into_iter() }
     }
 
-    pub(super) fn pairs(self, span: Span) -> BoxedIter {
+    fn pairs(self, span: Span) -> BoxedIter {
         Box::new(
             self.rows(span)
                 .map(|row| row.and_then(|(key, value, _)| Ok((key, value.map_err(|error| *error)?)))),
@@ -58,7 +61,7 @@ impl ClusterSnapshot {
 
 impl CoreSnapshot for ClusterSnapshot {
     fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        let key = cluster_key(cf, key)?;
+        let key = self.numbering.key(cf, key)?;
         let found = self
             .client
             .wait(self.client.cluster.get_many_at(self.at, std::slice::from_ref(&key)))?
@@ -68,7 +71,7 @@ impl CoreSnapshot for ClusterSnapshot {
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        Ok(self.again().pairs(span_of(&options)?))
+        Ok(self.again().pairs(self.numbering.span(&options)?))
     }
 
     fn seq(&self) -> Seq {

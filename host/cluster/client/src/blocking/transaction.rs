@@ -8,7 +8,8 @@ use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, Expiry, IterOp
 use super::Client;
 use super::snapshot::{ClusterSnapshot, plain, span_of};
 use crate::backoff::Backoff;
-use crate::space::{cluster_key, family_span};
+use crate::cluster::swapped::Numbering;
+use crate::space::family_span;
 use crate::{ClusterError, Mutation, Txn, Wire, put, unix_ms};
 
 /// How often a transaction's closure runs before its conflict is returned.
@@ -17,16 +18,18 @@ pub(crate) const ATTEMPTS_MAX: usize = 100;
 pub(super) struct ClusterTransaction<'c> {
     client: &'c Client,
     txn: Txn<Wire>,
+    numbering: Numbering,
     state: TransactionState,
 }
 
 impl<'c> ClusterTransaction<'c> {
     pub(super) fn begin(client: &'c Client) -> Result<Self> {
         let txn = client.wait(client.cluster.begin_serializable())?;
-        let snapshot = ClusterSnapshot::at(client, txn.start());
+        let snapshot = ClusterSnapshot::at(client, txn.start())?;
+        let numbering = snapshot.numbering;
         let state =
             TransactionState::new(move |options| Ok(Box::new(snapshot.again().rows(span_of(options)?))));
-        Ok(Self { client, txn, state })
+        Ok(Self { client, txn, numbering, state })
     }
 
     /// Runs and commits `body` until it does not conflict.
@@ -53,19 +56,19 @@ impl<'c> ClusterTransaction<'c> {
 
 impl CoreTransaction for ClusterTransaction<'_> {
     fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        let key = cluster_key(cf, key)?;
+        let key = self.numbering.key(cf, key)?;
         let found = self.client.wait(self.txn.get(key.clone()))?;
         Ok(plain(&key, found)?.map(|found| Value::owned(found.value.into())))
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
         // Refuse invalid options now, and not at the first row.
-        span_of(&options)?;
+        self.numbering.span(&options)?;
         Ok(Box::new(self.state.iter(options)))
     }
 
     fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
-        self.txn.put(cluster_key(cf, key)?, value.to_vec().into());
+        self.txn.put(self.numbering.key(cf, key)?, value.to_vec().into());
         self.state.write(cf, key, Some(value));
         Ok(())
     }
@@ -73,7 +76,7 @@ impl CoreTransaction for ClusterTransaction<'_> {
     fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
         let now_ms = self.txn.now_ms();
         let expires_at = self.client.expires_at(expiry, now_ms);
-        self.txn.write(Mutation { expires_at, ..put(cluster_key(cf, key)?, value.to_vec()) });
+        self.txn.write(Mutation { expires_at, ..put(self.numbering.key(cf, key)?, value.to_vec()) });
         // The transaction's own reads judge the expiry as of its snapshot.
         let is_live = expires_at == 0 || expires_at > unix_ms(self.txn.start());
         self.state.write(cf, key, is_live.then_some(value));
@@ -81,13 +84,13 @@ impl CoreTransaction for ClusterTransaction<'_> {
     }
 
     fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
-        self.txn.delete(cluster_key(cf, key)?);
+        self.txn.delete(self.numbering.key(cf, key)?);
         self.state.write(cf, key, None);
         Ok(())
     }
 
     fn commit(self: Box<Self>) -> Result<Seq> {
-        let Self { client, mut txn, state } = *self;
+        let Self { client, mut txn, state, .. } = *self;
         let (ranges, expires_at) = state.take_reads();
         for ScannedRange { cf, start, end } in ranges {
             txn.check_range(family_span(cf, &[], &start, end.as_deref())?);

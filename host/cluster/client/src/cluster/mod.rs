@@ -12,6 +12,7 @@
 //! feed/              the change feed
 //! notices            what a client tells the control region about its own work
 //! families           the names of column families
+//! swapped            whether `SWAPDB` has replaced the family `default`
 //! service/           the gRPC API for applications, without its transport
 //! fence              what requests say about restores and masters; reads the rows that record those
 //! gateway/           for Redis gateways: coprocessor requests, the message bus, flushes and counts
@@ -43,6 +44,7 @@ mod notices;
 mod reads;
 pub(crate) mod routing;
 pub(crate) mod service;
+pub(crate) mod swapped;
 mod tso;
 mod txn;
 
@@ -80,6 +82,7 @@ struct Inner<N> {
     shared_version: AtomicU64,
     /// The same for the version of the fence.
     fence_version: AtomicU64,
+    numbering: Mutex<swapped::Numbering>,
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
@@ -140,6 +143,7 @@ impl<N: Net> Cluster<N> {
             written: Mutex::default(),
             shared_version: AtomicU64::new(0),
             fence_version: AtomicU64::new(0),
+            numbering: Mutex::default(),
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),

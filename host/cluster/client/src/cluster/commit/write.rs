@@ -10,6 +10,7 @@
 //! 3. After a lost one-phase response, the client checks the status before it switches to two-phase commit,
 //!    because the write may already have committed.
 
+use nokv_formats::CfId;
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -170,9 +171,22 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// See [`Cluster::write`].
     pub async fn write_with(&self, make: impl FnOnce(u64) -> Vec<Mutation> + Send) -> Result<u64> {
+        self.write_plain(None, make).await
+    }
+
+    /// Like [`Cluster::write_with`]. Fails if `SWAPDB` has replaced the family `cf`.
+    pub(crate) async fn write_plain(
+        &self,
+        cf: Option<CfId>,
+        make: impl FnOnce(u64) -> Vec<Mutation> + Send,
+    ) -> Result<u64> {
         let mut backoff = self.backoff();
         let begun_ms = self.inner.net.now_ms();
         let start = self.checked_timestamps(2, &backoff).await?;
+        if let Some(cf) = cf {
+            self.check_family(cf).await?;
+        }
+
         let mutations = make(nokv_percolator::unix_ms(start));
         if mutations.iter().any(|mutation| mutation.kind() == MutationKind::Check) {
             return Err(ClusterError::Invalid(

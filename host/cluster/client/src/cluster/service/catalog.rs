@@ -7,24 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nokv_formats::CfId;
-use nokv_formats::redis::decode_spaces;
-use nokv_proto::Bytes;
-use nokv_proto::spaces::NUMBERING_KEY;
 use nokv_proto::tonic::Status;
 use parking_lot::Mutex;
 
 use super::{Access, Call, Failure, Result, invalid};
+use crate::cluster::swapped::{Numbering, SWAPPED};
 use crate::net::Net;
 use crate::space::{Space, builtin_family};
 
 /// The most families that one commit creates. More are probably keys in the wrong field.
 const NEW_FAMILIES_MAX: usize = 16;
 
-/// The catalog for one shared-state version. Under version 0, no database has been swapped yet.
+/// The catalog for one shared-state version.
 #[derive(Default)]
 pub(super) struct Catalog {
-    version: u64,
-    is_swapped: bool,
+    numbering: Numbering,
     /// The names that calls have used.
     families: Mutex<BTreeMap<String, CfId>>,
 }
@@ -36,28 +33,21 @@ pub(super) struct Catalogs(Mutex<Arc<Catalog>>);
 impl<N: Net> Call<N> {
     /// Returns the catalog for the highest shared-state version that the client has seen.
     pub(super) async fn catalog(&self) -> Result<Arc<Catalog>> {
-        let version = self.cluster.shared_version();
-        let cached = self.catalogs.0.lock().clone();
-        if cached.version >= version {
-            return Ok(cached);
-        }
-
-        let numbering = self.cluster.get(Bytes::from_static(NUMBERING_KEY)).await?;
-        let spaces = numbering.map(|row| decode_spaces(&row.value)).transpose();
-        let spaces =
-            spaces.map_err(|_| Status::failed_precondition("the numbering of Redis databases is damaged"))?;
-        let is_swapped = spaces.is_some_and(|spaces| spaces[0] != 0);
-
+        let numbering = self.cluster.numbering().await?;
         let mut cached = self.catalogs.0.lock();
-        if cached.version < version {
-            *cached = Arc::new(Catalog { version, is_swapped, families: Mutex::default() });
+        if cached.numbering.version < numbering.version {
+            *cached = Arc::new(Catalog { numbering, families: Mutex::default() });
         }
         Ok(cached.clone())
     }
 
     /// Fails if a timestamp has brought a newer version than that of `catalog`.
     pub(super) fn confirm(&self, catalog: &Catalog) -> Result<()> {
-        if catalog.version < self.cluster.shared_version() { Err(Failure::OldCatalog) } else { Ok(()) }
+        if catalog.numbering.version < self.cluster.shared_version() {
+            Err(Failure::OldCatalog)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the space of the family `name`, if that exists.
@@ -72,12 +62,11 @@ impl<N: Net> Call<N> {
             }
         };
 
-        if family == CfId::DEFAULT && catalog.is_swapped {
+        if catalog.numbering.hides(family) {
             // The databases may have been swapped back, and a refusal takes no timestamp otherwise.
             self.cluster.timestamps(1).await?;
             self.confirm(catalog)?;
-            let why = "SWAPDB has replaced Redis database 0, which holds the keys of the family default: swap it back";
-            return Err(Status::failed_precondition(why).into());
+            return Err(Status::failed_precondition(SWAPPED).into());
         }
         Ok(Some(Space::of_family(family)?))
     }

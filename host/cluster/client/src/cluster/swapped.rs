@@ -1,0 +1,66 @@
+//! Whether `SWAPDB` has replaced Redis database 0, whose keys are those of the column family `default`.
+//!
+//! Plain keys cannot follow a swap, so clients refuse that family until the databases are swapped back. The answer
+//! changes only with the shared-state version, which comes with every timestamp, so it is cached by version.
+
+use nokv_formats::CfId;
+use nokv_formats::redis::decode_spaces;
+use nokv_proto::Bytes;
+use nokv_proto::spaces::NUMBERING_KEY;
+
+use super::Cluster;
+use crate::error::{ClusterError, Result};
+use crate::net::Net;
+
+pub(super) const SWAPPED: &str =
+    "SWAPDB has replaced Redis database 0, which holds the keys of the family default: swap it back";
+
+/// The numbering of the Redis databases at one shared-state version. Under version 0, none has been swapped yet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Numbering {
+    pub(crate) version: u64,
+    is_swapped: bool,
+}
+
+impl Numbering {
+    /// Whether the keys of `cf` are now those of another Redis database than 0.
+    pub(crate) fn hides(self, cf: CfId) -> bool {
+        self.is_swapped && cf == CfId::DEFAULT
+    }
+
+    pub(crate) fn check(self, cf: CfId) -> Result<()> {
+        if self.hides(cf) { Err(ClusterError::Invalid(SWAPPED.to_owned())) } else { Ok(()) }
+    }
+}
+
+impl<N: Net> Cluster<N> {
+    /// Returns the numbering for the highest shared-state version that this client has seen.
+    pub(crate) async fn numbering(&self) -> Result<Numbering> {
+        let version = self.shared_version();
+        let cached = *self.inner.numbering.lock();
+        if cached.version >= version {
+            return Ok(cached);
+        }
+
+        let row = Box::pin(self.get(Bytes::from_static(NUMBERING_KEY))).await?;
+        let spaces = row.map(|row| decode_spaces(&row.value)).transpose();
+        let spaces = spaces
+            .map_err(|_| ClusterError::Invalid("the numbering of Redis databases is damaged".to_owned()))?;
+
+        let mut cached = self.inner.numbering.lock();
+        if cached.version < version {
+            *cached = Numbering { version, is_swapped: spaces.is_some_and(|spaces| spaces[0] != 0) };
+        }
+        Ok(*cached)
+    }
+
+    /// Fails if `SWAPDB` has replaced `cf`. Call it after an operation has got its timestamp.
+    pub(crate) async fn check_family(&self, cf: CfId) -> Result<()> {
+        if cf != CfId::DEFAULT || !self.numbering().await?.hides(cf) {
+            return Ok(());
+        }
+        // The databases may have been swapped back, which a read without a timestamp would never learn.
+        Box::pin(self.timestamps(1)).await?;
+        self.numbering().await?.check(cf)
+    }
+}
