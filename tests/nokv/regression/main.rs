@@ -3,6 +3,7 @@
 
 mod gateway_simulation;
 mod golden;
+mod golden_0_10;
 mod golden_0_9;
 mod golden_packed;
 
