@@ -12,11 +12,11 @@ use nokv_core::formats::versions::FLASH_ERASURE;
 use nokv_core::vfs::IoResult;
 
 use crate::chip::{CHUNK_BYTES, Chip, Driver, ERASED, Geometry};
-use crate::claim;
 use crate::format::{HEADER_BYTES, HEADER_CRC_AT};
-use crate::pool::{AVOIDED, OLDER, Pool, USED};
+use crate::pool::{AVOIDED, NEWER, OLDER, Pool, STORE, USED};
 use crate::store::block::{BlockHeader, Layout, MARK, Mark};
-use crate::survey::{read_header, repair_header};
+use crate::survey::{read_header, repair_header, resembles_header};
+use crate::{MountError, claim};
 
 fn notice(geometry: Geometry, block: u16) -> [u8; CHUNK_BYTES] {
     let mut bytes = BlockHeader::CLAIM.encode(geometry, block);
@@ -35,30 +35,40 @@ fn mark(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<Mark> {
     Mark::read(chip, block, Layout::of(chip.geometry).retired_at())
 }
 
+fn has_notice(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<bool> {
+    let Some(mut header) = read_header(chip, block)? else { return Ok(false) };
+    Ok(repair_header(&mut header).is_some() && is_notice(&header, chip.geometry, block))
+}
+
 /// Has a power cut interrupted [`erase_chip`]?
+#[inline(never)]
 pub(crate) fn is_interrupted(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<bool> {
     for block in 0..chip.geometry.blocks as u16 {
-        if let Some(mut header) = read_header(chip, block)?
-            && repair_header(&mut header).is_some()
-            && is_notice(&header, chip.geometry, block)
-            && mark(chip, block)? == Mark::Whole
-        {
+        if has_notice(chip, block)? && mark(chip, block)? == Mark::Whole {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Chooses a block for the notice, which the contents of the chip do not need. Foreign data needs no notice,
-/// and a torn one would make it look like a damaged store.
-fn spare_block(chip: &mut Chip<impl Driver + ?Sized>, pool: Option<&Pool>) -> IoResult<Option<u16>> {
-    if let Some(pool) = pool {
-        // Only an interrupted write leaves no block free, and it has written the newest one.
-        let free = pool.blocks().filter(|block| !pool.has(*block, USED));
-        return Ok(Some(free.min_by_key(|block| pool.has(*block, AVOIDED)).unwrap_or(pool.turn)));
+/// Chooses the block for a notice on a chip that has mounted. An earlier notice must stay until this one is whole.
+fn spare_block(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<u16> {
+    // ORDER: a newer journal may read as complete at the next mount, and then needs blocks that are free now.
+    pool.erase_all(chip, NEWER)?;
+    for taken in [USED | AVOIDED, USED] {
+        for block in pool.blocks().filter(|block| !pool.has(*block, taken)) {
+            if !has_notice(chip, block)? {
+                return Ok(block);
+            }
+        }
     }
+    // Only interrupted writes leave no block free, so the newest block is the most likely to be garbage.
+    Ok(pool.turn)
+}
 
-    // The headers stay, so that an earlier notice still counts, and a refused chip is still refused.
+/// The same for a chip that was refused. Its headers stay, so that it is still refused and an earlier notice still
+/// counts. Foreign data gets no notice, because a torn one would make it look like a damaged store.
+fn block_without_header(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<Option<u16>> {
     let mut spare = 0;
     let mut is_foreign = true;
     for block in 0..chip.geometry.blocks as u16 {
@@ -70,12 +80,20 @@ fn spare_block(chip: &mut Chip<impl Driver + ?Sized>, pool: Option<&Pool>) -> Io
     Ok((!is_foreign).then_some(spare))
 }
 
-/// Erases all that is on the chip. `pool` is that of a mount, if one has succeeded.
-pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>, pool: Option<&Pool>) -> IoResult<()> {
+/// Erases all that is on the chip. `mounted` is the result of a mount.
+#[inline(never)]
+pub(crate) fn erase_chip(
+    chip: &mut Chip<impl Driver + ?Sized>,
+    mounted: Result<&mut Pool, MountError>,
+) -> IoResult<()> {
     let geometry = chip.geometry;
     let layout = Layout::of(geometry);
 
-    let spare = spare_block(chip, pool)?;
+    let spare = match mounted {
+        Ok(pool) => Some(spare_block(chip, pool)?),
+        Err(MountError::Driver(error)) => return Err(error),
+        Err(_) => block_without_header(chip)?,
+    };
     if let Some(spare) = spare {
         chip.erase(spare)?;
         let mut bytes = notice(geometry, spare);
@@ -99,15 +117,18 @@ pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>, pool: Option<&Po
     chip.erase(spare)
 }
 
-/// Erases each free block that has a mark, and a header with no zero bit that a notice lacks.
+/// Erases each block that has a mark, and a header with no zero bit that a notice lacks.
+#[inline(never)]
 pub(crate) fn erase_faded_notices(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<()> {
     for block in pool.blocks() {
         let mut found = [0; HEADER_BYTES];
-        if !pool.has(block, USED | OLDER)
+        if !pool.has(block, STORE | OLDER)
             && mark(chip, block)? != Mark::Blank
             && chip.try_read(block, 0, &mut found)?
             && found != [ERASED; HEADER_BYTES]
             && found.iter().zip(notice(chip.geometry, block)).all(|(found, whole)| !found & whole == 0)
+            // The data of a file can be anything, except for the start of a header.
+            && (resembles_header(&found) || !pool.has(block, USED | AVOIDED))
         {
             pool.erase(chip, block)?;
         }

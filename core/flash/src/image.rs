@@ -102,7 +102,7 @@ impl Image {
         let erase_bytes = geometry.block_bytes;
         let driver = memory.clone();
         let chip = Chip { geometry, read_bytes: 1, erase_bytes, is_multiwrite: true, driver };
-        let volume = Volume::mount(Box::new(chip), |_| false)?;
+        let volume = Volume::mount(Box::new(chip), &mut |_| false)?;
         Ok(Self { memory, vfs: FlashVfs::new(volume), write_bytes: geometry.unit_bytes })
     }
 

@@ -61,6 +61,8 @@ pub(crate) struct Survey {
     /// The largest recorded size, without that in the claims of this size.
     known_blocks: usize,
     claims: usize,
+    /// Whether a format has begun. It has claimed the chip, and another claim could take the block of its notice.
+    has_notice: bool,
     reserves: Reserves,
 }
 
@@ -80,7 +82,7 @@ impl Survey {
             }
             let flipped = repair_header(&mut bytes).flatten();
             if erasure::is_notice(&bytes, geometry, block) {
-                survey.flags[usize::from(block)] = AVOIDED;
+                survey.has_notice = true;
                 continue;
             }
             let Some((stored, _)) = Header::parse_location(&bytes)? else { continue };
@@ -163,7 +165,7 @@ impl Survey {
         pool.journal_floor = self.journal_floor;
         pool.update_wear_min();
         pool.reserves = self.reserves;
-        if self.known_blocks < chip.geometry.blocks && self.claims < CLAIMS_MAX {
+        if self.known_blocks < chip.geometry.blocks && self.claims < CLAIMS_MAX && !self.has_notice {
             claim::write(chip, pool, self.known_blocks as u16)?;
         }
         Ok(())

@@ -64,7 +64,7 @@ impl FlashVfs {
     /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`]
     /// discards its contents.
     pub fn mount(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, false)?, |_| false).map(Self::new)
+        Volume::mount(boxed(flash, false)?, &mut |_| false).map(Self::new)
     }
 
     /// As [`FlashVfs::mount`], for a chip whose words may be programmed twice. A reset then costs a store no
@@ -73,7 +73,7 @@ impl FlashVfs {
     /// # Errors
     /// As [`FlashVfs::mount`].
     pub fn mount_multiwrite(flash: impl MultiwriteNorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, true)?, |_| false).map(Self::new)
+        Volume::mount(boxed(flash, true)?, &mut |_| false).map(Self::new)
     }
 
     /// Erases everything on the chip and makes an empty file system. After a power cut, the next mount finds
@@ -82,7 +82,7 @@ impl FlashVfs {
     /// # Errors
     /// [`MountError::UnsupportedChip`] or [`MountError::Driver`].
     pub fn format(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, false)?, |_| true).map(Self::new)
+        Volume::mount(boxed(flash, false)?, &mut |_| true).map(Self::new)
     }
 
     /// Mounts the chip, or else formats it if `may_discard` agrees. [`FlashStore`](crate::FlashStore) gives
@@ -94,7 +94,11 @@ impl FlashVfs {
         flash: impl NorFlash + Send + 'static,
         may_discard: impl FnOnce(MountError) -> bool,
     ) -> Result<Self, MountError> {
-        Volume::mount(boxed(flash, false)?, |mounted| mounted.is_err_and(may_discard)).map(Self::new)
+        let mut may_discard = Some(may_discard);
+        let mut should_erase = |mounted: Result<(), _>| {
+            mounted.is_err_and(|error| may_discard.take().is_some_and(|asked| asked(error)))
+        };
+        Volume::mount(boxed(flash, false)?, &mut should_erase).map(Self::new)
     }
 
     /// How often each block was erased since the chip was formatted. Erases just before a power cut may be

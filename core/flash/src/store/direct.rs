@@ -59,8 +59,8 @@ fn survey_chip<F: NorFlash>(chip: &mut Chip<F>) -> core::result::Result<Pool, Mo
 
 fn mount_chip<F: NorFlash>(chip: &mut Chip<F>, mode: Mode) -> core::result::Result<Pool, MountError> {
     if is_interrupted(chip)? || mode == Mode::Format {
-        let old = survey_chip(chip);
-        erase_chip(chip, old.as_ref().ok())?;
+        let mut old = survey_chip(chip);
+        erase_chip(chip, old.as_mut().map_err(|error| *error))?;
     }
     let mut pool = survey_chip(chip)?;
     erase_faded_notices(chip, &mut pool)?;

@@ -11,7 +11,6 @@ use crate::backoff::Backoff;
 use crate::blocking::api::{entry_of, expires_at};
 use crate::blocking::snapshot::{plain, span_of};
 use crate::blocking::transaction::ATTEMPTS_MAX;
-use crate::cluster::swapped::Numbering;
 use crate::space::{cluster_key, redis_collection, user_key};
 use crate::{Cluster, ClusterError, ClusterOptions, Feed, Position, Txn, Wire, delete, put};
 
@@ -71,7 +70,9 @@ impl AsyncClient {
     /// # Errors
     /// [`Error::RedisCollection`] if the key holds one. [`Error::Unavailable`] after the deadline.
     pub async fn get(&self, cf: CfId, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        self.cluster.get_plain(cf, key.as_ref()).await?
+        let key = cluster_key(cf, key.as_ref())?;
+        let found = plain(&key, self.cluster.get_plain(cf, key.clone()).await?)?;
+        Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 
     /// Sets `key`, and returns the commit timestamp.
@@ -117,8 +118,7 @@ impl AsyncClient {
     /// [`Error::Unavailable`] after the deadline.
     pub async fn begin(&self) -> Result<AsyncTransaction> {
         let txn = Some(self.cluster.begin_serializable().await?);
-        let numbering = self.cluster.numbering().await?;
-        Ok(AsyncTransaction { cluster: self.cluster.clone(), numbering, txn, lender: None })
+        Ok(AsyncTransaction { cluster: self.cluster.clone(), txn, lender: None })
     }
 
     /// Runs `body` in a transaction and commits that. After a conflict it runs `body` again, up to 100 times.
@@ -171,7 +171,6 @@ impl AsyncClient {
 /// discards the writes.
 pub struct AsyncTransaction {
     cluster: Cluster<Wire>,
-    numbering: Numbering,
     /// `None` only once it is committed or dropped.
     txn: Option<Txn<Wire>>,
     /// Gives the transaction back to [`AsyncClient::transaction`].
@@ -194,7 +193,7 @@ fn not_returned() -> Error {
 }
 
 async fn commit(txn: Txn<Wire>) -> Result<Seq> {
-    match txn.commit().await {
+    match txn.commit_plain().await {
         // A deadlock victim has written nothing either.
         Err(error) if error.is_contention() => Err(Error::Conflict),
         committed => Ok(Seq(committed?)),
@@ -216,7 +215,8 @@ impl AsyncTransaction {
     /// # Errors
     /// As [`AsyncClient::get`].
     pub async fn get(&mut self, cf: CfId, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        let key = self.numbering.key(cf, key.as_ref())?;
+        let key = cluster_key(cf, key.as_ref())?;
+        self.cluster.check_family(cf).await?;
         let found = plain(&key, self.txn().get(key.clone()).await?)?;
         Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
@@ -227,8 +227,9 @@ impl AsyncTransaction {
     /// # Errors
     /// [`Error::InvalidArgument`] after 4,096 separate ranges. [`Error::Unavailable`] after the deadline.
     pub async fn scan(&mut self, options: &IterOptions, limit: usize) -> Result<Vec<(Vec<u8>, Entry)>> {
+        self.cluster.check_family(options.cf).await?;
         let mut rows = Vec::new();
-        let mut rest = Some(self.numbering.span(options)?);
+        let mut rest = Some(span_of(options)?);
         while rows.len() < limit
             && let Some(span) = rest
         {
@@ -250,7 +251,7 @@ impl AsyncTransaction {
     /// # Errors
     /// [`Error::InvalidArgument`] if the key is too long, or the family does not exist.
     pub fn set(&mut self, cf: CfId, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        let key = self.numbering.key(cf, key.as_ref())?;
+        let key = cluster_key(cf, key.as_ref())?;
         self.txn().put(key, value.as_ref().to_vec().into());
         Ok(())
     }
@@ -267,7 +268,7 @@ impl AsyncTransaction {
         expiry: Expiry,
     ) -> Result<()> {
         let expires_at = expires_at(expiry, self.txn().now_ms(), self.cluster.clock_offset());
-        let key = self.numbering.key(cf, key.as_ref())?;
+        let key = cluster_key(cf, key.as_ref())?;
         self.txn().write(Mutation { expires_at, ..put(key, value.as_ref().to_vec()) });
         Ok(())
     }
@@ -277,7 +278,7 @@ impl AsyncTransaction {
     /// # Errors
     /// As [`AsyncTransaction::set`].
     pub fn del(&mut self, cf: CfId, key: impl AsRef<[u8]>) -> Result<()> {
-        let key = self.numbering.key(cf, key.as_ref())?;
+        let key = cluster_key(cf, key.as_ref())?;
         self.txn().delete(key);
         Ok(())
     }

@@ -17,8 +17,6 @@ mod error;
 pub mod internal;
 mod net;
 mod options;
-#[cfg(feature = "wire")]
-mod plain;
 pub mod space;
 #[cfg(feature = "wire")]
 mod wire;

@@ -88,7 +88,7 @@ fn the_default_family_is_refused_while_swapdb_has_replaced_it() {
         &|| db.get(b"k").map(drop),
         &|| db.iter(IterOptions::default()).map(drop),
         &|| db.snapshot()?.get(CF, b"k").map(drop),
-        &|| db.begin()?.set(CF, b"k", b"lost"),
+        &|| db.transaction(&mut |tx| tx.set(CF, b"k", b"lost")),
         &|| db.begin()?.iter(IterOptions::default()).map(drop),
     ];
     for (nth, operation) in operations.into_iter().enumerate() {
@@ -108,6 +108,6 @@ fn the_default_family_is_refused_while_swapdb_has_replaced_it() {
         assert!(is_refused(watch.next().await.err()));
         assert!(is_refused(db.set(CF, "k", "lost").await.err()));
         assert!(is_refused(db.get(CF, "k").await.err()));
-        assert!(is_refused(db.begin().await.expect("a transaction").del(CF, "k").err()));
+        assert!(is_refused(db.transaction(async |mut tx| tx.del(CF, "k")).await.err()));
     });
 }

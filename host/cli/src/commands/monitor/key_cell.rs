@@ -36,6 +36,15 @@ pub(super) fn key_cell(key: &[u8], width: usize) -> String {
     cell
 }
 
+/// Escapes the characters that show nothing or change the direction of a line.
+pub(crate) fn with_invisible_escaped(text: &str) -> String {
+    let spelled = |character: char| match character.width() {
+        Some(0) | None if !is_visible_mark(character) => clip(character.to_string().as_bytes(), usize::MAX),
+        _ => character.to_string(),
+    };
+    text.chars().map(spelled).collect()
+}
+
 fn is_visible_mark(character: char) -> bool {
     // Unicode's default ignorable code points, such as bidi overrides and variation selectors.
     let is_ignorable = matches!(

@@ -3,7 +3,7 @@
 #[cfg(feature = "cluster")]
 pub(crate) mod hot_keys;
 pub(crate) mod inspect;
-mod key_cell;
+pub(crate) mod key_cell;
 pub(crate) mod options;
 pub(crate) mod regions;
 pub(crate) mod remote;

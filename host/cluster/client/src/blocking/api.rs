@@ -14,7 +14,7 @@ use nokv_db::{
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use super::snapshot::ClusterSnapshot;
+use super::snapshot::{ClusterSnapshot, plain};
 use super::transaction::ClusterTransaction;
 use crate::cluster::ClockOffset;
 use crate::space::cluster_key;
@@ -72,6 +72,10 @@ impl Client {
         expires_at(expiry, now_ms, self.cluster.clock_offset())
     }
 
+    pub(super) fn check_family(&self, cf: CfId) -> Result<()> {
+        Ok(self.wait(self.cluster.check_family(cf))?)
+    }
+
     fn write_one(&self, cf: CfId, build: impl FnOnce(u64) -> Mutation + Send) -> Result<()> {
         self.wait(self.cluster.write_plain(Some(cf), |now| vec![build(now)]))?;
         Ok(())
@@ -102,7 +106,9 @@ impl CoreApi for Client {
     }
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
-        self.wait(self.cluster.get_plain(cf, key))?
+        let key = cluster_key(cf, key)?;
+        let found = plain(&key, self.wait(self.cluster.get_plain(cf, key.clone()))?)?;
+        Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 
     fn del_cf(&self, cf: CfId, key: &[u8]) -> Result<()> {

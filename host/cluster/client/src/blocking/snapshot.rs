@@ -6,9 +6,8 @@ use nokv_proto::v1;
 
 use super::Client;
 use crate::Wire;
-use crate::cluster::swapped::Numbering;
 use crate::cluster::{Page, SnapshotPin, Span};
-use crate::space::{family_span, redis_collection, user_key};
+use crate::space::{cluster_key, family_span, redis_collection, user_key};
 
 /// Passes on the value of the cluster key `key`, unless it is the header of a Redis collection.
 pub(crate) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
@@ -28,23 +27,21 @@ pub(crate) fn span_of(options: &IterOptions) -> Result<Span> {
 pub(super) struct ClusterSnapshot {
     client: Client,
     at: u64,
-    pub(super) numbering: Numbering,
     _pin: SnapshotPin<Wire>,
 }
 
 impl ClusterSnapshot {
     pub(super) fn take(client: &Client) -> Result<Self> {
-        Self::at(client, client.wait(client.cluster.timestamps(1))?)
+        Ok(Self::at(client, client.wait(client.cluster.timestamps(1))?))
     }
 
-    pub(super) fn at(client: &Client, at: u64) -> Result<Self> {
-        let numbering = client.wait(client.cluster.numbering())?;
-        Ok(Self { client: client.clone(), at, numbering, _pin: client.cluster.pin_snapshot(at) })
+    pub(super) fn at(client: &Client, at: u64) -> Self {
+        Self { client: client.clone(), at, _pin: client.cluster.pin_snapshot(at) }
     }
 
     /// Another handle to the same timestamp.
     pub(super) fn again(&self) -> Self {
-        Self { client: self.client.clone(), _pin: self.client.cluster.pin_snapshot(self.at), ..*self }
+        Self::at(&self.client, self.at)
     }
 
     pub(super) fn rows(self, span: Span) -> Rows {
@@ -61,7 +58,8 @@ impl ClusterSnapshot {
 
 impl CoreSnapshot for ClusterSnapshot {
     fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        let key = self.numbering.key(cf, key)?;
+        self.client.check_family(cf)?;
+        let key = cluster_key(cf, key)?;
         let found = self
             .client
             .wait(self.client.cluster.get_many_at(self.at, std::slice::from_ref(&key)))?
@@ -71,7 +69,8 @@ impl CoreSnapshot for ClusterSnapshot {
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        Ok(self.again().pairs(self.numbering.span(&options)?))
+        self.client.check_family(options.cf)?;
+        Ok(self.again().pairs(span_of(&options)?))
     }
 
     fn seq(&self) -> Seq {

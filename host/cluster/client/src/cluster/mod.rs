@@ -44,7 +44,7 @@ mod notices;
 mod reads;
 pub(crate) mod routing;
 pub(crate) mod service;
-pub(crate) mod swapped;
+mod swapped;
 mod tso;
 mod txn;
 

@@ -17,25 +17,21 @@ pub(super) const SWAPPED: &str =
 
 /// The numbering of the Redis databases at one shared-state version. Under version 0, none has been swapped yet.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Numbering {
-    pub(crate) version: u64,
+pub(super) struct Numbering {
+    pub(super) version: u64,
     is_swapped: bool,
 }
 
 impl Numbering {
     /// Whether the keys of `cf` are now those of another Redis database than 0.
-    pub(crate) fn hides(self, cf: CfId) -> bool {
+    pub(super) fn hides(self, cf: CfId) -> bool {
         self.is_swapped && cf == CfId::DEFAULT
-    }
-
-    pub(crate) fn check(self, cf: CfId) -> Result<()> {
-        if self.hides(cf) { Err(ClusterError::Invalid(SWAPPED.to_owned())) } else { Ok(()) }
     }
 }
 
 impl<N: Net> Cluster<N> {
     /// Returns the numbering for the highest shared-state version that this client has seen.
-    pub(crate) async fn numbering(&self) -> Result<Numbering> {
+    pub(super) async fn numbering(&self) -> Result<Numbering> {
         let version = self.shared_version();
         let cached = *self.inner.numbering.lock();
         if cached.version >= version {
@@ -61,6 +57,19 @@ impl<N: Net> Cluster<N> {
         }
         // The databases may have been swapped back, which a read without a timestamp would never learn.
         Box::pin(self.timestamps(1)).await?;
-        self.numbering().await?.check(cf)
+        if self.numbering().await?.hides(cf) {
+            Err(ClusterError::Invalid(SWAPPED.to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Like [`Cluster::get`]. Fails if `SWAPDB` has replaced `cf`, the family of `key`.
+    #[cfg(feature = "wire")]
+    pub(crate) async fn get_plain(&self, cf: CfId, key: Bytes) -> Result<Option<nokv_proto::v1::Value>> {
+        let found = self.get(key).await?;
+        // ORDER: the read may have brought a newer shared-state version.
+        self.check_family(cf).await?;
+        Ok(found)
     }
 }

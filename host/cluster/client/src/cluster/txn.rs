@@ -116,6 +116,17 @@ impl<N: Net> Txn<N> {
         unix_ms(self.start()) + self.cluster.net().now_ms().saturating_sub(self.begun_ms)
     }
 
+    /// Like [`Txn::commit`]. Fails if it writes to the family `default`, and `SWAPDB` has replaced that.
+    #[cfg(feature = "wire")]
+    pub(crate) async fn commit_plain(self) -> Result<u64> {
+        let cf = nokv_formats::CfId::DEFAULT;
+        let family = crate::space::family_span(cf, &[], &[], None)?;
+        if self.writes.range(family.start..family.end).next().is_some() {
+            self.cluster.check_family(cf).await?;
+        }
+        self.commit().await
+    }
+
     /// Applies [`Txn::check`] to every key that later point reads access. Scans are not checked: see
     /// [`Cluster::begin_serializable`].
     pub const fn check_reads(&mut self) {

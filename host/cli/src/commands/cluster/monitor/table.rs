@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use nokv_client::space;
 
+use crate::commands::monitor::key_cell::with_invisible_escaped;
 use crate::output::table::{Column, lines};
 use crate::records::tsv;
 
@@ -28,8 +29,9 @@ pub(crate) fn cell(boundary: &str) -> String {
     if boundary.is_empty() {
         return "-".to_owned();
     }
+    let boundary = with_invisible_escaped(boundary);
     if boundary.chars().count() <= KEY_WIDTH {
-        return boundary.to_owned();
+        return boundary;
     }
     boundary.chars().take(KEY_WIDTH - 2).chain("..".chars()).collect()
 }
@@ -49,6 +51,11 @@ pub(crate) fn table(out: &mut dyn Write, head: &[&str], rows: &[Vec<String>]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_escapes_what_would_turn_its_line_around() {
+        assert_eq!(cell(&boundary("\x01ö\u{202e}".as_bytes())), r"ö\xe2\x80\xae");
+    }
 
     #[test]
     fn long_keys_are_cut_only_in_cells() {
