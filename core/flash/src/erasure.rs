@@ -40,9 +40,12 @@ fn has_notice(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<boo
     Ok(repair_header(&mut header).is_some() && is_notice(&header, chip.geometry, block))
 }
 
-/// Has a power cut interrupted [`erase_chip`]?
+/// Has a power cut interrupted [`erase_chip`]? `pool` is that of a mount, if one has succeeded.
 #[inline(never)]
-pub(crate) fn is_interrupted(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<bool> {
+pub(crate) fn is_interrupted(chip: &mut Chip<impl Driver + ?Sized>, pool: Option<&Pool>) -> IoResult<bool> {
+    if pool.is_some_and(|pool| !pool.has_notice) {
+        return Ok(false);
+    }
     for block in 0..chip.geometry.blocks as u16 {
         if has_notice(chip, block)? && mark(chip, block)? == Mark::Whole {
             return Ok(true);
@@ -120,9 +123,11 @@ pub(crate) fn erase_chip(
 /// Erases each block that has a mark, and a header with no zero bit that a notice lacks.
 #[inline(never)]
 pub(crate) fn erase_faded_notices(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<()> {
+    // A notice is in a block of a file only if the chip was formatted without a mount.
+    let skipped = if pool.has_notice { STORE | OLDER } else { USED | OLDER };
     for block in pool.blocks() {
         let mut found = [0; HEADER_BYTES];
-        if !pool.has(block, STORE | OLDER)
+        if !pool.has(block, skipped)
             && mark(chip, block)? != Mark::Blank
             && chip.try_read(block, 0, &mut found)?
             && found != [ERASED; HEADER_BYTES]

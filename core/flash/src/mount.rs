@@ -53,13 +53,12 @@ impl Volume {
     // Inlined, its buffers would stay on the stack of `main` for good.
     #[inline(never)]
     pub fn mount(
-        mut chip: Box<Chip>,
+        chip: Box<Chip>,
         should_erase: &mut dyn FnMut(Result<(), MountError>) -> bool,
     ) -> Result<Self, MountError> {
-        let is_interrupted = is_interrupted(&mut chip)?;
         let mut volume = Self::new(chip);
         let mut loaded = volume.load();
-        if is_interrupted || should_erase(loaded) {
+        if is_interrupted(&mut volume.chip, loaded.is_ok().then_some(&volume.pool))? || should_erase(loaded) {
             erase_chip(&mut volume.chip, loaded.map(|()| &mut volume.pool))?;
             volume = Self::new(volume.chip);
             loaded = volume.load();

@@ -51,6 +51,8 @@ pub(crate) struct Pool {
     /// The first block of the segment with that bit, until it is rewritten.
     pub weak: Option<u16>,
     pub reserves: Reserves,
+    /// Whether the mount has found the notice of an erasure.
+    pub has_notice: bool,
 }
 
 impl Pool {
@@ -67,6 +69,7 @@ impl Pool {
             corrected: None,
             weak: None,
             reserves: Reserves::default(),
+            has_notice: false,
         }
     }
 

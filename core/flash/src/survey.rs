@@ -165,6 +165,7 @@ impl Survey {
         pool.journal_floor = self.journal_floor;
         pool.update_wear_min();
         pool.reserves = self.reserves;
+        pool.has_notice = self.has_notice;
         if self.known_blocks < chip.geometry.blocks && self.claims < CLAIMS_MAX && !self.has_notice {
             claim::write(chip, pool, self.known_blocks as u16)?;
         }

@@ -58,11 +58,12 @@ fn survey_chip<F: NorFlash>(chip: &mut Chip<F>) -> core::result::Result<Pool, Mo
 }
 
 fn mount_chip<F: NorFlash>(chip: &mut Chip<F>, mode: Mode) -> core::result::Result<Pool, MountError> {
-    if is_interrupted(chip)? || mode == Mode::Format {
-        let mut old = survey_chip(chip);
-        erase_chip(chip, old.as_mut().map_err(|error| *error))?;
+    let mut surveyed = survey_chip(chip);
+    if mode == Mode::Format || is_interrupted(chip, surveyed.as_ref().ok())? {
+        erase_chip(chip, surveyed.as_mut().map_err(|error| *error))?;
+        surveyed = survey_chip(chip);
     }
-    let mut pool = survey_chip(chip)?;
+    let mut pool = surveyed?;
     erase_faded_notices(chip, &mut pool)?;
     Ok(pool)
 }
