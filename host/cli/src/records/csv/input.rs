@@ -30,7 +30,7 @@ pub(super) struct RawRow {
 
 pub(super) struct Input<R> {
     input: R,
-    separator: u8,
+    pub(super) separator: u8,
     /// The last byte of the first row's line end.
     line_end: Option<u8>,
     /// The line of the next byte.

@@ -248,6 +248,15 @@ impl<R: BufRead> Reader<R> {
         Ok(true)
     }
 
+    /// Returns the first cell of a header that `export` of release 0.9.0 could have written as the next record.
+    fn key_if_exported(&self) -> Option<&'static [u8]> {
+        let is_bare = !self.raw.has_mark && !self.raw.quotes.is_quoted(0) && !self.raw.quotes.is_quoted(1);
+        let is_pair =
+            self.field.is_none() && self.cells.len() == 2 && self.parser.get_ref().separator == b',';
+        let key = [&b"key"[..], b"value"].into_iter().find(|name| *name == self.cell(0))?;
+        (is_bare && is_pair && self.key.as_slice() < key).then_some(key)
+    }
+
     /// Returns whether the key is in quotes, unlike its name in the header, and not just because every cell is.
     fn is_quoted_as_record(&self, columns: &Columns) -> bool {
         let quotes = &self.raw.quotes;
@@ -426,14 +435,30 @@ impl<R: BufRead> RecordReader for Reader<R> {
             Some(columns) => columns,
             None => self.find_columns()?,
         };
+        // The line and the key of a header that may be a record of an export, whose keys ascend.
+        let mut doubtful: Option<(u64, &[u8])> = None;
         let line = loop {
-            let Some(line) = self.row(Some(columns.width))? else {
+            let line = self.row(Some(columns.width))?;
+            if let Some((header, key)) = doubtful
+                && (line.is_none() || self.cell(0) > key)
+            {
+                let next =
+                    "import each table separately, or put only the key into quotes if the row is a record";
+                return Err(ReadError::new(
+                    header,
+                    "the row may be a record, or the header of another table",
+                    next,
+                ));
+            }
+
+            let Some(line) = line else {
                 self.columns = Some(columns);
                 return Ok(None);
             };
             if !self.take_header(&mut columns, line)? {
                 break line;
             }
+            doubtful = self.key_if_exported().map(|key| (line, key));
         };
         self.take_row(&columns, line)?;
         self.columns = Some(columns);
