@@ -164,6 +164,8 @@ proptest! {
         };
         let all: Vec<_> = all.into_iter().filter(is_exact).collect();
         let text = [spreadsheet::HEADER.as_bytes(), &print(spreadsheet::Writer::default(), &all)].concat();
-        prop_assert_eq!(import(&text.repeat(2), "").map(pairs), Ok([all.clone(), all].concat()));
+        // Two empty tables look like an older export of the key "key" with the value "value".
+        let copies = if all.is_empty() { 1 } else { 2 };
+        prop_assert_eq!(import(&text.repeat(copies), "").map(pairs), Ok([all.clone(), all].concat()));
     }
 }
