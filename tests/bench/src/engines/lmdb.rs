@@ -5,13 +5,13 @@
 #![allow(unsafe_code)]
 
 use heed::types::Bytes;
-use heed::{Database, Env, EnvFlags, EnvOpenOptions};
+use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions};
 
 use super::{Config, Engine, Transactional, Write};
 
 pub struct Lmdb {
     env: Env,
-    db: Database<Bytes, Bytes>,
+    db: Database<'static, Bytes, Bytes>,
 }
 
 impl Lmdb {
@@ -25,9 +25,11 @@ impl Lmdb {
         flags.set(EnvFlags::NO_SYNC, !config.sync);
         // SAFETY: the directory is new and this process's own, and it is opened once.
         let env = unsafe { options.flags(flags).open(&config.dir) }.expect("lmdb open");
-        let mut txn = env.write_txn().expect("lmdb transaction");
-        let db = env.create_database(&mut txn, None).expect("lmdb database");
-        txn.commit().expect("lmdb commit");
+        let txn = env.write_txn().expect("lmdb transaction");
+        let created = env.create_databases_and_commit(txn, |opener, txn| {
+            opener.create_database::<Bytes, Bytes>(txn, None).map(CommitOrAbort::<_, ()>::Commit)
+        });
+        let db = created.expect("lmdb database").unwrap_commit();
         Self { env, db }
     }
 }

@@ -88,8 +88,7 @@ pub fn a_get_takes_no_timestamp_that_an_earlier_run_has_fetched() -> Outcome {
     const DELAY_MS: u64 = 20_000;
     let mut lab = Lab::with_leaders_apart()?;
     let restart = |lab: &mut Lab| {
-        lab.0.world.kill(LEADER);
-        lab.0.world.start(LEADER);
+        lab.0.world.restart_with_batches_in_flight(LEADER);
         lab.0.run(3000);
         lab.lead_apart()
     };
@@ -99,7 +98,8 @@ pub fn a_get_takes_no_timestamp_that_an_earlier_run_has_fetched() -> Outcome {
     lab.write("0");
     lab.0.world.freeze(ORACLE);
     lab.ask_for_a_snapshot();
-    lab.0.world.run(20);
+    // The frozen store gets the question again after 50 ms.
+    lab.0.world.run(45);
     lab.0.world.delay_messages(DELAY_MS);
     let arrival_ms = lab.0.world.time() + DELAY_MS;
     lab.0.world.resume(ORACLE);

@@ -4,7 +4,7 @@ use nokv_db::Result;
 use nokv_proto::v1::StoreInfo;
 use nokv_vfs_mem::MemFs;
 
-use super::{Scheduled, TICK_MS, World};
+use super::{Event, Scheduled, TICK_MS, World};
 use crate::faults::Disk;
 use crate::node::Node;
 
@@ -87,6 +87,19 @@ impl World {
             self.counts.deaths += 1;
         }
         self.reset_connections(id);
+    }
+
+    /// Kills a store and starts it again. It still gets the batches that were on their way, as from a sender
+    /// that had them in its queue.
+    pub fn restart_with_batches_in_flight(&mut self, id: u64) {
+        self.kill(id);
+        self.start(id);
+        let incarnation = self.incarnation(id).expect("the store runs");
+        for queued in self.due.values_mut().flatten().filter(|queued| queued.to == id) {
+            if matches!(&queued.event, Scheduled::Event(event) if matches!(**event, Event::Raft(_))) {
+                queued.incarnation = incarnation;
+            }
+        }
     }
 
     /// Asks a store to shut down gracefully, as SIGTERM does. Its process ends when it has done so.

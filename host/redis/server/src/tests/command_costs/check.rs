@@ -165,6 +165,9 @@ pub fn assert_costs<T: Target>() {
             fixture.run(&format!("{setup}; flush"));
             for (case, previous) in cases.iter().zip(&mut previous) {
                 let linear = [0, 1].map(|at| 3 * (previous.1[at] + T::CONSTANT[at]) * size / previous.0);
+                // A whole string is stored compressed and its chunks are not, so a smaller size can be too
+                // cheap to compare with. A cost near the string's own length is linear in any case.
+                let linear = linear.map(|bytes| bytes.max(size + size / 8));
                 let bound = [0, 1].map(|at| if case.is_linear[at] { linear[at] } else { T::CONSTANT[at] });
                 let exception = exceptions.iter().find(|(name, of)| *of == object && case.measures(name));
                 let allowed = if exception.is_some() { linear } else { bound };
