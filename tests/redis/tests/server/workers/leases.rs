@@ -26,12 +26,14 @@ const SIGHTS: [&str; 8] = [
 const SIGHTS_OF_FIELDS: usize = 3;
 
 /// The requests of a reader, and its last reply if it finds neither the lease nor a witness.
-const READERS: [(&[&str], &str); 5] = [
+const READERS: [(&[&str], &str); 6] = [
     (&["EXISTS lease witness"], "0"),
     (&["GET hot", "EXISTS lease witness"], "0"),
     (&["MULTI", "HLEN lease", "EXISTS witness", "EXEC"], "0 0"),
     (&["EVAL \"for i = 1, 300000 do end return redis.call('EXISTS', 'lease', 'witness')\" 0"], "0"),
     (&["WATCH lease", "EXISTS lease witness"], "0"),
+    // The others usually delete the lease that they find expired, which makes the script conflict anyway.
+    (&["KEYS *e*s*"], ""),
 ];
 
 #[derive(Debug)]
