@@ -274,7 +274,7 @@ pub trait Transaction: Backend {
     /// thread.
     fn commit_for(&self, clients: Vec<Cancellation>);
 
-    /// From now on, scans of the expiry index leave out the keys of [`Router::late_regions`], and give no
+    /// From now on, scans of the expiry index leave out the keys of [`Expiries::late_regions`], and give no
     /// values for entries that are not due.
     fn skip_late_regions(&self);
 
