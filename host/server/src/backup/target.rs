@@ -30,6 +30,7 @@ impl BackupTarget {
             }
             _ => None,
         };
+
         let (what, next) = match error {
             DbError::InvalidArgument(what) => (what.clone(), ""),
             DbError::Unsupported { what, .. } if what == ENCRYPTED => {
@@ -60,6 +61,7 @@ impl BackupTarget {
             ),
             error => (error.to_string(), "check the directory and its free space"),
         };
+
         self.location.explain(error).map_or_else(|| Error::new(what, &self.address, next), Error::from)
     }
 }

@@ -1,6 +1,7 @@
 //! The asynchronous Rust client, with the examples of the guide.
 
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use nokv::cluster::AsyncClient;
@@ -8,7 +9,7 @@ use nokv::{CfId, CoreApi, Expiry, IterOptions};
 
 use super::program::{follow, lock, transfer};
 use super::*;
-use crate::fixture::client_options;
+use crate::fixture::{client_options, until};
 
 const CF: CfId = CfId::DEFAULT;
 
@@ -110,4 +111,25 @@ fn the_default_family_is_refused_while_swapdb_has_replaced_it() {
         assert!(is_refused(db.get(CF, "k").await.err()));
         assert!(is_refused(db.transaction(async |mut tx| tx.del(CF, "k")).await.err()));
     });
+}
+
+#[test]
+fn a_client_that_only_reads_a_quiet_region_learns_of_swapdb() {
+    let world = World::for_redis(3);
+    world.split("k");
+    world.split("l");
+    let reader = nokv_client::Client::new(&world.addresses, client_options(30_000)).expect("a client");
+    world.client.set(b"k", b"v").expect("a write");
+    // The gateway is gone before the reads go on, so it cannot bring the news to the region later.
+    let server = world.server();
+    let mut redis = server.connect();
+    let quiet_from = Instant::now() + Duration::from_millis(600);
+    while Instant::now() < quiet_from {
+        assert!(reader.get(b"k").expect("a read").is_some());
+    }
+
+    assert_eq!(redis.ask("SWAPDB 0 1"), "+OK");
+    drop(server);
+    let error = until("the refusal", || reader.get(b"k").err());
+    assert!(error.to_string().contains("SWAPDB"), "{error}");
 }

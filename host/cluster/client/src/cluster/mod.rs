@@ -83,6 +83,9 @@ struct Inner<N> {
     /// The same for the version of the fence.
     fence_version: AtomicU64,
     numbering: Mutex<swapped::Numbering>,
+    /// The time of [`Net::now_ms`] from which a plain get takes a timestamp, to learn of a `SWAPDB`.
+    #[cfg(feature = "wire")]
+    recheck_ms: AtomicU64,
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
@@ -144,6 +147,8 @@ impl<N: Net> Cluster<N> {
             shared_version: AtomicU64::new(0),
             fence_version: AtomicU64::new(0),
             numbering: Mutex::default(),
+            #[cfg(feature = "wire")]
+            recheck_ms: AtomicU64::new(0),
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),

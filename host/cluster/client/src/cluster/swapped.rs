@@ -15,6 +15,10 @@ use crate::net::Net;
 pub(super) const SWAPPED: &str =
     "SWAPDB has replaced Redis database 0, which holds the keys of the family default: swap it back";
 
+/// A get of a quiet region needs no timestamp, and so would never learn of a swap. It takes one at this interval.
+#[cfg(feature = "wire")]
+const RECHECK_MS: u64 = 1000;
+
 /// The numbering of the Redis databases at one shared-state version. Under version 0, none has been swapped yet.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Numbering {
@@ -67,9 +71,31 @@ impl<N: Net> Cluster<N> {
     /// Like [`Cluster::get`]. Fails if `SWAPDB` has replaced `cf`, the family of `key`.
     #[cfg(feature = "wire")]
     pub(crate) async fn get_plain(&self, cf: CfId, key: Bytes) -> Result<Option<nokv_proto::v1::Value>> {
+        if cf == CfId::DEFAULT {
+            self.recheck_if_due(&key);
+        }
+
         let found = self.get(key).await?;
         // ORDER: the read may have brought a newer shared-state version.
         self.check_family(cf).await?;
         Ok(found)
+    }
+
+    /// Makes the next get of `key` ask for a timestamp, once in [`RECHECK_MS`]. If the oracle is silent, that get
+    /// still succeeds without one.
+    #[cfg(feature = "wire")]
+    fn recheck_if_due(&self, key: &Bytes) {
+        use std::sync::atomic::Ordering::Relaxed;
+
+        let now_ms = self.inner.net.now_ms();
+        if now_ms < self.inner.recheck_ms.load(Relaxed) {
+            return;
+        }
+        self.inner.recheck_ms.store(now_ms + RECHECK_MS, Relaxed);
+
+        let mut regions = self.inner.region_cache.lock();
+        if let Some(route) = regions.find(key) {
+            regions.record_untimed_gets(&route, false);
+        }
     }
 }

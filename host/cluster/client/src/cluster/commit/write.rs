@@ -299,6 +299,7 @@ impl<N: Net> Cluster<N> {
         let &mut PendingWrite { start, blind, .. } = pending;
         let write = Command::Write(Write { start, mutations: pending.mutations.clone(), blind });
         let lost = pending.lost.then(|| (pending.primary(), start));
+
         match self.try_commit(route, pending.request(write, self.under), lost, backoff).await {
             Ok(Answer::Written(written)) => {
                 // The write has committed, but may be acknowledged only after the TSO has passed its

@@ -40,9 +40,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn fetch_timestamps(&mut self, client: Ticket, request: Request, out: &mut Outbox<V, I>) {
         let may_fetch = matches!(request.command, Some(Command::Get(_)))
             && Feature::FetchedTimestamps.is_in(self.cluster_version);
-        let term = self.groups.get(&request.region).and_then(|group| group.leader_term());
-        let store = self.reports.control_store().filter(|store| *store != self.options.id);
-        let (true, Some(term), Some(store)) = (may_fetch, term, store) else {
+        let group = self.groups.get(&request.region).filter(|_| may_fetch);
+        let Some(term) = group.and_then(|group| group.leader_term()) else {
+            return out.replies.push((client, try_again()));
+        };
+        let Some(store) = self.reports.control_store().filter(|store| *store != self.options.id) else {
             return out.replies.push((client, try_again()));
         };
 
@@ -65,8 +67,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         question: TimeQuestion,
         out: &mut Outbox<V, I>,
     ) {
-        let leader = self.groups.get(&control::REGION).filter(|group| group.serves());
-        let (Some(leader), true) = (leader, self.stamps.asked.len() < ASKED_MAX) else {
+        let has_room = self.stamps.asked.len() < ASKED_MAX;
+        let Some(leader) = self.groups.get(&control::REGION).filter(|group| has_room && group.serves())
+        else {
             return self.answer_time_question(store, question, None);
         };
         let request = Request {
