@@ -71,31 +71,27 @@ impl<N: Net> Cluster<N> {
     /// Like [`Cluster::get`]. Fails if `SWAPDB` has replaced `cf`, the family of `key`.
     #[cfg(feature = "wire")]
     pub(crate) async fn get_plain(&self, cf: CfId, key: Bytes) -> Result<Option<nokv_proto::v1::Value>> {
-        if cf == CfId::DEFAULT {
-            self.recheck_if_due(&key);
+        use std::sync::atomic::Ordering::{Acquire, Release};
+
+        // Without this mark of its region, the get asks for a timestamp. While the oracle is silent, it waits a
+        // little, and then reads without one.
+        let began_ms = self.inner.net.now_ms();
+        let rechecks = cf == CfId::DEFAULT && began_ms >= self.inner.recheck_ms.load(Acquire);
+        if rechecks {
+            let mut regions = self.inner.region_cache.lock();
+            if let Some(route) = regions.find(&key) {
+                regions.record_untimed_gets(&route, false);
+            }
         }
 
         let found = self.get(key).await?;
+        // ORDER: only now, so that a concurrent get does not rely on a recheck that may fail or be cancelled.
+        if rechecks {
+            self.inner.recheck_ms.fetch_max(began_ms + RECHECK_MS, Release);
+        }
+
         // ORDER: the read may have brought a newer shared-state version.
         self.check_family(cf).await?;
         Ok(found)
-    }
-
-    /// Makes the next get of `key` ask for a timestamp, once in [`RECHECK_MS`]. If the oracle is silent, that get
-    /// still succeeds without one.
-    #[cfg(feature = "wire")]
-    fn recheck_if_due(&self, key: &Bytes) {
-        use std::sync::atomic::Ordering::Relaxed;
-
-        let now_ms = self.inner.net.now_ms();
-        if now_ms < self.inner.recheck_ms.load(Relaxed) {
-            return;
-        }
-        self.inner.recheck_ms.store(now_ms + RECHECK_MS, Relaxed);
-
-        let mut regions = self.inner.region_cache.lock();
-        if let Some(route) = regions.find(key) {
-            regions.record_untimed_gets(&route, false);
-        }
     }
 }
