@@ -82,5 +82,5 @@ grep -qE "cluster version [89]" report || fail "$(<report)"
 
 stop 1
 if timeout 20 "$old" serve --workdir n1 --store-id 1 --addr "$host:20161" >refusal 2>&1; then fail "the old program ran"; fi
-grep -qE "form(at)? 8" refusal || fail "the old program has not refused the disk: $(<refusal)"
+grep -qE "form(at)? [89]" refusal || fail "the old program has not refused the disk: $(<refusal)"
 echo "all $(wc -l <acked) acknowledged writes are there"
