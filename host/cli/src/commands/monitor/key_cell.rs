@@ -37,6 +37,7 @@ pub(super) fn key_cell(key: &[u8], width: usize) -> String {
 }
 
 /// Escapes the characters that show nothing or change the direction of a line.
+#[cfg(feature = "cluster")]
 pub(crate) fn with_invisible_escaped(text: &str) -> String {
     let spelled = |character: char| match character.width() {
         Some(0) | None if !is_visible_mark(character) => clip(character.to_string().as_bytes(), usize::MAX),
